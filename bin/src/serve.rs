@@ -143,7 +143,9 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         })
         .collect();
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
-    tracing::info!("Clients are told to connect to {}.", told(&config, &bound));
+    if config.roles().broker {
+        tracing::info!("Clients are told to connect to {}.", told(&config, &bound));
+    }
     let boot = Boot {
         boot_id: machine::boot_id(),
         log_dirs: roots

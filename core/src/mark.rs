@@ -73,11 +73,13 @@ pub enum Mark {
     NothingLost,
     /// A broker may have lost records, and told the controller so.
     MayHaveLost,
+    /// A broker without the controller role learnt from a voter who leads the quorum.
+    ObserverFoundLeader,
 }
 
 impl Mark {
     /// Every mark.
-    pub const ALL: [Mark; 34] = [
+    pub const ALL: [Mark; 35] = [
         Mark::TornTailCut,
         Mark::RotDetected,
         Mark::IndexRebuilt,
@@ -112,6 +114,7 @@ impl Mark {
         Mark::InSyncGrown,
         Mark::NothingLost,
         Mark::MayHaveLost,
+        Mark::ObserverFoundLeader,
     ];
 }
 
@@ -127,7 +130,7 @@ mod tests {
         let last = Mark::ALL[Mark::ALL.len() - 1];
         // A mark that is added at the end must be added to the list too.
         match last {
-            Mark::MayHaveLost => {}
+            Mark::ObserverFoundLeader => {}
             other => panic!("{other:?} is not the last"),
         }
     }

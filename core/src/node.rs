@@ -42,7 +42,7 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 /// So many committed records a step brings into the image, and what is left of the batch of the last.
 const RECORDS: usize = 1_000;
 
-/// A broker and controller.
+/// A broker, a controller, or both.
 #[derive(Clone, Debug)]
 pub struct Node {
     boot: Boot,
@@ -177,10 +177,10 @@ impl Node {
         self.mutants = mutants;
     }
 
-    /// How often it mattered so far that a rule is broken in this node.
+    /// The mutant of this node, if any, and where it mattered so far.
     #[must_use]
-    pub fn mattered(&self) -> u64 {
-        self.mutants.mattered()
+    pub fn mutants(&self) -> Mutants {
+        self.mutants
     }
 
     /// Takes an input to its room.
@@ -311,7 +311,7 @@ impl Node {
             moved |= self.replicate(cx);
             self.api.on_committed(cx, self.rooms.image.offset);
             self.api.on_quorum(&mut self.rooms, cx);
-            if self.replicas.is_settled() {
+            if self.replicas.is_settled() || !self.is_broker() {
                 self.api.on_settled(cx);
             }
             moved |= self.api.run(&mut self.rooms, cx) > 0;
@@ -443,6 +443,10 @@ impl Node {
                 if rooms.controller.image().in_transaction() {
                     cx.out.mark(Mark::TransactionAborted);
                 }
+                // The broker of this node may have to wait until the other brokers have contacted the controller.
+                if self.phase == Phase::Starting && !self.is_only_node() {
+                    self.api.serve_controllers();
+                }
             }
             QuorumEvent::Resigned => {
                 let controller = &mut self.rooms.controller;
@@ -515,6 +519,9 @@ impl Node {
     fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
         if delta.configures_brokers() {
             self.api.reconfigure(&mut self.rooms, cx);
+        }
+        if !self.is_broker() {
+            return;
         }
         self.tell_groups(cx, &delta);
         let brokers = self.rooms.image.brokers.values();
@@ -624,7 +631,16 @@ impl Node {
                 }
             }
         }
-        self.speak(cx) || self.serve_if_ready(cx)
+        if self.is_broker() {
+            return self.speak(cx) || self.serve_if_ready(cx);
+        }
+        let is_current = self.rooms.controller.is_active() || self.rooms.quorum.is_caught_up();
+        if self.phase == Phase::Starting && is_current {
+            self.phase = Phase::Ready;
+            cx.out.event(Event::Ready { partitions: 0 });
+            self.api.serve();
+        }
+        false
     }
 
     /// Serves clients once this broker may lead, and everything that follows from that is committed.
@@ -691,7 +707,8 @@ impl Node {
     /// Stops when others lead what this broker leads, so that nobody waits for a leader. Whoever asks again does not want to wait.
     fn leave(&mut self, cx: &mut Cx) {
         let hands_over = self.phase == Phase::Ready
-            && !self.rooms.quorum.is_alone()
+            && self.is_broker()
+            && !self.is_only_node()
             && self.knows_controller()
             && self.leaves_until.is_none();
         if !hands_over {
@@ -759,13 +776,25 @@ impl Node {
 
     /// A lone node needs no sign of life, of itself or of others.
     fn life_wakeup(&self) -> Option<(Instant, Wake)> {
-        if self.rooms.quorum.is_alone() {
+        if self.is_only_node() {
             return None;
         }
         let expiry = self.rooms.controller.next_expiry();
         let expiry = expiry.map(|at| (at, Wake::Broker));
         let life = self.life.next_wakeup(self.knows_controller());
         expiry.into_iter().chain(life).min()
+    }
+
+    /// Does `process.roles` have `broker`?
+    #[must_use]
+    pub fn is_broker(&self) -> bool {
+        self.rooms.file.roles().broker
+    }
+
+    /// Is this node the only controller and the only registered broker?
+    fn is_only_node(&self) -> bool {
+        let mut brokers = self.rooms.controller.image().brokers.keys();
+        self.rooms.file.is_standalone() && brokers.all(|id| *id == self.rooms.node.0)
     }
 
     /// Is there somebody to whom this broker can speak?
@@ -794,6 +823,12 @@ impl Node {
     #[must_use]
     pub fn makes_logs(&self) -> bool {
         self.replicas.makes_logs()
+    }
+
+    /// The metadata quorum as this node sees it.
+    #[must_use]
+    pub fn quorum(&self) -> &Quorum {
+        &self.rooms.quorum
     }
 
     /// The logs.

@@ -3,6 +3,8 @@
 //! Every seed turns each kind of fault on or off and draws its rate, so that some runs see one kind only and others all of
 //! them. Owns the draw; the world carries the faults out.
 
+use std::ops::Range;
+
 use crate::choice::{Choices, Subsystem};
 use crate::client::{MILLISECOND, SECOND};
 use crate::net::{Link, MachineId};
@@ -63,11 +65,13 @@ pub enum Fault {
     WorstMajority,
     /// A machine loses power, and comes back with new disks that somebody has formatted. Never where the others lack something.
     DisksReplaced,
+    /// A leader's request to add a follower to the ISR reaches the controller late, and that follower restarts meanwhile.
+    LateExpansion,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 25] = [
+    pub const ALL: [Fault; 26] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -93,6 +97,7 @@ impl Fault {
         Fault::PowerCuts,
         Fault::WorstMajority,
         Fault::DisksReplaced,
+        Fault::LateExpansion,
     ];
 
     /// Its name in reports.
@@ -124,6 +129,7 @@ impl Fault {
             Fault::PowerCuts => "power-cuts",
             Fault::WorstMajority => "worst-majority",
             Fault::DisksReplaced => "disks-replaced",
+            Fault::LateExpansion => "late-expansion",
         }
     }
 
@@ -139,6 +145,7 @@ impl Fault {
                 | Fault::PowerCuts
                 | Fault::WorstMajority
                 | Fault::DisksReplaced
+                | Fault::LateExpansion
         )
     }
 
@@ -167,7 +174,7 @@ impl Fault {
             Fault::Isolation => (50, 12),
             Fault::PowerCuts => (30, 20),
             Fault::WorstMajority => (30, 15),
-            Fault::DisksReplaced => (30, 10),
+            Fault::DisksReplaced | Fault::LateExpansion => (30, 10),
         }
     }
 }
@@ -253,6 +260,18 @@ impl Swarm {
         }
     }
 
+    /// How many of the first machines are brokers, and which machines are the voters. Every node has a role, and a cluster has two brokers at least.
+    pub fn roles(choices: &mut Choices, nodes: usize) -> (usize, Range<MachineId>) {
+        let voters = match nodes {
+            1 | 3 => return (nodes, 0..nodes),
+            2 => 1,
+            4 => choices.pick(&[1, 3, 3], Subsystem::Swarm, 96),
+            _ => choices.pick(&[1, 3, 3, 3, 5], Subsystem::Swarm, 96),
+        };
+        let combined = choices.pick(&[0, 1, voters], Subsystem::Swarm, 97);
+        ((nodes - voters + combined).max(2), nodes - voters..nodes)
+    }
+
     /// How one client's link behaves.
     pub fn link(choices: &mut Choices, client: u64) -> Link {
         Swarm::any_link(choices, 1000 + client)
@@ -328,7 +347,8 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::LinkReset
         | Fault::PowerCuts
         | Fault::WorstMajority
-        | Fault::DisksReplaced => (0, 0),
+        | Fault::DisksReplaced
+        | Fault::LateExpansion => (0, 0),
     };
     choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }

@@ -28,15 +28,20 @@ use std::collections::BTreeMap;
 
 use trialog_core::mutant::Mutant;
 
+/// The most nodes of a world.
+pub const NODES_MAX: usize = 7;
+
 /// How to run a seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Simulated milliseconds in which faults strike; the liveness phase follows.
     pub duration_ms: u64,
-    /// How many nodes there are, all of them brokers and voters: 1 or 3.
+    /// How many nodes there are, up to [`NODES_MAX`]. Of 1 or 3 each is broker and controller; otherwise the seed draws the roles.
     pub nodes: usize,
     /// A rule of the node that is broken.
     pub mutant: Option<Mutant>,
+    /// Run healthy nodes, and report which mutants would have changed the run.
+    pub probes: bool,
     /// Keep the events as text.
     pub keep_log: bool,
 }
@@ -47,6 +52,7 @@ impl Default for Options {
             duration_ms: 60_000,
             nodes: 1,
             mutant: None,
+            probes: false,
             keep_log: false,
         }
     }
@@ -60,6 +66,7 @@ pub fn refusal(options: &Options) -> Option<String> {
         place: 0,
         names: &names,
         voters: 0..options.nodes,
+        is_broker: true,
     };
     let config = seat.config(&BTreeMap::new(), 1);
     config.err().map(|errors| errors.to_string())

@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use trialog_core::config::{Config, ConfigErrors};
+use trialog_core::config::{Config, ConfigErrors, Roles};
 use trialog_core::format::Format;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{Boot, DiskError, Effects, Input, ListenerBoot, LogDirBoot, Wake};
@@ -72,6 +72,12 @@ pub fn root_at(path: &str) -> Option<usize> {
     path.strip_prefix(DATA)?.parse().ok()
 }
 
+/// The machine of a node id: ids count from 1.
+#[must_use]
+pub fn machine_of(node: i32) -> Option<MachineId> {
+    usize::try_from(node).ok()?.checked_sub(1)
+}
+
 /// The names that `count` machines have in the network: one alone is `broker`, others are `node-1` and so on.
 #[must_use]
 pub fn names(count: usize) -> Vec<String> {
@@ -124,7 +130,6 @@ pub struct Machine {
     powered: bool,
     boots: u64,
     place: MachineId,
-    name: String,
     config: Config,
     /// Steps since its node was last checked.
     unchecked: u32,
@@ -132,8 +137,6 @@ pub struct Machine {
     pub fetch_max_bytes: i64,
     sizes: Sizes,
     mutants: Mutants,
-    /// Of the lives that have ended.
-    mattered: u64,
     disks_replaced: u8,
 }
 
@@ -146,6 +149,8 @@ pub struct Seat<'a> {
     pub names: &'a [String],
     /// The machines whose nodes are the voters of the metadata quorum.
     pub voters: Range<MachineId>,
+    /// Is its node a broker? If not, it must be a voter.
+    pub is_broker: bool,
 }
 
 impl Seat<'_> {
@@ -168,16 +173,22 @@ impl Seat<'_> {
             format!("{id}@{}:{port}", self.names[place])
         });
         let dirs: Vec<String> = (0..log_dirs).map(path).collect();
+        let (roles, listeners) = match (self.is_broker, self.voters.contains(&self.place)) {
+            (true, true) => ("broker,controller", format!("{clients},{controllers}")),
+            (true, false) => ("broker", clients.clone()),
+            (false, _) => ("controller", controllers.clone()),
+        };
+        let advertised = if self.is_broker { clients } else { controllers };
         let own = [
-            ("process.roles", "broker,controller".to_owned()),
+            ("process.roles", roles.to_owned()),
             ("node.id", (self.place + 1).to_string()),
             (
                 "controller.quorum.voters",
                 voters.collect::<Vec<_>>().join(","),
             ),
             ("controller.listener.names", LISTENERS[1].to_owned()),
-            ("listeners", format!("{clients},{controllers}")),
-            ("advertised.listeners", clients),
+            ("listeners", listeners),
+            ("advertised.listeners", advertised),
             ("log.dirs", dirs.join(",")),
         ];
         let mut all: BTreeMap<String, String> = own
@@ -257,13 +268,11 @@ impl Machine {
             powered: true,
             boots: 0,
             place: seat.place,
-            name: seat.names[seat.place].clone(),
             fetch_max_bytes: config.int("fetch.max.bytes"),
             config,
             unchecked: 0,
             sizes,
             mutants: mutant.map_or(Mutants::NONE, Mutants::only),
-            mattered: 0,
         }
     }
 
@@ -319,10 +328,21 @@ impl Machine {
         self.config.int(name)
     }
 
-    /// How often it mattered so far that a rule of the node is broken.
+    /// `process.roles` of its node.
     #[must_use]
-    pub fn mattered(&self) -> u64 {
-        self.mattered + self.node.as_ref().map_or(0, Node::mattered)
+    pub fn roles(&self) -> Roles {
+        self.config.roles()
+    }
+
+    /// Its node will note which mutants would change what it does.
+    pub fn probe(&mut self) {
+        self.mutants = Mutants::PROBE;
+    }
+
+    /// The mutant of its node, with the counts of all lives so far.
+    #[must_use]
+    pub fn mutants(&self) -> Mutants {
+        self.node.as_ref().map_or(self.mutants, Node::mutants)
     }
 
     /// The process starts; it has not been stepped yet.
@@ -351,11 +371,10 @@ impl Machine {
         let mut boot_id = [0; 16];
         boot_id[..8].copy_from_slice(&self.boots.to_be_bytes());
         boot_id[8..].copy_from_slice(&(self.place as u64).to_be_bytes());
-        let listeners = LISTENERS.iter().zip(PORTS);
-        let listeners = listeners.map(|(name, port)| ListenerBoot {
-            name: (*name).to_owned(),
-            host: self.name.clone(),
-            port,
+        let listeners = self.config.listeners().iter().map(|own| ListenerBoot {
+            name: own.name.clone(),
+            host: own.host.clone(),
+            port: own.port,
         });
         let boot = Boot {
             boot_id,
@@ -373,7 +392,7 @@ impl Machine {
 
     /// The process is gone, however that came.
     pub fn end_process(&mut self, power_cut: bool) {
-        self.mattered = self.mattered();
+        self.mutants = self.mutants();
         self.node = None;
         self.failing = None;
         self.life += 1;

@@ -8,20 +8,21 @@ use trialog_core::mutant::Mutant;
 use crate::check::Invariant;
 
 macro_rules! expect {
-    ($($(#[$doc:meta])+ $name:ident: $search:ident [$($promise:ident),*],)+) => {
-        /// Is it found within a default search?
+    ($($(#[$doc:meta])+ $name:ident: on $nodes:literal [$($promise:ident),*] $(missed $why:literal)?,)+) => {
+        /// Why the default search cannot find it; `None` if it must.
         #[must_use]
-        pub fn is_hunted(mutant: Mutant) -> bool {
-            match mutant {
-                $(Mutant::$name => is!($search),)+
-            }
+        pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
+            let why: &[&str] = match mutant {
+                $(Mutant::$name => &[$($why)?],)+
+            };
+            why.first().copied()
         }
 
-        /// Does it take a cluster of several nodes?
+        /// How many nodes the worlds have in which it is searched for.
         #[must_use]
-        pub fn needs_cluster(mutant: Mutant) -> bool {
+        pub fn nodes(mutant: Mutant) -> usize {
             match mutant {
-                $(Mutant::$name => several!($search),)+
+                $(Mutant::$name => $nodes,)+
             }
         }
 
@@ -32,33 +33,6 @@ macro_rules! expect {
                 $(Mutant::$name => &[$(Invariant::$promise),*],)+
             }
         }
-    };
-}
-
-macro_rules! is {
-    (hunted) => {
-        true
-    };
-    (cluster) => {
-        true
-    };
-    (rare) => {
-        false
-    };
-    (rare_in_cluster) => {
-        false
-    };
-}
-
-macro_rules! several {
-    (cluster) => {
-        true
-    };
-    (rare_in_cluster) => {
-        true
-    };
-    ($search:ident) => {
-        false
     };
 }
 

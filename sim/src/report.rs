@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use trialog_core::mark::Mark;
+use trialog_core::mutant::Mutant;
 
 use crate::check::Violation;
 
@@ -53,6 +54,8 @@ pub struct Report {
     pub marks: BTreeMap<Mark, u64>,
     /// How often it mattered that a rule of the node was broken.
     pub mattered: u64,
+    /// The mutants that would have changed the run, if [`Options::probes`](crate::Options::probes) asked for them.
+    pub reached: Vec<Mutant>,
     /// Did the liveness phase come to its end?
     pub live: bool,
     /// The judgement.

@@ -109,6 +109,16 @@ impl Workload {
             let interval = "log.retention.check.interval.ms".to_owned();
             properties.entry(interval).or_insert("2000".to_owned());
         }
+        if nodes > 1 {
+            let mut set =
+                |name: &str, value: usize| properties.insert(name.to_owned(), value.to_string());
+            set("offsets.topic.replication.factor", nodes.min(3));
+            // Few faults outlast the default session: with a short one, leaders change more often.
+            if draw.below(2, 7) == 0 {
+                set("broker.session.timeout.ms", 3000);
+                set("broker.heartbeat.interval.ms", 750);
+            }
+        }
         let lasting: Vec<TopicNo> = (0..LASTING).collect();
         clients.extend(groups::members(
             &mut draw,
@@ -216,8 +226,9 @@ fn new_topic(draw: &mut Draw<'_>, topic: u32, nodes: usize) -> NewTopic {
     }
     let mut copies = 1;
     if nodes > 1 {
-        copies = draw.pick(&[1, 2, 3, 3, 3], 140 + what);
-        let least = draw.pick(&[None, None, Some("1"), Some("2")], 140 + what);
+        copies = draw.pick(&[1, 2, 3, 3, 5], 140 + what);
+        copies = copies.min(i16::try_from(nodes).unwrap_or(i16::MAX));
+        let least = draw.pick(&[None, Some("1"), Some("2"), Some("2")], 140 + what);
         if let Some(least) = least.filter(|_| copies > 1) {
             set("min.insync.replicas", least);
         }

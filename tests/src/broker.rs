@@ -247,6 +247,21 @@ impl Setup {
         self
     }
 
+    /// The node is a broker and no controller.
+    pub fn only_broker(self) -> Setup {
+        let listener = format!("PLAINTEXT://{}", self.bootstrap());
+        self.with("process.roles", "broker")
+            .with("listeners", &listener)
+    }
+
+    /// The node is a controller and no broker.
+    pub fn only_controller(mut self) -> Setup {
+        self.properties.remove("advertised.listeners");
+        let listener = format!("CONTROLLER://{}", self.controllers());
+        self.with("process.roles", "controller")
+            .with("listeners", &listener)
+    }
+
     /// Further arguments of `trialog start`.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Setup {
         self.arguments = arguments.iter().map(|&text| text.to_owned()).collect();
@@ -415,7 +430,12 @@ impl Setup {
             }
             // Apache Kafka serves before its logs are open; ours has an answer for every partition by then, if only that it is offline.
             let all_open = self.kind == Kind::Kafka;
-            if Client::connect(&self.bootstrap()).is_ok_and(|mut client| client.serves(all_open)) {
+            let serves = match self.properties["process.roles"].as_str() {
+                "controller" => Client::connect(&self.controllers()).is_ok(),
+                _ => Client::connect(&self.bootstrap())
+                    .is_ok_and(|mut client| client.serves(all_open)),
+            };
+            if serves {
                 broker.started_in = began.elapsed();
                 return Ok(broker);
             }

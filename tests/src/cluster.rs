@@ -1,4 +1,4 @@
-//! Three processes that are one cluster: a quorum of three combined nodes.
+//! Processes that are one cluster: three combined nodes, or three brokers and separate controllers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::links::Links;
 
 /// The slowest machine does anything within it.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// All clusters here are so large.
+/// All clusters here have so many brokers.
 pub const NODES: usize = 3;
 
 /// The nodes, which end when this is dropped.
@@ -32,6 +32,17 @@ impl Cluster {
         let data = home.path().join("data");
         let setups = setups(broker::target(), home.path(), &data, properties);
         Cluster::linked(setups, home)
+    }
+
+    /// Three brokers, and at the places after them so many controllers, each in a process of its own.
+    pub fn start_separate(controllers: usize, properties: &[(&str, &str)]) -> Cluster {
+        let home = tempfile::tempdir().expect("a home");
+        let data = home.path().join("data");
+        let node = |id| setup(broker::target(), home.path(), &data, properties, id);
+        let mut setups: Vec<Setup> = (1..=NODES).map(|id| node(id).only_broker()).collect();
+        setups.extend((1..=controllers).map(|nth| node(NODES + nth).only_controller()));
+        let voters: Vec<String> = setups[NODES..].iter().map(Setup::controllers).collect();
+        Cluster::of(setups, &voters, home)
     }
 
     /// Nodes whose speed is measured, all on one core if one is named.
@@ -83,9 +94,9 @@ impl Cluster {
         Cluster::of(linked, &voters, home)
     }
 
-    /// `voters` are where the nodes reach each other's controllers.
+    /// The last nodes are the controllers, which the others reach at `voters`.
     fn of(setups: Vec<Setup>, voters: &[String], home: tempfile::TempDir) -> Cluster {
-        let voters = voters.iter().zip(1..);
+        let voters = voters.iter().zip(1 + setups.len() - voters.len()..);
         let voters: Vec<String> = voters
             .map(|(address, id)| format!("{id}@{address}"))
             .collect();
@@ -130,7 +141,7 @@ impl Cluster {
 
     /// All of them at once.
     pub fn kill_all(&mut self) {
-        (0..NODES).for_each(|at| self.kill(at));
+        (0..self.setups.len()).for_each(|at| self.kill(at));
     }
 
     /// As an operator stops it.
@@ -157,13 +168,13 @@ impl Cluster {
         let started = self.setups[at].try_start(PATIENCE);
         self.brokers[at] = Some(started.unwrap_or_else(|why| panic!("{why}")));
         until("the node is a broker again", || {
-            self.brokers_seen_by(at) == NODES
+            at >= NODES || self.brokers_seen_by(at) == NODES
         });
     }
 
     /// Where clients connect to each node.
     pub fn bootstraps(&self) -> Vec<String> {
-        self.setups.iter().map(Setup::bootstrap).collect()
+        self.setups[..NODES].iter().map(Setup::bootstrap).collect()
     }
 
     fn brokers_seen_by(&self, at: usize) -> usize {
@@ -196,13 +207,16 @@ impl Cluster {
 }
 
 fn setups(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)]) -> Vec<Setup> {
-    let node = |id: usize| {
-        let id = id.to_string();
-        let setup = Setup::new(kind, &home.join(&id), &data.join(&id));
-        let with = |setup: Setup, (name, value): &(&str, &str)| setup.with(name, value);
-        properties.iter().fold(setup.with("node.id", &id), with)
-    };
-    (1..=NODES).map(node).collect()
+    (1..=NODES)
+        .map(|id| setup(kind, home, data, properties, id))
+        .collect()
+}
+
+fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: usize) -> Setup {
+    let id = id.to_string();
+    let setup = Setup::new(kind, &home.join(&id), &data.join(&id));
+    let with = |setup: Setup, (name, value): &(&str, &str)| setup.with(name, value);
+    properties.iter().fold(setup.with("node.id", &id), with)
 }
 
 /// Waits until it `holds`; panics after [`PATIENCE`].

@@ -11,7 +11,7 @@ mod script;
 use std::str::FromStr;
 
 use clap::Subcommand;
-use trialog_sim::{Options, Report};
+use trialog_sim::{NODES_MAX, Options, Report};
 
 use crate::exit::Failure;
 
@@ -93,11 +93,11 @@ impl FromStr for Seeds {
 
 /// How many nodes a world may have.
 fn nodes(text: &str) -> Result<usize, String> {
-    match text {
-        "1" => Ok(1),
-        "3" => Ok(3),
-        _ => Err("a world has 1 node, or 3".to_owned()),
-    }
+    let nodes = text
+        .parse()
+        .ok()
+        .filter(|nodes| (1..=NODES_MAX).contains(nodes));
+    nodes.ok_or_else(|| format!("a world has 1 to {NODES_MAX} nodes"))
 }
 
 /// How to run one seed again.

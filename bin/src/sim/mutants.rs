@@ -1,6 +1,7 @@
 //! `trialog sim mutants`: each known bug put back, and how many seeds it takes to find it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use comfy_table::{Table, presets};
 use trialog_core::mutant::Mutant;
@@ -36,19 +37,18 @@ pub struct Args {
 
 /// The bank, by what is done without `--only`.
 fn bank() -> String {
-    let (hunted, others): (Vec<Mutant>, Vec<Mutant>) = Mutant::ALL
-        .into_iter()
-        .partition(|mutant| mutants::is_hunted(*mutant));
-    let names = |mutants: &[Mutant]| {
-        let names: Vec<&str> = mutants.iter().map(|mutant| mutant.name()).collect();
-        names.join(", ")
-    };
+    let (mut hunted, mut others) = (Vec::new(), String::new());
+    for mutant in Mutant::ALL {
+        match mutants::why_missed(mutant) {
+            None => hunted.push(mutant.name()),
+            Some(why) => others += &format!("\n  {}: {why}", mutant.name()),
+        }
+    }
     format!(
-        "Of {} mutants {} are hunted by default:\n  {}\nThe others need more luck than a default search has, and are hunted with --only:\n  {}",
+        "Of {} mutants {} are hunted by default:\n  {}\nA default search misses the others, which --only hunts all the same:{others}",
         Mutant::ALL.len(),
         hunted.len(),
-        names(&hunted),
-        names(&others)
+        hunted.join(", "),
     )
 }
 
@@ -84,11 +84,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         "replay",
     ]);
     let mut alive = Vec::new();
-    // The seeds that were seen, by the number of nodes in their worlds.
-    let mut seen: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
+    let healthy = Healthy::default();
+    // The seeds that were searched, each with the number of nodes in its world.
+    let mut seen = BTreeSet::new();
     for mutant in Mutant::ALL {
         let wanted = match args.only.as_slice() {
-            [] => mutants::is_hunted(mutant),
+            [] => mutants::why_missed(mutant).is_none(),
             only => only.contains(&mutant),
         };
         if !wanted {
@@ -96,13 +97,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
         let searches: Vec<Search> = STARTS[..args.starts]
             .iter()
-            .map(|start| search(*start, args, jobs, mutant))
+            .map(|start| search(*start, args, jobs, mutant, &healthy))
             .collect();
         for (start, search) in STARTS.iter().zip(&searches) {
-            let nodes = options(mutant, args.duration).nodes;
-            seen.entry(nodes)
-                .or_default()
-                .extend(*start..*start + search.seeds);
+            let seeds = *start..*start + search.seeds;
+            seen.extend(seeds.map(|seed| (mutants::nodes(mutant), seed)));
         }
         if searches.iter().any(|search| search.found.is_none()) {
             alive.push(mutant.name());
@@ -119,13 +118,20 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if !args.json {
         exit::print(table)?;
     }
-    let alarms = seen.iter();
-    let alarms = alarms.flat_map(|(nodes, seen)| healthy(*nodes, seen, args, jobs));
+    let alarms = seen.iter().filter_map(|&(nodes, seed)| {
+        let options = Options {
+            duration_ms: args.duration.ms,
+            nodes,
+            ..Options::default()
+        };
+        let is_alarm = healthy.run(seed, &options).verdict == Verdict::Violated;
+        is_alarm.then(|| replay_line(seed, &options))
+    });
     let alarms: Vec<String> = alarms.collect();
     if !args.json {
         exit::print(format_args!(
             "without a mutant, the same {} seeds: {} violated",
-            seen.values().map(BTreeSet::len).sum::<usize>(),
+            seen.len(),
             alarms.len()
         ))?;
     }
@@ -148,60 +154,65 @@ fn options(mutant: Mutant, duration: Span) -> Options {
     Options {
         duration_ms: duration.ms,
         mutant: Some(mutant),
-        nodes: if mutants::needs_cluster(mutant) { 3 } else { 1 },
+        nodes: mutants::nodes(mutant),
         ..Options::default()
     }
 }
 
-fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant) -> Search {
+/// The runs of healthy nodes, by number of nodes and seed. All searches share them.
+#[derive(Default)]
+struct Healthy(Mutex<BTreeMap<(usize, u64), Report>>);
+
+impl Healthy {
+    fn run(&self, seed: u64, options: &Options) -> Report {
+        let reports = || self.0.lock().expect("nothing panics while it is held");
+        let key = (options.nodes, seed);
+        if let Some(report) = reports().get(&key) {
+            return report.clone();
+        }
+        let probe = Options {
+            mutant: None,
+            probes: true,
+            ..*options
+        };
+        let report = pool::timed(seed, &probe).report;
+        reports().insert(key, report.clone());
+        report
+    }
+}
+
+fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Healthy) -> Search {
     let options = options(mutant, args.duration);
-    let healthy = Options {
-        mutant: None,
-        ..options
-    };
     let mut search = Search {
         seeds: 0,
         mattered: (0, 0),
         wall_ms: 0.0,
         found: None,
     };
+    // A seed says nothing of the mutant if healthy nodes never reach its line, or fail there too.
+    let run = |seed| {
+        let report = healthy.run(seed, &options);
+        match report.reached.contains(&mutant) && report.verdict != Verdict::Violated {
+            true => pool::timed(seed, &options),
+            false => Timed {
+                report,
+                wall_ms: 0.0,
+            },
+        }
+    };
     let last = start.saturating_add(args.seeds - 1);
-    pool::seeds(start, last, jobs, &options, |Timed { report, wall_ms }| {
+    pool::seeds(start, last, jobs, run, |Timed { report, wall_ms }| {
         search.seeds += 1;
         search.mattered.0 += u64::from(report.mattered > 0);
         search.mattered.1 += report.mattered;
         search.wall_ms += wall_ms;
-        if report.verdict == Verdict::Violated {
-            // Where the healthy node is found guilty too, nothing is said of the mutant.
-            let alarm = trialog_sim::run(report.seed, &healthy).verdict == Verdict::Violated;
-            search.found = (!alarm).then_some(report);
+        let is_violated = |report: &Report| report.verdict == Verdict::Violated;
+        if is_violated(&report) && !is_violated(&healthy.run(report.seed, &options)) {
+            search.found = Some(report);
         }
         search.found.is_none()
     });
     search
-}
-
-/// Runs the healthy node over the seeds that the mutants saw; returns the line that replays each violation.
-fn healthy(nodes: usize, seen: &BTreeSet<u64>, args: &Args, jobs: usize) -> Vec<String> {
-    let options = Options {
-        duration_ms: args.duration.ms,
-        nodes,
-        ..Options::default()
-    };
-    let mut alarms = Vec::new();
-    for start in STARTS {
-        let of_start = seen.range(start..start.saturating_add(args.seeds));
-        let Some(last) = of_start.last() else {
-            continue;
-        };
-        pool::seeds(start, *last, jobs, &options, |timed| {
-            if timed.report.verdict == Verdict::Violated {
-                alarms.push(replay_line(timed.report.seed, &options));
-            }
-            true
-        });
-    }
-    alarms
 }
 
 /// What is said of one mutant.

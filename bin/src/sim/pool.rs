@@ -55,7 +55,7 @@ pub fn seeds(
     first: u64,
     last: u64,
     jobs: usize,
-    options: &Options,
+    run: impl Fn(u64) -> Timed + Sync,
     mut done: impl FnMut(Timed) -> bool,
 ) {
     let next = Mutex::new(Some(first));
@@ -64,13 +64,13 @@ pub fn seeds(
         let (sender, results) = mpsc::channel();
         for _ in 0..jobs.max(1) {
             let sender = sender.clone();
-            let (next, enough) = (&next, &enough);
+            let (next, enough, run) = (&next, &enough, &run);
             scope.spawn(move || {
                 while !enough.load(Ordering::Relaxed) {
                     let Some(seed) = take(next, last) else {
                         return;
                     };
-                    if sender.send(timed(seed, options)).is_err() {
+                    if sender.send(run(seed)).is_err() {
                         return;
                     }
                 }

@@ -52,6 +52,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         nodes: args.nodes,
         mutant: args.mutant,
         keep_log,
+        probes: false,
     })?;
     let report = trialog_sim::run(seed, &options);
     let story = story(&report, &options);

@@ -27,7 +27,7 @@ pub struct Args {
     /// Simulated time in which faults strike.
     #[arg(long, default_value = "60s")]
     duration: Span,
-    /// Nodes, each broker and voter: 1 or 3.
+    /// Nodes, 1 to 7. Of 1 or 3 each is broker and controller; otherwise the seed draws the roles.
     #[arg(long, default_value = "1", value_parser = super::nodes)]
     nodes: usize,
     /// One JSON object a seed on stdout.
@@ -66,7 +66,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut written = Ok(());
     let jobs = args.jobs.map_or_else(pool::cores, usize::from);
     let from = Instant::now();
-    pool::seeds(seeds.first, seeds.last, jobs, &options, |timed| {
+    let run = |seed| pool::timed(seed, &options);
+    pool::seeds(seeds.first, seeds.last, jobs, run, |timed| {
         let story = match fleet.violated < STORIES {
             true => story(&timed.report, &options),
             false => Vec::new(),
@@ -327,6 +328,7 @@ mod tests {
             faults: BTreeMap::from([("power_cut", 2)]),
             marks: BTreeMap::new(),
             mattered: 0,
+            reached: Vec::new(),
             live: true,
             verdict,
             violation,

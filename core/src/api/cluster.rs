@@ -320,7 +320,7 @@ impl Rooms {
         if missing.is_empty() || self.controller.is_busy() {
             return;
         }
-        let alone = self.config.voters().len() <= 1 && self.image.brokers.len() <= 1;
+        let alone = self.config.is_standalone() && self.image.brokers.len() <= 1;
         let create = metadata::auto_creation(&self.config, missing, alone);
         if !self.controller.is_active() {
             self.wanted = Some(create);

@@ -10,6 +10,7 @@ use super::{Api, Asked, Rooms, Waiting, millis};
 use crate::ids::RequestId;
 use crate::io::Cx;
 use crate::log::{ReadError, ReadId, Records};
+use crate::mutant::Mutant;
 use crate::quorum::Fetched;
 use crate::wire::fetch_response::{FetchableTopicResponse, PartitionData};
 use crate::wire::{
@@ -108,7 +109,7 @@ impl Api {
     /// What an answer says of an epoch must be on disk before it leaves.
     fn reply_saved<M: Message>(&mut self, rooms: &Rooms, cx: &mut Cx, asked: Asked, response: &M) {
         let answer = self.encode(cx, asked, asked.version, response);
-        if rooms.quorum.is_saving() {
+        if rooms.quorum.is_saving() && !cx.mutants.has(Mutant::VoteBeforeSaved) {
             self.unsaved.push((asked.id, answer));
         } else {
             self.connections.finish(asked.id, answer, cx.out);

@@ -10,6 +10,7 @@ pub mod listeners;
 pub mod log;
 mod offset_reset;
 pub mod properties;
+mod roles;
 pub mod table;
 pub mod unknown;
 pub mod zookeeper;
@@ -20,6 +21,7 @@ use std::fmt;
 pub use dynamic::{Dynamic, Level};
 pub use listeners::{Listener, SecurityProtocol, Voter};
 pub use log::{CompressionType, LogConfig, TimestampType};
+pub use roles::Roles;
 pub use table::{ConfigError, Value};
 
 /// The configuration of one node, checked.
@@ -32,6 +34,7 @@ pub struct Config {
     /// Worth telling the operator: unknown properties, combinations that Kafka warns of.
     notes: Vec<String>,
     node_id: i32,
+    roles: Roles,
     listeners: Vec<Listener>,
     advertised: Vec<Listener>,
     /// `controller.listener.names`: each request asks for them.
@@ -96,6 +99,7 @@ impl Config {
             notes: without_effect(&set),
             set,
             node_id: -1,
+            roles: Roles::default(),
             listeners: Vec::new(),
             advertised: Vec::new(),
             controller_listeners: Vec::new(),
@@ -215,6 +219,12 @@ impl Config {
         self.node_id
     }
 
+    /// `process.roles`.
+    #[must_use]
+    pub fn roles(&self) -> Roles {
+        self.roles
+    }
+
     /// `listeners`, in their order.
     #[must_use]
     pub fn listeners(&self) -> &[Listener] {
@@ -301,6 +311,7 @@ impl Config {
     fn resolve(&mut self) -> Result<(), ConfigError> {
         let at = |name: &'static str| move |message: String| ConfigError::new(name, message);
         self.node_id = i32::try_from(self.int("node.id")).unwrap_or(-1);
+        self.roles = Roles::of(self.list("process.roles"));
         self.controller_listeners = self.list("controller.listener.names").to_vec();
         let protocols = self.protocols()?;
         self.listeners = listeners::listeners(self.list("listeners"), &protocols, true)
@@ -397,14 +408,17 @@ impl Config {
             &|| "You must set `node.id` to the same value as `broker.id`.".to_owned(),
         );
         self.require_times_and_sizes(&mut require);
-        self.require_listeners(&mut require);
+        if self.roles.broker {
+            self.require_listeners(&mut require);
+        }
+        self.require_roles(&mut require);
         self.require_quorum(&mut require);
         self.require_available(&mut require);
         if self.int("broker.heartbeat.interval.ms") * 2 > self.int("broker.session.timeout.ms") {
             self.notes.push("broker.heartbeat.interval.ms should be at most half of broker.session.timeout.ms: a broker that is late loses its lease".to_owned());
         }
         const FACTOR: &str = "offsets.topic.replication.factor";
-        if self.voters.len() <= 1 && self.set.contains_key(FACTOR) && self.int(FACTOR) > 1 {
+        if self.is_standalone() && self.set.contains_key(FACTOR) && self.int(FACTOR) > 1 {
             let factor = self.int(FACTOR);
             self.notes.push(format!("{FACTOR}={factor}: consumer groups wait until {factor} brokers are registered; set it to 1 for a single node"));
         }
@@ -503,13 +517,6 @@ impl Config {
             .map(|listener| listener.name.as_str())
             .collect();
         let join = |names: &BTreeSet<&str>| names.iter().copied().collect::<Vec<_>>().join(",");
-        let controllers = self.list("controller.listener.names");
-        let missing = controllers
-            .iter()
-            .find(|name| !bound.contains(name.to_ascii_uppercase().as_str()));
-        require(missing.is_none(), "controller.listener.names", &|| {
-            "controller.listener.names must only contain values appearing in the 'listeners' configuration when running the KRaft controller role".to_owned()
-        });
         require(!advertised.is_empty(), "advertised.listeners", &|| {
             "There must be at least one broker advertised listener. Perhaps all listeners appear in controller.listener.names?".to_owned()
         });
@@ -562,7 +569,7 @@ impl Config {
         );
         let among = self.voters.iter().any(|voter| voter.id == self.node_id);
         require(
-            self.voters.is_empty() || among,
+            self.voters.is_empty() || among || !self.roles.controller,
             "controller.quorum.voters",
             &|| {
                 let ids: Vec<String> = self
@@ -581,20 +588,6 @@ impl Config {
 
     /// A property must not seem to protect, replicate or move data when nothing here does what it says.
     fn require_available(&self, require: &mut Require) {
-        let roles = self.list("process.roles");
-        require(roles.len() == 2, "process.roles", &|| {
-            format!(
-                "process.roles={}: in this release every node is both; set process.roles=broker,controller",
-                roles.join(",")
-            )
-        });
-        let node = self.node_id();
-        let is_voter = self.voters.is_empty() || self.voters.iter().any(|own| own.id == node);
-        require(is_voter, "controller.quorum.voters", &|| {
-            format!(
-                "controller.quorum.voters does not name node {node}: in this release every node is a controller, too; add it, with the port of its controller listener"
-            )
-        });
         for listener in &self.listeners {
             require(
                 listener.protocol == SecurityProtocol::Plaintext,

@@ -101,9 +101,10 @@ fn what_may_not_be_is_named() {
             &[("advertised.listeners", "PLAINTEXT://0.0.0.0:1")],
             "cannot use the nonroutable meta-address 0.0.0.0",
         ),
+        (&[("process.roles", "broker")], "which is no controller"),
         (
-            &[("process.roles", "broker")],
-            "set process.roles=broker,controller",
+            &[("process.roles", "controller")],
+            "the node serves no clients",
         ),
         (
             &[("process.roles", "broker,zoo")],

@@ -82,7 +82,7 @@ impl Controller {
             // When all brokers failed at once, each that returns would leave the ISR, and a dead one could stay as its last member. So a new
             // controller registers nobody again until every broker has contacted it, or the sessions of the missing ones have expired.
             self.spoke.insert(id);
-            let me = self.me.as_ref().map_or(id, |me| me.node_id.0);
+            let me = self.own_broker().unwrap_or(id);
             let others = self.image.brokers.iter();
             let mut others = others.filter(|(other, _)| **other != id && **other != me);
             if others.any(|(other, own)| !own.fenced && !self.spoke.contains(other)) {
@@ -186,6 +186,12 @@ impl Controller {
         }
     }
 
+    /// The broker in the process of this active controller, which needs no session.
+    pub(super) fn own_broker(&self) -> Option<i32> {
+        let me = self.me.as_ref().filter(|_| self.file.roles().broker);
+        me.map(|me| me.node_id.0)
+    }
+
     fn has_session(&self, id: i32, now: Instant) -> bool {
         let heard = self.sessions.get(&id);
         heard.is_some_and(|own| now.since(own.heard) < self.session_timeout())
@@ -198,18 +204,19 @@ impl Controller {
 
     /// Fences brokers that were not heard of for too long, all in one change. This node's own is alive.
     pub fn expire_sessions(&mut self, now: Instant) {
-        let Some(me) = self.me.as_ref().map(|me| me.node_id.0) else {
-            return;
-        };
-        if !self.jobs.is_empty() {
+        if !self.is_active() || !self.jobs.is_empty() {
             return;
         }
+        let me = self.own_broker();
         let unfenced = self
             .image
             .brokers
             .iter()
             .filter(|(_, broker)| !broker.fenced);
-        let others: Vec<i32> = unfenced.map(|(id, _)| *id).filter(|id| *id != me).collect();
+        let others: Vec<i32> = unfenced
+            .map(|(id, _)| *id)
+            .filter(|id| Some(*id) != me)
+            .collect();
         for id in &others {
             self.sessions.entry(*id).or_insert(Session::new(now));
         }
@@ -223,8 +230,9 @@ impl Controller {
     /// When a broker is fenced, if it is not heard of before.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Instant> {
-        let me = self.me.as_ref()?.node_id.0;
-        let unfenced = |id: &i32| self.image.is_unfenced(*id) && *id != me;
+        self.me.as_ref()?;
+        let me = self.own_broker();
+        let unfenced = |id: &i32| self.image.is_unfenced(*id) && Some(*id) != me;
         let heard = self.sessions.iter().filter(|(id, _)| unfenced(id));
         let first = heard.map(|(_, own)| own.heard).min()?;
         Some(first + self.session_timeout())

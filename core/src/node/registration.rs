@@ -37,8 +37,8 @@ impl Node {
         }
         let past = self.past(cx);
         let (online, offline) = (self.online_directories(), self.offline_directories());
+        let alone = self.is_only_node();
         let rooms = &mut self.rooms;
-        let alone = rooms.quorum.is_alone();
         let view = View {
             image: if here {
                 rooms.controller.image()

@@ -172,7 +172,7 @@ impl Followers {
     }
 
     /// Something has happened to the partition of `log`: its leader, its epoch, or whether it can be written.
-    pub fn review(&mut self, cx: &Cx, partitions: &Partitions, log: LogId) {
+    pub fn review(&mut self, cx: &mut Cx, partitions: &Partitions, log: LogId) {
         let wanted = partitions.of(log).and_then(|partition| {
             Some(Copy {
                 topic_id: partition.topic_id,
@@ -189,7 +189,9 @@ impl Followers {
         let known = self.copies.get(&log).copied();
         match (known, wanted) {
             (Some(known), Some(wanted))
-                if (known.leader, known.epoch) == (wanted.leader, wanted.epoch) => {}
+                if known.leader == wanted.leader
+                    && (known.epoch == wanted.epoch
+                        || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) => {}
             (_, Some(mut wanted)) => {
                 // What an earlier leader sent is still on its way to the disk: the new one is asked from behind it.
                 let busy = |known: &Copy| matches!(known.phase, Phase::Writing | Phase::Truncating);
@@ -527,10 +529,11 @@ impl Followers {
             let theirs = &told.diverging_epoch;
             let (ours, own) = store.epoch_end_offset(log, LeaderEpoch(theirs.epoch));
             let theirs = Offset(theirs.end_offset.max(0));
-            let same = if ours == LeaderEpoch::NONE || cx.mutants.has(Mutant::CutWithoutEpoch) {
-                theirs
-            } else {
-                theirs.min(own)
+            let same = match ours {
+                LeaderEpoch::NONE => theirs,
+                _ => cx
+                    .mutants
+                    .instead(Mutant::CutWithoutEpoch, theirs.min(own), || theirs),
             };
             if same >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
                 return self.rest(cx, log, PAUSE);

@@ -69,9 +69,15 @@ pub fn read(
 ) -> Result<Found, ErrorCode> {
     let partition = partitions.of(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let is_older = |epoch: &LeaderEpoch| {
+        ask.isolation == Isolation::LogEnd && *epoch < partition.assignment().leader_epoch
+    };
+    let epoch = ask
+        .current_epoch
+        .filter(|own| !(is_older(own) && cx.mutants.has(Mutant::ServeOlderEpoch)));
     match ask.any_replica {
-        true => partition.readable(ask.current_epoch)?,
-        false => partition.usable(ask.current_epoch)?,
+        true => partition.readable(epoch)?,
+        false => partition.usable(epoch)?,
     }
     let view = store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
     let (start, written) = (view.start, view.written);

@@ -88,6 +88,7 @@ impl Quorum {
 
     pub(super) fn follower_due(&self, following: &Following) -> Instant {
         let silent = following.heard_at + self.config.fetch_timeout;
+        let silent = silent.max(self.search.next_at);
         match following.fetching {
             Fetching::Due(at) if self.synced >= self.next && self.saving.is_none() => {
                 silent.min(at)
@@ -101,8 +102,11 @@ impl Quorum {
             return;
         };
         if cx.now.mono.since(following.heard_at) >= self.config.fetch_timeout {
-            cx.out.mark(Mark::LeaderLost);
-            return self.stand(cx, store, true);
+            if !self.is_observer() {
+                cx.out.mark(Mark::LeaderLost);
+                return self.stand(cx, store, true);
+            }
+            self.seek_leader(cx, store);
         }
         self.fetch_if_due(cx, store);
     }
@@ -125,24 +129,38 @@ impl Quorum {
         }
         following.fetching = Fetching::Asked;
         let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
+        let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
+        let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
+        let patience = self.config.request_timeout + wait;
+        let waiter = Asked::Fetch { epoch, from };
+        self.peers.ask(cx, leader, request, patience, waiter);
+    }
+
+    /// A Fetch from the end of this node's log.
+    pub(super) fn fetch_request<L: MetadataLog>(
+        &self,
+        store: &L,
+        max_wait_ms: i32,
+        max_bytes: i32,
+    ) -> FetchRequest {
         let partition = FetchPartition {
-            current_leader_epoch: epoch.0,
-            fetch_offset: from.0,
+            current_leader_epoch: self.state.epoch.0,
+            fetch_offset: self.next.0,
             last_fetched_epoch: self.last_written_epoch(store).0,
             log_start_offset: 0,
-            partition_max_bytes: FETCH_BYTES,
+            partition_max_bytes: max_bytes,
             replica_directory_id: self.directory_id,
             high_watermark: self.high_watermark.0,
             ..Default::default()
         };
-        let request = FetchRequest {
+        FetchRequest {
             cluster_id: store.cluster_id(),
             replica_state: ReplicaState {
                 replica_id: self.config.node_id.0,
                 ..Default::default()
             },
-            max_wait_ms: WAIT_MS,
-            max_bytes: FETCH_BYTES,
+            max_wait_ms,
+            max_bytes,
             session_epoch: -1,
             topics: vec![FetchTopic {
                 topic: Str::from_static(TOPIC),
@@ -151,11 +169,7 @@ impl Quorum {
                 ..Default::default()
             }],
             ..Default::default()
-        };
-        let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
-        let patience = self.config.request_timeout + wait;
-        let waiter = Asked::Fetch { epoch, from };
-        self.peers.ask(cx, leader, request, patience, waiter);
+        }
     }
 
     /// Takes what other voters answered.
@@ -184,7 +198,14 @@ impl Quorum {
             }
             Asked::Fetch { epoch, from: at } => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
+                if answer.is_none() && self.is_observer() {
+                    self.seek_leader(cx, store);
+                }
                 self.fetched(cx, store, (epoch, at), answer);
+            }
+            Asked::Leader => {
+                let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
+                self.on_leader_named(cx, store, from, answer);
             }
             Asked::Snapshot { epoch, position } => {
                 let answer = answer.and_then(|answer| answer.read::<FetchSnapshotRequest>());

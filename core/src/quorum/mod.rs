@@ -9,6 +9,7 @@ mod commits;
 mod copying;
 mod follower;
 mod leader;
+mod observer;
 pub mod records;
 mod serving;
 mod snapshots;
@@ -31,6 +32,7 @@ pub use store::MetadataLog;
 
 use follower::Following;
 use leader::Leading;
+use observer::Search;
 use snapshots::Snapshots;
 use voting::Campaign;
 
@@ -201,9 +203,10 @@ pub enum Asked {
     Fetch { epoch: LeaderEpoch, from: Offset },
     Snapshot { epoch: LeaderEpoch, position: i64 },
     EndEpoch,
+    Leader,
 }
 
-/// One voter of the metadata quorum.
+/// One voter or observer of the metadata quorum.
 ///
 /// Invariants: whatever leaves this node in an epoch, that epoch is in `quorum-state` on disk; no voter leads an epoch in two lives;
 /// `handed <= high_watermark <= next`.
@@ -227,6 +230,7 @@ pub struct Quorum {
     /// What leaves when it is on disk.
     held: Vec<(NodeId, Ask, Duration, Asked)>,
     peers: Peers<Asked>,
+    search: Search,
     kraft_version: i16,
     voters: Option<VotersRecord>,
     /// The voters are in the log, not only in the snapshot of the format.
@@ -282,6 +286,7 @@ impl Quorum {
             unsaved: false,
             held: Vec::new(),
             peers: Peers::new(Room::Quorum, client_id),
+            search: Search::default(),
             kraft_version: 0,
             voters: None,
             voters_in_log: false,
@@ -364,7 +369,7 @@ impl Quorum {
     /// Is this node the only voter?
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.config.static_voters.len() <= 1
+        self.config.static_voters.len() <= 1 && !self.is_observer()
     }
 
     /// The epoch that this node is in.

@@ -39,10 +39,10 @@ pub(super) struct Campaign {
 }
 
 impl Quorum {
-    /// One of several voters begins to take part.
+    /// An observer, or one of several voters, begins to take part.
     pub(super) fn take_part<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let me = self.config.node_id;
-        if self.kraft_version > 0 {
+        if self.kraft_version > 0 && !self.is_observer() {
             return self.fail("controller.quorum.voters names several voters, and the directory was formatted for a dynamic quorum: format it without --standalone".to_owned());
         }
         for (id, (host, port)) in &self.config.static_voters {
@@ -74,7 +74,10 @@ impl Quorum {
     /// Waits for a leader, and stands if none shows.
     pub(super) fn unattached(&mut self, cx: &mut Cx) {
         let wait = self.config.election_timeout;
-        let stands_at = cx.now.mono + wait + self.chance(cx, wait);
+        let stands_at = match self.is_observer() {
+            true => cx.now.mono,
+            false => cx.now.mono + wait + self.chance(cx, wait),
+        };
         self.become_role(Role::Unattached { stands_at });
     }
 
@@ -113,6 +116,7 @@ impl Quorum {
             return;
         }
         match &self.role {
+            Role::Unattached { .. } if self.is_observer() => self.seek_leader(cx, store),
             Role::Unattached { .. } => self.stand(cx, store, true),
             Role::Candidate(_) => self.defeated(cx, store),
             Role::Follower(_) => self.follower_wakes(cx, store),

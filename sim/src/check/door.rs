@@ -509,7 +509,7 @@ impl Judge {
     }
 
     /// Did something of the log in this directory rot?
-    fn is_worn(&self, dir: &str) -> bool {
+    pub(super) fn is_worn(&self, dir: &str) -> bool {
         matches!(self.about_dir(dir, None), About::Partition(tp, _) if self.is_rotten(tp))
     }
 }

@@ -43,6 +43,8 @@ pub enum Invariant {
     TimestampLookup,
     /// Leader epochs ascend along a log, and end where the next one begins.
     LeaderEpoch,
+    /// A node refuses what carries an outdated epoch, and a voter votes once an epoch.
+    Fencing,
     /// A partition has one owner in a group and generation.
     GroupOwner,
     /// The offsets that a group has committed do not go back.
@@ -87,6 +89,7 @@ impl Invariant {
             Invariant::Late => "late",
             Invariant::TimestampLookup => "timestamp-lookup",
             Invariant::LeaderEpoch => "leader-epoch",
+            Invariant::Fencing => "fencing",
             Invariant::GroupOwner => "group-owner",
             Invariant::CommittedOffset => "committed-offset",
             Invariant::GroupSkip => "group-skip",

@@ -19,6 +19,7 @@ use trialog_core::wire::{
 use super::image::{METADATA_LOG, segments};
 use super::{Invariant, Judge};
 use crate::disk::Disk;
+use crate::machine::machine_of;
 use crate::net::MachineId;
 
 /// The topic of the metadata log, for requests that name topics.
@@ -52,20 +53,22 @@ pub struct Quorum {
     known: BTreeMap<MachineId, i64>,
     /// The committed batches by their first offset, each as it was first seen.
     committed: BTreeMap<Offset, Stamp>,
+    /// So many machines, from the first on, have no vote.
+    observers: usize,
 }
 
-/// The machine of a node id; observers that are no node have none.
-fn machine_of(node: i32) -> Option<MachineId> {
-    usize::try_from(node).ok()?.checked_sub(1)
-}
-
-fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
+pub(super) fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
     let frame = parts.to_bytes().slice(LENGTH..);
     let answer = decode_response::<R>(frame, version).ok();
     answer.map(|(_, body)| body)
 }
 
 impl Quorum {
+    /// So many machines, from the first on, count for no majority.
+    pub fn set_observers(&mut self, observers: usize) {
+        self.observers = observers;
+    }
+
     /// A node is given a request of another one. Returns what it asks for.
     pub fn request_comes(
         &mut self,
@@ -223,14 +226,14 @@ impl Quorum {
         let Some((base, stamp)) = self.committed.last_key_value() else {
             return;
         };
-        let having = disks.iter().zip(&logs);
+        let having = disks.iter().zip(&logs).skip(self.observers);
+        let voters = having.len();
         let having = having.filter(|(disk, log)| has(disk, log, *base, stamp));
         let having = having.count();
-        if having * 2 <= disks.len() {
+        if having * 2 <= voters {
             let last = stamp.last;
             let message = format!(
-                "the metadata up to offset {last} was committed, and {having} of {} nodes have it",
-                disks.len()
+                "the metadata up to offset {last} was committed, and {having} of {voters} nodes have it"
             );
             judge.violate(Invariant::Lost, message);
         }

@@ -387,6 +387,10 @@ impl Admin {
             return Task::List;
         }
         let topic = lasting[cx.below(lasting.len() as u64, 10) as usize];
+        if cx.nodes > 1 && cx.below(2, 21) == 0 {
+            let least = ["1", "2", "3"][cx.below(3, 22) as usize];
+            return Task::Configure(topic, "min.insync.replicas", Some(least));
+        }
         // One whose effect the judge sees in every partition.
         if cx.below(2, 14) == 0 {
             let bytes = (cx.below(4, 15) > 0).then_some("5000");

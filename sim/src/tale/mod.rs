@@ -17,7 +17,7 @@ use trialog_core::wire::Parts;
 use crate::check::{About, Invariant, RecordId, Violation};
 use crate::client::{MILLISECOND, SECOND, group_name, topic_name};
 use crate::disk::Disk;
-use crate::net::ClientId;
+use crate::net::{ClientId, MachineId};
 
 use log::Shape;
 use wire::{Asked, Said};
@@ -62,8 +62,8 @@ enum Kind {
     Read,
     /// Who owns a partition of a group.
     Gift,
-    /// What happened to the log since [`Tale::base`].
-    Log,
+    /// What happened to the log of a machine since [`Tale::base`].
+    Log(MachineId),
     /// What happened to the file that is wrong.
     File,
     /// Who leads the partition.
@@ -92,6 +92,8 @@ pub(crate) struct Who {
     pub(crate) client: Option<ClientId>,
     /// Its name.
     pub(crate) name: String,
+    /// The machine that it asked.
+    pub(crate) machine: MachineId,
 }
 
 #[derive(Debug)]
@@ -109,8 +111,8 @@ pub(crate) struct Tale {
     dir: String,
     told: Vec<Told>,
     waiting: BTreeMap<ConnId, VecDeque<Waiting>>,
-    /// The log now, and when the last line about it began.
-    shape: Shape,
+    /// The log on each machine now, and when the last line about it began.
+    shapes: Vec<Shape>,
     base: Shape,
     leader_epoch: Option<i32>,
     recent: VecDeque<Told>,
@@ -128,13 +130,13 @@ fn offsets(from: i64, end: i64) -> String {
 
 impl Tale {
     /// Nothing has happened yet. `dir`: the directory of the log that has what the violation is about.
-    pub(crate) fn new(violation: &Violation, dir: String) -> Tale {
+    pub(crate) fn new(violation: &Violation, dir: String, machines: usize) -> Tale {
         Tale {
             violation: violation.clone(),
             dir,
             told: Vec::new(),
             waiting: BTreeMap::new(),
-            shape: Shape::default(),
+            shapes: vec![Shape::default(); machines],
             base: Shape::default(),
             leader_epoch: None,
             recent: VecDeque::new(),
@@ -232,18 +234,19 @@ impl Tale {
         }
     }
 
-    /// A connection is over (`None`: all of them): what waits there is not answered any more.
+    /// Some connections to machines are over: what waits there is not answered any more.
     pub(crate) fn closed(
         &mut self,
         at: u64,
-        conn: Option<ConnId>,
+        is_over: impl Fn(ConnId, MachineId) -> bool,
         names: impl Fn(Uuid) -> Option<String>,
     ) {
-        let mut over = std::mem::take(&mut self.waiting);
-        if let Some(conn) = conn {
-            self.waiting = over;
-            over = self.waiting.remove_entry(&conn).into_iter().collect();
-        }
+        let over = self.waiting.extract_if(.., |conn, waiting| {
+            waiting
+                .front()
+                .is_none_or(|first| is_over(*conn, first.who.machine))
+        });
+        let over: Vec<_> = over.collect();
         for (conn, waiting) in over {
             for next in waiting {
                 let said = next.asked.told(None, &names);
@@ -257,7 +260,7 @@ impl Tale {
             if !self.concerns(conn, of, &said) {
                 continue;
             }
-            let Who { client, name } = &of.who;
+            let Who { client, name, .. } = &of.who;
             let mut who = name.clone();
             if let Some(client) = client {
                 self.names.insert(*client, name.clone());
@@ -321,7 +324,7 @@ impl Tale {
     }
 
     /// What the node says about itself.
-    pub(crate) fn event(&mut self, at: u64, event: &Event) {
+    pub(crate) fn event(&mut self, at: u64, machine: MachineId, event: &Event) {
         let is_own = |log: &String| *log == self.dir;
         let text = match event {
             Event::Ready { .. } => "the node has started and serves its clients".to_owned(),
@@ -354,7 +357,22 @@ impl Tale {
             }
             _ => return,
         };
-        self.tell(at, Weight::Turn, text);
+        self.tell(at, Weight::Turn, self.on(machine, text));
+    }
+
+    /// In a cluster, a line names the node that it is about.
+    fn on(&self, machine: MachineId, text: String) -> String {
+        match self.shapes.len() {
+            1 => text,
+            _ => format!("node {}: {text}", machine + 1),
+        }
+    }
+
+    /// The metadata of a cluster has a new leader, ISR or ELR for the partition of `dir`.
+    pub(crate) fn assigned(&mut self, at: u64, dir: &str, state: &str) {
+        if dir == self.dir {
+            self.tell(at, Weight::Turn, format!("{dir} is {state}"));
+        }
     }
 
     /// A fault strikes, or something else that the world does.
@@ -389,29 +407,31 @@ impl Tale {
     }
 
     /// Looks at the log. `fault`: one has just struck the disk.
-    pub(crate) fn looks(&mut self, at: u64, disk: &Disk, fault: bool) {
-        let Some(shape) = Shape::of(disk, &self.dir).filter(|shape| fault || *shape != self.shape)
+    pub(crate) fn looks(&mut self, at: u64, machine: MachineId, disk: &Disk, fault: bool) {
+        let Some(shape) =
+            Shape::of(disk, &self.dir).filter(|shape| fault || *shape != self.shapes[machine])
         else {
             return;
         };
-        let before = std::mem::replace(&mut self.shape, shape);
-        self.looks_beside(at, &before);
+        let before = std::mem::replace(&mut self.shapes[machine], shape);
+        self.looks_beside(at, machine, &before);
+        let place = self.on(machine, self.dir.clone());
         let last = self.told.last_mut();
         if fault {
             let dir = &self.dir;
             if let Some(last) = last.filter(|last| last.weight == Weight::Fault) {
-                last.text += &format!("; {dir} loses {}", self.shape.lost(&before));
+                last.text += &format!("; {dir} loses {}", self.shapes[machine].lost(&before));
             }
             return;
         }
-        let goes_on = last.filter(|last| last.kind == Kind::Log);
+        let goes_on = last.filter(|last| last.kind == Kind::Log(machine));
         if goes_on.is_none() {
             self.base = before;
         }
-        let Some(news) = self.shape.since(&self.base) else {
+        let Some(news) = self.shapes[machine].since(&self.base) else {
             return;
         };
-        let text = format!("{}: {news}", self.dir);
+        let text = format!("{place}: {news}");
         match goes_on {
             Some(last) => (last.at, last.text) = (at, text),
             None => self.push(Told {
@@ -422,24 +442,24 @@ impl Tale {
                     _ => Weight::Answer,
                 },
                 text,
-                kind: Kind::Log,
+                kind: Kind::Log(machine),
                 ..Told::default()
             }),
         }
     }
 
     /// Looks at the file beside the log that turned out to be wrong.
-    fn looks_beside(&mut self, at: u64, before: &Shape) {
+    fn looks_beside(&mut self, at: u64, machine: MachineId, before: &Shape) {
         let name = match self.violation.about {
             _ if self.violation.invariant != Invariant::Derived => return,
             About::Partition(_, Some([base, _])) => format!("{base:020}"),
             _ => "leader-epoch-checkpoint".to_owned(),
         };
-        if let Some(news) = self.shape.beside(before, &name) {
+        if let Some(news) = self.shapes[machine].beside(before, &name) {
             self.push(Told {
                 at,
                 weight: Weight::Promise,
-                text: format!("{}: {news}", self.dir),
+                text: self.on(machine, format!("{}: {news}", self.dir)),
                 kind: Kind::File,
                 ..Told::default()
             });

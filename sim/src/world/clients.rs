@@ -1,6 +1,6 @@
 //! The network and the clients on it: what arrives where, and what clients do then.
 
-use trialog_core::ids::ConnId;
+use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::Input;
 
 use super::{Event, World};
@@ -33,7 +33,11 @@ impl World {
             let input = match input {
                 ToNode::Opened(conn, listener, peer) => Input::Opened {
                     conn,
-                    listener,
+                    // A node without the broker role has no listener for clients before its own.
+                    listener: match machine < self.brokers {
+                        true => listener,
+                        false => ListenerId(0),
+                    },
                     peer,
                 },
                 ToNode::Connected(token, conn) => Input::Connected { token, conn },
@@ -70,7 +74,7 @@ impl World {
             now: self.now,
             wall_ms: EPOCH_MS + i64::try_from(self.now / MILLISECOND).unwrap_or(i64::MAX),
             me: client,
-            nodes: self.machines.len(),
+            nodes: self.brokers,
             line: Line::First,
             choices: &mut self.choices,
             judge: &mut self.judge,
@@ -165,7 +169,7 @@ impl World {
     /// The machine of the node that a client goes to, or of any.
     fn door(&mut self, client: ClientId, node: Option<i32>) -> MachineId {
         let known = node.and_then(|node| usize::try_from(node).ok()?.checked_sub(1));
-        match known.filter(|machine| *machine < self.machines.len()) {
+        match known.filter(|machine| *machine < self.brokers) {
             Some(machine) => self.doors[client] = machine,
             None => return self.next_door(client),
         }
@@ -174,7 +178,7 @@ impl World {
 
     /// The machine that a client connects to: any at first, and another one whenever the connection was lost or the machine did not answer.
     pub(super) fn next_door(&mut self, client: ClientId) -> MachineId {
-        let many = self.machines.len() as u64;
+        let many = self.brokers as u64;
         let others = self
             .choices
             .below(many - 1, Subsystem::Client, DOOR | client as u64);

@@ -4,7 +4,7 @@ use trialog_core::ids::{NodeId, PartitionIndex};
 
 use super::node::{newest, sight};
 use super::{Event, Stage, World};
-use crate::check::{About, Checks, Invariant, derived};
+use crate::check::{About, Checks, Invariant, derived, replicas};
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::faults::{Fault, Swarm};
@@ -149,7 +149,8 @@ impl World {
         }
         // A cluster serves clients while one of its nodes does not.
         let resting = self.clients.iter().all(|client| client.rests(&self.judge))
-            && (!self.is_cluster || self.machines.iter().all(Machine::serves));
+            && (!self.is_cluster || self.machines.iter().all(Machine::serves))
+            && self.under_replicated().is_none();
         match self.stage {
             Stage::Safety | Stage::Calm { .. } | Stage::Over => {}
             Stage::Drain { .. } if resting => self.read_everything(),
@@ -169,6 +170,9 @@ impl World {
                         .map(|client| format!("{} ({})", client.name(), client.waits_for()));
                     let down = self.machines.iter().position(|machine| !machine.serves());
                     let who = who.or(down.map(|machine| format!("node {}", machine + 1)));
+                    let who = who.or(self
+                        .under_replicated()
+                        .map(|dir| format!("the replication of {dir}")));
                     self.judge.violate_of(
                         late.map_or(About::Node, About::Client),
                         Invariant::Progress,
@@ -182,6 +186,12 @@ impl World {
                 self.schedule(self.now + 20 * MILLISECOND, Event::Look);
             }
         }
+    }
+
+    /// A partition of a cluster with a replica that should be in sync by the end, and is not.
+    fn under_replicated(&self) -> Option<String> {
+        let image = newest(&self.machines).filter(|_| self.is_cluster)?;
+        replicas::under_replicated(image, &self.judge)
     }
 
     /// Partitions that lack a leader or replicas by the newest metadata, for whoever looks for what a client waits for.

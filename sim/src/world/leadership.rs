@@ -12,9 +12,6 @@ pub(super) type Told = BTreeMap<(String, i32), String>;
 impl World {
     /// Some node serves from `image`, the newest one so far.
     pub(super) fn tell_leadership(&mut self, image: &Image) {
-        if self.log.is_none() {
-            return;
-        }
         let mut now = Told::new();
         for topic in image.topics.iter() {
             for (index, own) in &topic.partitions {
@@ -33,6 +30,9 @@ impl World {
         for (key, line) in &now {
             if self.leadership.get(key) != Some(line) {
                 let (topic, index) = key;
+                if let Some(tale) = &mut self.tale {
+                    tale.assigned(self.now, &format!("{topic}-{index}"), line);
+                }
                 self.note(|| format!("METADATA {topic}-{index}: {line}"));
             }
         }

@@ -1,12 +1,14 @@
 //! Faults between machines: links that carry nothing, or late, and power cuts that strike several machines at once.
 
 use trialog_core::ids::ConnId;
+use trialog_core::wire::{AlterPartitionRequest, ApiKey, Message, Parts, Reader, RequestHeader};
 
-use super::{Event, World};
+use super::{Event, Stage, World};
+use crate::check::About;
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::faults::Fault;
-use crate::machine::Target;
+use crate::machine::{Target, machine_of};
 use crate::net::{MachineId, Outcome, Party, Way};
 
 /// What is between two nodes has forgotten a connection of theirs until this time: for as long as faults strike.
@@ -21,9 +23,9 @@ impl World {
             1 => (vec![(other, machine)], "from"),
             _ => (vec![(machine, other), (other, machine)], "to and from"),
         };
-        self.note_of(machine, || {
+        self.fault_of(machine, About::Node, || {
             let (other, ms) = (other + 1, lasting / MILLISECOND);
-            format!("FAULT nothing passes {word} node {other} for {ms} ms")
+            format!("nothing passes {word} node {other} for {ms} ms")
         });
         self.clog(&ways, lasting);
         self.count(Fault::LinkClog.name());
@@ -31,9 +33,9 @@ impl World {
 
     /// Nothing passes between a machine and all others.
     pub(super) fn isolate(&mut self, machine: MachineId, lasting: u64) {
-        self.note_of(machine, || {
+        self.fault_of(machine, About::Node, || {
             let ms = lasting / MILLISECOND;
-            format!("FAULT cut off from all other nodes for {ms} ms")
+            format!("cut off from all other nodes for {ms} ms")
         });
         let others = (0..self.machines.len()).filter(|other| *other != machine);
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
@@ -54,10 +56,10 @@ impl World {
         let other = self.another(machine);
         let doublings = self.choices.below(8, Subsystem::FaultShape, 401);
         let longer = (2 * MILLISECOND) << doublings;
-        self.note_of(machine, || {
+        self.fault_of(machine, About::Node, || {
             let (other, ms) = (other + 1, lasting / MILLISECOND);
             let longer = longer / MILLISECOND;
-            format!("FAULT {longer} ms more to and from node {other} for {ms} ms")
+            format!("{longer} ms more to and from node {other} for {ms} ms")
         });
         let until = self.now + lasting;
         self.net.slow(way(machine, other), until, longer);
@@ -115,9 +117,9 @@ impl World {
             0 => (leader, follower),
             _ => (follower, leader),
         };
-        self.note_of(late, || {
+        self.fault_of(late, About::Node, || {
             let other = other + 1;
-            format!("FAULT only node {other} hears the news, too, and this one syncs late")
+            format!("only node {other} hears the news, too, and this one syncs late")
         });
         self.clog(&ways, SECOND);
         let machine = &mut self.machines[late];
@@ -134,6 +136,50 @@ impl World {
         self.schedule(at, Event::Death(late, Fault::PowerCut));
         self.schedule(at, Event::Fault(other, Fault::Isolation));
         self.count(Fault::WorstMajority.name());
+    }
+
+    /// A node sends a request. If it expands an ISR and the plan waits for that, the link to the controller clogs and the joining broker restarts.
+    pub(super) fn delay_expansion(&mut self, leader: MachineId, request: &Parts) {
+        if !self.delays_expansion || self.stage != Stage::Safety {
+            return;
+        }
+        let Some([controller, joiner]) = self.expansion(leader, request) else {
+            return;
+        };
+        self.delays_expansion = false;
+        let lasting = self
+            .choices
+            .between(SECOND, 5 * SECOND, Subsystem::FaultShape, 408);
+        self.fault_of(leader, About::Node, || {
+            let (joiner, ms) = (joiner + 1, lasting / MILLISECOND);
+            format!("its request to add node {joiner} to an ISR is {ms} ms late")
+        });
+        self.clog(&[(leader, controller)], lasting);
+        let restart = match self.choices.below(2, Subsystem::FaultShape, 409) {
+            0 => Event::Fault(joiner, Fault::CleanRestart),
+            _ => Event::Death(joiner, Fault::ProcessCrash),
+        };
+        self.schedule(self.now, restart);
+        self.count(Fault::LateExpansion.name());
+    }
+
+    /// The machines of the active controller and of a joining broker, if `request` expands an ISR.
+    fn expansion(&self, leader: MachineId, request: &Parts) -> Option<[MachineId; 2]> {
+        let mut reader = Reader::new(request.to_bytes().slice(size_of::<u32>()..));
+        let header = RequestHeader::decode(&mut reader).ok();
+        let header = header.filter(|header| header.api == ApiKey::AlterPartition)?;
+        let request = AlterPartitionRequest::decode(&mut reader, header.version).ok()?;
+        let node = self.machines[leader].node()?;
+        let controller = node.quorum().leader()?.0;
+        let topic = request.topics.first()?;
+        let asked = topic.partitions.first()?;
+        let known = node
+            .image()
+            .topics
+            .partition(topic.topic_id, asked.partition_index)?;
+        let mut members = asked.new_isr_with_epochs.iter().map(|own| own.broker_id);
+        let joiner = members.find(|id| !known.isr.contains(id) && *id != controller)?;
+        Some([machine_of(controller)?, machine_of(joiner)?])
     }
 
     fn cuts_off(&mut self, machines: [MachineId; 2], until: u64) {

@@ -21,10 +21,13 @@ use std::ops::Range;
 use trialog_core::ids::{ConnId, Offset};
 use trialog_core::io::{DiskError, Effects, Input, Token};
 use trialog_core::mark::Mark;
+use trialog_core::mutant::Mutant;
 use trialog_core::work::{self, Job};
 
 use crate::Options;
+use crate::check::fencing::Fencing;
 use crate::check::quorum::Quorum;
+use crate::check::replicas::Replicas;
 use crate::check::{Invariant, Judge, Tp, image, offsets_log, stored};
 use crate::choice::{Choices, Subsystem};
 use crate::client::{Client, MILLISECOND, SECOND, topic_name};
@@ -145,6 +148,11 @@ pub(crate) struct World {
     machines: Vec<Machine>,
     judge: Judge,
     quorum: Quorum,
+    replicas: Replicas,
+    compares_replicas: bool,
+    fencing: Fencing,
+    /// So many machines, from the first on, are brokers.
+    brokers: usize,
     /// Do the nodes vote in one quorum?
     is_cluster: bool,
     /// How far the newest image of the metadata went that any node served from.
@@ -165,6 +173,8 @@ pub(crate) struct World {
     ambush: Option<ambush::Ambush>,
     /// The next change of the metadata will be heard of by too few.
     undermines: bool,
+    /// The next request to expand an ISR will reach the controller late.
+    delays_expansion: bool,
     /// Kinds of change that the disk was asked for, each with the kind of file.
     operations: BTreeMap<u64, (&'static str, String)>,
 }
@@ -172,13 +182,15 @@ pub(crate) struct World {
 impl World {
     /// The world of `seed` before anything has happened.
     pub(crate) fn new(seed: u64, options: &Options) -> World {
-        World::of_voters(seed, options, |_| 0..options.nodes)
+        let (brokers, voters) = Swarm::roles(&mut Choices::new(seed), options.nodes);
+        World::of_voters(seed, options, brokers, |_| voters.clone())
     }
 
-    /// As [`World::new`], where each node votes with those that `voters` names for its machine.
+    /// As [`World::new`], where the first machines are the `brokers`, and each node votes with those that `voters` names for its machine.
     fn of_voters(
         seed: u64,
         options: &Options,
+        brokers: usize,
         voters: impl Fn(MachineId) -> Range<MachineId>,
     ) -> World {
         let mut choices = Choices::new(seed);
@@ -188,7 +200,7 @@ impl World {
         let mut judge = Judge::new();
         let duration = options.duration_ms * MILLISECOND;
         let swarm = Swarm::draw(&mut choices, &mut own, duration);
-        let workload = Workload::draw(&mut choices, &mut judge, &swarm, options.nodes);
+        let workload = Workload::draw(&mut choices, &mut judge, &swarm, brokers);
         let links = (0..workload.clients.len() as u64)
             .map(|client| Swarm::link(&mut choices, client))
             .collect();
@@ -205,6 +217,7 @@ impl World {
                 place,
                 names: &names,
                 voters: voters(place),
+                is_broker: place < brokers,
             };
             Machine::new(
                 &seat,
@@ -226,7 +239,13 @@ impl World {
         }
         let clients = workload.clients;
         let mut world = World::assemble(choices, judge, machines, net, clients, options.keep_log);
-        world.is_cluster = voters(0).len() > 1;
+        world.is_cluster = options.nodes > 1 && voters(0) == voters(1);
+        world.brokers = brokers;
+        world.compares_replicas = true;
+        world.quorum.set_observers(voters(0).start);
+        if options.probes {
+            world.machines.iter_mut().for_each(Machine::probe);
+        }
         for machine in 0..world.machines.len() {
             for (name, value) in world.machines[machine].properties().clone() {
                 world.note_of(machine, || format!("{name}={value}"));
@@ -262,7 +281,11 @@ impl World {
             conns: vec![[None; 2]; clients.len()],
             doors: vec![0; clients.len()],
             clients,
+            brokers: machines.len(),
             machines,
+            replicas: Replicas::default(),
+            compares_replicas: false,
+            fencing: Fencing::default(),
             judge,
             quorum: Quorum::default(),
             is_cluster: false,
@@ -278,6 +301,7 @@ impl World {
             restarts: true,
             ambush: None,
             undermines: false,
+            delays_expansion: false,
             operations: BTreeMap::new(),
         };
         for machine in 0..world.machines.len() {
@@ -312,6 +336,8 @@ impl World {
             let (name, message) = (violation.invariant.name(), violation.message.clone());
             self.note(|| format!("VIOLATED {name}: {message}"));
         }
+        let mutants = || self.machines.iter().map(Machine::mutants);
+        let is_reached = |mutant: &Mutant| mutants().any(|own| own.has_reached(*mutant));
         let mut report = Report {
             seed,
             hash: self.roll.value(),
@@ -320,7 +346,8 @@ impl World {
             simulated_ms: self.now / MILLISECOND,
             faults: self.faults,
             marks: self.marks,
-            mattered: self.machines.iter().map(Machine::mattered).sum(),
+            mattered: mutants().map(|own| own.mattered()).sum(),
+            reached: Mutant::ALL.into_iter().filter(is_reached).collect(),
             live: self.stage == Stage::Over,
             verdict: Verdict::Violated,
             violation,
@@ -491,6 +518,7 @@ impl World {
             let disks = self.machines.iter().map(|machine| &machine.disk);
             let disks: Vec<_> = disks.collect();
             self.quorum.audit(&disks, &mut self.judge);
+            self.fencing.audit(&self.machines, &mut self.judge);
         }
     }
 

@@ -45,7 +45,11 @@ impl World {
                     self.judge
                         .request_comes(machine, *conn, frame, node.image());
                 }
-                (Talk::AnswersNode, _) => {
+                (Talk::AnswersNode, node) => {
+                    if let Some(node) = node {
+                        self.fencing
+                            .request_comes((machine, node), *conn, frame, &mut self.judge);
+                    }
                     let api = self.quorum.request_comes(*conn, frame, &mut self.judge);
                     if api == Some(ApiKey::Envelope) {
                         self.leave_worst_majority(machine);
@@ -73,7 +77,13 @@ impl World {
                 let known = node.map_or(Offset(-1), |node| node.image().offset);
                 if let Some(node) = node.filter(|_| self.is_cluster && known > self.newest) {
                     self.judge.metadata_is(node.image());
-                    if self.log.is_some() {
+                    self.fencing.metadata_is(node.image(), &mut self.judge);
+                    // Scripts may ask for unclean elections, which lose committed records.
+                    if self.compares_replicas {
+                        self.replicas
+                            .metadata_is(node.image(), &self.machines, &mut self.judge);
+                    }
+                    if self.log.is_some() || self.tale.is_some() {
                         let image = node.image().clone();
                         self.tell_leadership(&image);
                     }
@@ -82,6 +92,11 @@ impl World {
                 if self.is_cluster {
                     let everywhere = everywhere(&self.machines);
                     self.judge.metadata_spreads(self.newest, everywhere);
+                    self.replicas
+                        .stepped(machine, &self.machines, &mut self.judge);
+                    if let Some(node) = self.machines[machine].node() {
+                        self.fencing.stepped(node, &mut self.judge);
+                    }
                 }
                 self.schedule_wakeup(machine);
                 self.spring(machine);
@@ -105,8 +120,8 @@ impl World {
         {
             self.machines[machine].disk.give_up(root);
         }
-        self.tale_of_event(event);
-        self.note(|| format!("   {event:?}"));
+        self.tale_of_event(machine, event);
+        self.note_of(machine, || format!("   {event:?}"));
     }
 
     pub(super) fn schedule_wakeup(&mut self, machine: MachineId) {
@@ -150,10 +165,12 @@ impl World {
             let line = brief::effect(&effect);
             self.note_of(machine, || format!("-> {line}"));
         }
-        if let Effect::Send { conn, parts } = &effect
-            && talk(*conn) == Talk::AnswersClient
-        {
-            self.tale_of_answer(machine, *conn, parts);
+        if let Effect::Send { conn, parts } = &effect {
+            match talk(*conn) {
+                Talk::AnswersClient => self.tale_of_answer(machine, *conn, parts),
+                Talk::Asks => self.delay_expansion(machine, parts),
+                Talk::AnswersNode => {}
+            }
         }
         let mut out = Outcome::default();
         let (now, choices) = (self.now, &mut self.choices);
@@ -181,6 +198,9 @@ impl World {
                     (Talk::AnswersNode, _) => {
                         self.quorum
                             .answer_leaves(machine, conn, &parts, &mut self.judge);
+                        let of = (machine, &self.machines[machine].disk);
+                        self.fencing
+                            .answer_leaves(of, conn, &parts, &mut self.judge);
                     }
                     (Talk::AnswersClient | Talk::Asks, _) => {}
                 }

@@ -40,7 +40,9 @@ impl World {
             let machines = self.machines.iter().enumerate();
             machines.filter(move |(other, _)| *other != machine)
         };
-        let all_serve = others().all(|(_, other)| other.serves() && !other.hurt && !other.stopping);
+        let is_only_voter = others().all(|(_, other)| !other.roles().controller);
+        let all_serve = !is_only_voter
+            && others().all(|(_, other)| other.serves() && !other.hurt && !other.stopping);
         let disks: Vec<_> = others().map(|(_, other)| &other.disk).collect();
         let Some(image) = newest(&self.machines).filter(|_| all_serve) else {
             return false;

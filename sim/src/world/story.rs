@@ -59,6 +59,7 @@ impl World {
                 place,
                 names: &names,
                 voters: 0..nodes,
+                is_broker: true,
             };
             Machine::new(
                 &seat,

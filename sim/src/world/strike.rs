@@ -139,6 +139,7 @@ impl World {
             Fault::Isolation => self.isolate(machine, lasting),
             Fault::PowerCuts => self.cut_powers(machine),
             Fault::WorstMajority => self.undermines = true,
+            Fault::LateExpansion => self.delays_expansion = true,
             Fault::DisksReplaced => {
                 struck.new_disks = NEW_DISKS_WITHIN;
                 self.die(machine, Fault::PowerCut);

@@ -26,7 +26,7 @@ impl World {
         self.follow(violation);
         self.go();
         if let Some(tale) = &mut self.tale {
-            tale.closed(self.now, None, names(self.machines[0].node()));
+            tale.closed(self.now, |_, _| true, names(self.machines[0].node()));
         }
         self.tale.map_or_else(Vec::new, |tale| tale.lines())
     }
@@ -46,7 +46,7 @@ impl World {
             // What happens to a client is in no log.
             About::Client(_) | About::Conn(_) => String::new(),
         };
-        self.tale = Some(Box::new(Tale::new(violation, dir)));
+        self.tale = Some(Box::new(Tale::new(violation, dir, self.machines.len())));
     }
 
     /// The node is given something.
@@ -60,18 +60,31 @@ impl World {
                 let client = self.client_of(*conn);
                 let name = client.map(|client| self.clients[client].name());
                 let name = name.unwrap_or_else(|| "a client that has gone".to_owned());
-                tale.asked(self.now, *conn, Who { client, name }, frame);
+                tale.asked(
+                    self.now,
+                    *conn,
+                    Who {
+                        client,
+                        name,
+                        machine,
+                    },
+                    frame,
+                );
             }
             Input::Closed { conn, .. } => {
-                tale.closed(self.now, Some(*conn), names(self.machines[machine].node()));
+                tale.closed(
+                    self.now,
+                    |own, _| own == *conn,
+                    names(self.machines[machine].node()),
+                );
             }
             Input::Disk { .. } => {
-                tale.looks(self.now, &self.machines[machine].disk, false);
+                tale.looks(self.now, machine, &self.machines[machine].disk, false);
                 let epoch = tale.partition().and_then(|(topic, index)| {
                     let topics = &self.machines[machine].node()?.image().topics;
                     Some(topics.partition(topics.id(&topic)?, index)?.leader_epoch.0)
                 });
-                if let Some(epoch) = epoch {
+                if let Some(epoch) = epoch.filter(|_| !self.is_cluster) {
                     tale.led(self.now, epoch);
                 }
             }
@@ -96,9 +109,9 @@ impl World {
     }
 
     /// The node says something about itself.
-    pub(super) fn tale_of_event(&mut self, event: &NodeEvent) {
+    pub(super) fn tale_of_event(&mut self, machine: MachineId, event: &NodeEvent) {
         if let Some(tale) = &mut self.tale {
-            tale.event(self.now, event);
+            tale.event(self.now, machine, event);
         }
     }
 
@@ -131,8 +144,12 @@ impl World {
     /// The process is over: nobody answers what waits, and the disk may have lost something.
     pub(super) fn tale_of_end(&mut self, machine: MachineId) {
         if let Some(tale) = &mut self.tale {
-            tale.looks(self.now, &self.machines[machine].disk, true);
-            tale.closed(self.now, None, names(self.machines[machine].node()));
+            tale.looks(self.now, machine, &self.machines[machine].disk, true);
+            tale.closed(
+                self.now,
+                |_, at| at == machine,
+                names(self.machines[machine].node()),
+            );
         }
     }
 }

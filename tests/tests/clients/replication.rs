@@ -5,12 +5,14 @@
 mod told;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use trialog_tests::broker::full_or_smoke;
+use trialog_tests::broker::{binary, finish, full_or_smoke};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, NODES, until};
+use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
 
@@ -50,6 +52,24 @@ struct Clients {
 }
 
 impl Clients {
+    /// Creates the topic, and waits until the clients use it.
+    fn start(cluster: &Cluster, home: &Path, protocol: &str) -> Clients {
+        let bootstrap = cluster.bootstraps().join(",");
+        let count = PARTITIONS.to_string();
+        topic_command(
+            &bootstrap,
+            &["--create", "--topic", "t", "--partitions", &count],
+        );
+        let member = |name| Member::start(&bootstrap, home, name, protocol);
+        let mut clients = Clients {
+            producer: Producer::start(&bootstrap, home),
+            members: vec![member("one"), member("another")],
+            group: Group::default(),
+        };
+        clients.go_on();
+        clients
+    }
+
     fn listen(&mut self) {
         self.producer.listen();
         for member in &mut self.members {
@@ -125,20 +145,7 @@ fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
     let mut links = Links::default();
     let mut cluster = Cluster::start_apart(&disk.path(), &mut links, &QUICK);
     note("the nodes are a cluster");
-    let bootstrap = cluster.bootstraps().join(",");
-    let count = PARTITIONS.to_string();
-    topic_command(
-        &bootstrap,
-        &["--create", "--topic", "t", "--partitions", &count],
-    );
-    note("the topic is there");
-    let member = |name| Member::start(&bootstrap, home.path(), name, protocol);
-    let mut clients = Clients {
-        producer: Producer::start(&bootstrap, home.path()),
-        members: vec![member("one"), member("another")],
-        group: Group::default(),
-    };
-    clients.go_on();
+    let mut clients = Clients::start(&cluster, home.path(), protocol);
     note("the clients work");
     for (at, strike) in strikes {
         match strike {
@@ -164,10 +171,14 @@ fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
     cluster.start_all();
     clients.go_on();
     note("they go on after the power cut");
-    clients.producer.stop();
-    until("every replica is in sync at the end", || is_whole(&cluster));
+    assert_nothing_is_lost(&cluster, clients);
+}
 
-    let found = everything(&cluster);
+fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
+    clients.producer.stop();
+    until("every replica is in sync at the end", || is_whole(cluster));
+
+    let found = everything(cluster);
     for (place, value) in &clients.producer.acknowledged {
         assert_eq!(found.get(place), Some(value), "{place:?}");
     }
@@ -187,7 +198,6 @@ fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
     }
     assert_eq!(clients.group.delivered, found);
     clients.group.assert_commits_were_kept();
-    note("all is there");
 }
 
 #[test]
@@ -199,4 +209,38 @@ fn clients_lose_nothing_whatever_strikes_the_nodes() {
     for protocol in full_or_smoke(&["classic", "consumer"][..], &["classic"]) {
         clients_go_on_whatever_strikes(protocol, &strikes);
     }
+}
+
+#[test]
+fn brokers_go_on_when_a_separate_controller_dies_with_one_of_them() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut cluster = Cluster::start_separate(3, &QUICK);
+    let mut clients = Clients::start(&cluster, home.path(), "consumer");
+    let mut status = Command::new(binary());
+    status.args([
+        "status",
+        "--json",
+        "--bootstrap-server",
+        &cluster.bootstraps()[0],
+    ]);
+    let (_, status, _) = finish(&mut status, PATIENCE);
+    let status: serde_json::Value = serde_json::from_str(&status).expect("an object");
+    for at in 0..NODES + 3 {
+        let node = &status["nodes"][at];
+        assert_eq!(node["is_broker"], at < NODES, "{status}");
+        assert_eq!(node["is_controller"], at >= NODES, "{status}");
+    }
+    let active = status["active_controller"].as_u64().expect("an id") as usize - 1;
+    cluster.kill(active);
+    cluster.kill(0);
+    clients.go_on();
+    cluster.restart(active);
+    cluster.restart(0);
+    until("every replica is in sync again", || is_whole(&cluster));
+    cluster.stop(1);
+    clients.go_on();
+    cluster.kill_all();
+    cluster.start_all();
+    clients.go_on();
+    assert_nothing_is_lost(&cluster, clients);
 }

@@ -43,6 +43,7 @@ impl World {
     ) -> Result<(World, String), String> {
         let names = machine::names(nodes);
         let seat = Seat {
+            is_broker: true,
             place: 0,
             names: &names,
             voters: 0..nodes,

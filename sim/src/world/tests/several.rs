@@ -15,7 +15,7 @@ fn apart(seed: u64, duration_ms: u64) -> World {
         keep_log: true,
         ..Options::default()
     };
-    let mut world = World::of_voters(seed, &options, |machine| machine..machine + 1);
+    let mut world = World::of_voters(seed, &options, 3, |machine| machine..machine + 1);
     for client in &mut world.clients {
         *client = Client::Caller(Caller::new());
     }
@@ -43,6 +43,7 @@ fn each_node_is_told_who_it_is_and_who_votes() {
         place: 1,
         names: &names,
         voters: 1..2,
+        is_broker: true,
     };
     let config = seat.config(&BTreeMap::new(), 1).expect("a quorum of one");
     let expected = [

@@ -1,0 +1,90 @@
+//! `process.roles`, and the listeners and voters that each role needs.
+
+use super::{Config, Require, SecurityProtocol};
+
+/// What a node is: a broker, a controller, or both.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Roles {
+    /// It holds partitions and serves clients.
+    pub broker: bool,
+    /// It is a voter of the metadata quorum. Any other node follows the metadata log as an observer.
+    pub controller: bool,
+}
+
+impl Roles {
+    pub(super) fn of(names: &[String]) -> Roles {
+        let has = |role: &str| names.iter().any(|name| name == role);
+        Roles {
+            broker: has("broker"),
+            controller: has("controller"),
+        }
+    }
+}
+
+impl Config {
+    /// Is this node a broker and the only controller, so that it needs no other node?
+    #[must_use]
+    pub fn is_standalone(&self) -> bool {
+        self.roles.broker && self.roles.controller && self.voters.len() <= 1
+    }
+
+    pub(super) fn require_roles(&self, require: &mut Require) {
+        const NAMES: &str = "controller.listener.names";
+        const VOTERS: &str = "controller.quorum.voters";
+        let Roles { broker, controller } = self.roles;
+        let is_bound = |name: &String| {
+            let mut listeners = self.listeners.iter();
+            listeners.any(|own| own.name.eq_ignore_ascii_case(name))
+        };
+        require(broker || controller, "process.roles", &|| {
+            "process.roles is empty: set it to broker, controller, or broker,controller".to_owned()
+        });
+        if controller {
+            require(self.list(NAMES).iter().all(is_bound), NAMES, &|| {
+                format!(
+                    "{NAMES} must only contain values appearing in the 'listeners' configuration when running the KRaft controller role"
+                )
+            });
+            let mut listeners = self.listeners.iter();
+            let only_own = listeners.all(|own| self.is_controller_listener(&own.name));
+            require(broker || only_own, "listeners", &|| {
+                format!(
+                    "process.roles=controller: the node serves no clients, so listeners may only have the listeners of {NAMES}"
+                )
+            });
+            return;
+        }
+        require(!self.list(NAMES).iter().any(is_bound), "listeners", &|| {
+            format!(
+                "process.roles=broker: only controllers open the listeners of {NAMES}; remove them from listeners"
+            )
+        });
+        let node = self.node_id;
+        require(
+            self.voters.iter().all(|own| own.id != node),
+            VOTERS,
+            &|| {
+                format!(
+                    "process.roles=broker: {VOTERS} names node {node}, which is no controller; give the broker another node.id"
+                )
+            },
+        );
+        require(!self.voters.is_empty(), VOTERS, &|| {
+            format!(
+                "process.roles=broker: this release finds the controllers by {VOTERS} alone; list each of them there as ID@HOST:PORT"
+            )
+        });
+        let protocols = self.protocols().unwrap_or_default();
+        let first = self.list(NAMES).first();
+        let protocol = first.and_then(|name| protocols.get(&name.to_ascii_uppercase()));
+        require(
+            protocol == Some(&SecurityProtocol::Plaintext),
+            NAMES,
+            &|| {
+                format!(
+                    "listener.security.protocol.map must map the first of {NAMES} to PLAINTEXT: this release has neither TLS nor SASL"
+                )
+            },
+        );
+    }
+}

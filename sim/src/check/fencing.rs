@@ -1,0 +1,328 @@
+//! Epochs and votes between nodes, judged when a response leaves.
+//!
+//! A node that accepts an outdated request loses records only after several more faults. So the judge notes on arrival what a node must refuse:
+//! a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or shuts down (KIP-903, KIP-841), a second candidate in
+//! one epoch. It also checks Raft's commit rule, check-quorum, and that an unclean start ends a broker's eligibility (KIP-966).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use trialog_core::ids::{ConnId, LeaderEpoch, Offset, PartitionIndex, Uuid};
+use trialog_core::metadata::Image;
+use trialog_core::node::Node;
+use trialog_core::quorum::{QuorumState, state_file};
+use trialog_core::wire::alter_partition_request::BrokerState;
+use trialog_core::wire::{
+    AlterPartitionRequest, ApiKey, BrokerRegistrationRequest, ErrorCode, FetchRequest,
+    FetchSnapshotRequest, Message, Parts, Reader, RequestHeader, VoteRequest,
+    response_correlation_id,
+};
+
+use super::image::METADATA_LOG;
+use super::quorum::answer;
+use super::{Invariant, Judge};
+use crate::client::SECOND;
+use crate::disk::Disk;
+use crate::machine::{Machine, machine_of};
+use crate::net::MachineId;
+
+/// A quorum leader that no majority fetches from resigns within so many nanoseconds: three fetch timeouts.
+const RESIGNS_WITHIN: u64 = 6 * SECOND;
+
+/// Partitions that a response must refuse, each with the reason.
+type Outdated = BTreeMap<(Uuid, i32), String>;
+
+#[derive(Clone, Debug)]
+enum Watched {
+    Fetch(Outdated),
+    AlterPartition(Outdated),
+    Vote { epoch: i32, candidate: i32 },
+}
+
+/// What nodes have asked and granted each other.
+#[derive(Clone, Debug, Default)]
+pub struct Fencing {
+    /// Requests and their versions, by connection and correlation id.
+    watched: BTreeMap<ConnId, BTreeMap<i32, (i16, Watched)>>,
+    /// Whom each voter voted for in each epoch.
+    votes: BTreeMap<(MachineId, i32), i32>,
+    /// When a node last got a fetch of the metadata from another one.
+    fetched: BTreeMap<(MachineId, MachineId), u64>,
+    /// When each epoch of the quorum was first led, and its leader's high watermark.
+    epochs: BTreeMap<LeaderEpoch, (u64, Offset)>,
+    /// Incarnations that asked to register without a previous broker epoch.
+    unclean: BTreeSet<Uuid>,
+    /// Incarnations that the metadata has shown.
+    registered: BTreeSet<Uuid>,
+}
+
+impl Fencing {
+    /// The node of `machine` is about to get a request of another node.
+    pub fn request_comes(
+        &mut self,
+        (machine, node): (MachineId, &Node),
+        conn: ConnId,
+        frame: &Bytes,
+        judge: &mut Judge,
+    ) {
+        let mut body = Reader::new(frame.clone());
+        if let Ok(header) = RequestHeader::decode(&mut body)
+            && let Some(watched) = self.watch((machine, node), &header, &mut body, judge)
+        {
+            let of_conn = self.watched.entry(conn).or_default();
+            of_conn.insert(header.correlation_id, (header.version, watched));
+        }
+    }
+
+    fn watch(
+        &mut self,
+        (machine, node): (MachineId, &Node),
+        header: &RequestHeader,
+        body: &mut Reader,
+        judge: &mut Judge,
+    ) -> Option<Watched> {
+        let version = header.version;
+        match header.api {
+            ApiKey::Fetch => {
+                let request = FetchRequest::decode(body, version).ok()?;
+                if request.topics.first()?.topic_id == Uuid::METADATA_TOPIC {
+                    let from = machine_of(request.replica_state.replica_id)?;
+                    self.fetched.insert((machine, from), judge.now);
+                }
+                let outdated = outdated_fetches(node, &request);
+                (!outdated.is_empty()).then_some(Watched::Fetch(outdated))
+            }
+            ApiKey::FetchSnapshot => {
+                let from = FetchSnapshotRequest::decode(body, version).ok()?.replica_id;
+                self.fetched.insert((machine, machine_of(from)?), judge.now);
+                None
+            }
+            ApiKey::AlterPartition => {
+                let request = AlterPartitionRequest::decode(body, version).ok()?;
+                Some(Watched::AlterPartition(outdated_members(
+                    node.image(),
+                    &request,
+                )))
+            }
+            ApiKey::Vote => {
+                let request = VoteRequest::decode(body, version).ok()?;
+                let asked = request
+                    .topics
+                    .first()?
+                    .partitions
+                    .first()
+                    .filter(|own| !own.pre_vote)?;
+                let (epoch, candidate) = (asked.replica_epoch, asked.replica_id);
+                self.votes(machine_of(candidate)?, epoch, candidate, judge);
+                Some(Watched::Vote { epoch, candidate })
+            }
+            ApiKey::BrokerRegistration => {
+                let request = BrokerRegistrationRequest::decode(body, version).ok()?;
+                match request.previous_broker_epoch {
+                    -1 => self.unclean.insert(request.incarnation_id),
+                    _ => self.unclean.remove(&request.incarnation_id),
+                };
+                None
+            }
+            _ => None,
+        }
+    }
+
+    fn votes(&mut self, voter: MachineId, epoch: i32, candidate: i32, judge: &mut Judge) {
+        let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
+        if first != candidate {
+            let message = format!(
+                "node {} voted for both {first} and {candidate} in epoch {epoch}",
+                voter + 1
+            );
+            judge.violate(Invariant::Fencing, message);
+        }
+    }
+
+    /// The node of `machine` responds to another node.
+    pub fn answer_leaves(
+        &mut self,
+        (machine, disk): (MachineId, &Disk),
+        conn: ConnId,
+        parts: &Parts,
+        judge: &mut Judge,
+    ) {
+        let of_conn = self.watched.get_mut(&conn).filter(|own| !own.is_empty());
+        let watched = of_conn.and_then(|own| {
+            let frame = parts.to_bytes().slice(size_of::<u32>()..);
+            own.remove(&response_correlation_id(&frame).ok()?)
+        });
+        let id = machine + 1;
+        let mut check = |outdated: &Outdated, partition, code| {
+            if let Some(why) = outdated.get(&partition).filter(|_| code == ErrorCode::NONE) {
+                judge.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
+            }
+        };
+        match watched {
+            None => {}
+            Some((version, Watched::Fetch(outdated))) => {
+                for topic in answer::<FetchRequest>(parts, version)
+                    .unwrap_or_default()
+                    .responses
+                {
+                    for told in topic.partitions {
+                        check(
+                            &outdated,
+                            (topic.topic_id, told.partition_index),
+                            told.error_code,
+                        );
+                    }
+                }
+            }
+            Some((version, Watched::AlterPartition(outdated))) => {
+                for topic in answer::<AlterPartitionRequest>(parts, version)
+                    .unwrap_or_default()
+                    .topics
+                {
+                    for told in topic.partitions {
+                        check(
+                            &outdated,
+                            (topic.topic_id, told.partition_index),
+                            told.error_code,
+                        );
+                    }
+                }
+            }
+            Some((version, Watched::Vote { epoch, candidate })) => {
+                let topics = answer::<VoteRequest>(parts, version)
+                    .unwrap_or_default()
+                    .topics;
+                if !topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .any(|told| told.vote_granted)
+                {
+                    return;
+                }
+                self.votes(machine, epoch, candidate, judge);
+                if !is_saved(disk, epoch, candidate) {
+                    let message = format!(
+                        "node {id} voted for {candidate} in epoch {epoch} before quorum-state was synced"
+                    );
+                    judge.violate(Invariant::Unsynced, message);
+                }
+            }
+        }
+    }
+
+    /// Some node serves from `image`, the newest one so far.
+    pub fn metadata_is(&mut self, image: &Image, judge: &mut Judge) {
+        for (id, broker) in &image.brokers {
+            let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
+            let mut partitions = image.topics.partitions_after(None);
+            if is_new
+                && self.unclean.contains(&broker.incarnation_id)
+                && partitions.any(|(.., own)| own.elr.contains(id))
+            {
+                let message =
+                    format!("broker {id} registered after an unclean start and is still in an ELR");
+                judge.violate(Invariant::Fencing, message);
+            }
+        }
+    }
+
+    /// A node has made a step. A quorum leader moves its high watermark only to a record of its own epoch (Raft, figure 8).
+    pub fn stepped(&mut self, node: &Node, judge: &mut Judge) {
+        let quorum = node.quorum();
+        let Some(log) = quorum.log().filter(|_| quorum.is_leading()) else {
+            return;
+        };
+        let (epoch, end) = (quorum.epoch(), quorum.high_watermark());
+        let (_, before) = self.epochs.entry(epoch).or_insert((judge.now, end));
+        if std::mem::replace(before, end) < end {
+            let last = node.store().epoch_at(log, Offset(end.0 - 1));
+            if last != epoch && last != LeaderEpoch::NONE {
+                let message = format!(
+                    "the leader of epoch {epoch} committed the metadata up to {end} by a record of epoch {last}"
+                );
+                judge.violate(Invariant::LeaderEpoch, message);
+            }
+        }
+    }
+
+    /// Has a quorum leader outlived its majority?
+    pub fn audit(&self, machines: &[Machine], judge: &mut Judge) {
+        let voters = (0..machines.len()).filter(|at| machines[*at].roles().controller);
+        let now = judge.now;
+        let is_recent = |at: &u64| at + RESIGNS_WITHIN > now;
+        for (at, machine) in machines.iter().enumerate() {
+            let quorum = machine
+                .node()
+                .map(Node::quorum)
+                .filter(|own| own.is_leading());
+            let Some((since, _)) = quorum.and_then(|own| self.epochs.get(&own.epoch())) else {
+                continue;
+            };
+            let follows = |voter: &MachineId| {
+                *voter == at || self.fetched.get(&(at, *voter)).is_some_and(is_recent)
+            };
+            let has_majority = 2 * voters.clone().filter(follows).count() > voters.clone().count();
+            if !has_majority && !is_recent(since.max(&machine.paused_until)) {
+                let message = format!(
+                    "node {} still leads the quorum, though no majority has fetched for {} s",
+                    at + 1,
+                    RESIGNS_WITHIN / SECOND
+                );
+                judge.violate(Invariant::Progress, message);
+            }
+        }
+    }
+}
+
+/// Would this vote, or a later epoch, survive a power cut?
+fn is_saved(disk: &Disk, epoch: i32, candidate: i32) -> bool {
+    let file = disk.lasting_in(0, METADATA_LOG, state_file::FILE_NAME);
+    let state = QuorumState::parse(&String::from_utf8_lossy(file.unwrap_or_default()));
+    state.is_ok_and(|state| {
+        state.epoch.0 > epoch || (state.epoch.0, state.voted.0) == (epoch, candidate)
+    })
+}
+
+fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
+    let mut outdated = Outdated::new();
+    for topic in &request.topics {
+        for asked in &topic.partitions {
+            let (index, theirs) = (asked.partition, asked.current_leader_epoch);
+            if let Some(own) = node
+                .partitions()
+                .find(topic.topic_id, PartitionIndex(index))
+                && theirs < own.assignment().leader_epoch.0
+            {
+                let ours = own.assignment().leader_epoch;
+                let why = format!(
+                    "in leader epoch {ours} a follower's fetch of {}-{index} with epoch {theirs}",
+                    own.topic
+                );
+                outdated.insert((topic.topic_id, index), why);
+            }
+        }
+    }
+    outdated
+}
+
+fn outdated_members(image: &Image, request: &AlterPartitionRequest) -> Outdated {
+    let is_over = |member: &&BrokerState| {
+        image.brokers.get(&member.broker_id).is_some_and(|known| {
+            (0..known.broker_epoch).contains(&member.broker_epoch)
+                || known.broker_epoch == member.broker_epoch && known.in_controlled_shutdown
+        })
+    };
+    let mut outdated = Outdated::new();
+    for topic in &request.topics {
+        for asked in &topic.partitions {
+            if let Some(member) = asked.new_isr_with_epochs.iter().find(is_over) {
+                let why = format!(
+                    "an ISR with broker {}, which had restarted or was shutting down",
+                    member.broker_id
+                );
+                outdated.insert((topic.topic_id, asked.partition_index), why);
+            }
+        }
+    }
+    outdated
+}

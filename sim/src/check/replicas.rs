@@ -1,0 +1,181 @@
+//! The replicas of each partition, compared with each other after every step.
+//!
+//! A client loses a record only if a replica that lacks it is elected, which takes further faults. These rules need none: every member of the ISR
+//! and ELR has synced all committed records, the logs agree below the high watermark, and no replica truncates below its own high watermark.
+//! Two logs agree at an offset if the leader epoch there is the same. Reads the nodes' state; [`stored`](super::stored) reads their disks.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+use trialog_core::log::LogView;
+use trialog_core::metadata::Image;
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+
+use super::{Invariant, Judge};
+use crate::machine::{Machine, machine_of};
+use crate::net::MachineId;
+
+type Key = (Uuid, PartitionIndex);
+
+/// What was last seen of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Seen {
+    life: u64,
+    high_watermark: Offset,
+    epoch: LeaderEpoch,
+}
+
+#[derive(Clone, Debug, Default)]
+struct History {
+    /// The leader epoch of each committed offset; NONE where the record was deleted before the judge saw it.
+    epochs: Vec<LeaderEpoch>,
+    /// ISR and ELR by the newest metadata.
+    electable: Vec<i32>,
+}
+
+/// What is committed in each partition.
+#[derive(Clone, Debug, Default)]
+pub struct Replicas {
+    histories: BTreeMap<Key, History>,
+    /// By machine and log.
+    seen: BTreeMap<MachineId, Vec<Option<Seen>>>,
+}
+
+fn violate(judge: &mut Judge, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
+    let dir = format!("{}-{}", of.topic, of.index);
+    let about = judge.about_dir(&dir, Some(end.0 - 1));
+    judge.violate_of(about, invariant, format!("{dir}: {what}"));
+}
+
+/// The log of a replica that is open and not being truncated.
+fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
+    let view = node.store().view(replica.log);
+    view.filter(|view| view.online && replica.is_open() && !replica.is_truncating())
+}
+
+impl History {
+    fn end(&self) -> Offset {
+        Offset(self.epochs.len() as i64)
+    }
+
+    /// Is the replica's last record below `end` the committed one?
+    fn agrees(&self, node: &Node, replica: &Partition, end: Offset) -> bool {
+        let last = Offset(end.0 - 1);
+        let committed = usize::try_from(last.0)
+            .ok()
+            .and_then(|at| self.epochs.get(at));
+        let own = node.store().epoch_at(replica.log, last);
+        committed.is_none_or(|epoch| own == *epoch || [own, *epoch].contains(&LeaderEpoch::NONE))
+    }
+
+    fn check_electable(&self, key: Key, machines: &[Machine], judge: &mut Judge) {
+        let end = self.end();
+        for id in &self.electable {
+            // A broker opens its replicas only after its registration, which ends a membership that it cannot vouch for.
+            if let Some(node) = machine_of(*id).and_then(|at| machines.get(at)?.node())
+                && let Some(replica) = node.partitions().find(key.0, key.1)
+                && let Some(view) = log(node, replica)
+                && (view.durable < end || !self.agrees(node, replica, end))
+            {
+                let what = format!(
+                    "node {id} is in the ISR or ELR and lacks records that are committed up to {end}; it has synced up to {}",
+                    view.durable
+                );
+                violate(judge, replica, end, Invariant::Lost, &what);
+            }
+        }
+    }
+}
+
+impl Replicas {
+    /// Some node serves from `image`, the newest one so far.
+    pub fn metadata_is(&mut self, image: &Image, machines: &[Machine], judge: &mut Judge) {
+        self.histories
+            .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
+        for (topic, index, partition) in image.topics.partitions_after(None) {
+            let key = (topic, PartitionIndex(index));
+            let history = self.histories.entry(key).or_default();
+            history.electable = [partition.isr.as_slice(), &partition.elr].concat();
+            history.check_electable(key, machines, judge);
+        }
+    }
+
+    /// The node of `machine` has made a step.
+    pub fn stepped(&mut self, machine: MachineId, machines: &[Machine], judge: &mut Judge) {
+        let Some(node) = machines[machine].node() else {
+            return;
+        };
+        let (id, life) = (machine + 1, machines[machine].life);
+        let seen = self.seen.entry(machine).or_default();
+        for replica in node.partitions().iter().filter(|own| own.is_open()) {
+            let (high_watermark, epoch) =
+                (replica.high_watermark(), replica.assignment().leader_epoch);
+            let now = Seen {
+                life,
+                high_watermark,
+                epoch,
+            };
+            let at = replica.log.0 as usize;
+            seen.resize(seen.len().max(at + 1), None);
+            let before = seen[at].replace(now).filter(|before| before.life == life);
+            if before == Some(now) {
+                continue;
+            }
+            let key = (replica.topic_id, replica.index);
+            let (Some(history), Some(view)) = (self.histories.get_mut(&key), log(node, replica))
+            else {
+                continue;
+            };
+            let mut fail =
+                |invariant, what: String| violate(judge, replica, high_watermark, invariant, &what);
+            // An empty replica steps back to the start of the batch in which its leader's log begins.
+            if let Some(before) = before.filter(|_| view.start < view.end)
+                && before.high_watermark > high_watermark
+            {
+                let before = before.high_watermark;
+                fail(
+                    Invariant::HighWatermarkRegressed,
+                    format!(
+                        "node {id} truncated to {high_watermark}, below its high watermark {before}"
+                    ),
+                );
+            }
+            if !history.agrees(node, replica, high_watermark.min(history.end())) {
+                fail(
+                    Invariant::InconsistentOffset,
+                    format!(
+                        "below its high watermark {high_watermark} node {id} has other records than the committed ones"
+                    ),
+                );
+            }
+            if replica.leads() {
+                if view.last_epoch != epoch {
+                    let last = view.last_epoch;
+                    fail(
+                        Invariant::LeaderEpoch,
+                        format!(
+                            "node {id} leads in epoch {epoch}, and the last epoch of its log is {last}"
+                        ),
+                    );
+                }
+                let new = (history.end().0..high_watermark.0).map(Offset);
+                history
+                    .epochs
+                    .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
+            }
+            history.check_electable(key, machines, judge);
+        }
+    }
+}
+
+/// A partition whose ISR lacks a replica, though none of its files has rotted.
+#[must_use]
+pub fn under_replicated(image: &Image, judge: &Judge) -> Option<String> {
+    image.topics.iter().find_map(|topic| {
+        let partitions = topic.partitions.iter();
+        let short = partitions.filter(|(_, own)| own.isr.len() < own.replicas.len());
+        let mut dirs = short.map(|(index, _)| format!("{}-{index}", topic.name));
+        dirs.find(|dir| !judge.is_worn(dir))
+    })
+}
