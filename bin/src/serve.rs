@@ -132,7 +132,8 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         roots.push((DirId(n), root));
     }
-    let disk = FileDisk::open(&roots).map_err(Failure::failed)?;
+    let descriptors = machine::descriptors(roots.len(), config.listeners().len());
+    let disk = FileDisk::open(&roots, descriptors.files).map_err(Failure::failed)?;
     let listens: Vec<Listen> = config
         .listeners()
         .iter()
@@ -166,7 +167,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         listeners,
         disk: Box::new(disk),
         stop: signals()?,
-        connections_max: machine::connections_max(),
+        connections_max: descriptors.connections,
         frame_memory_bytes,
         witness,
         ready: Some(ready),

@@ -53,6 +53,8 @@ pub enum Mail {
         stream: TcpStream,
         /// The peer's address and port.
         peer: String,
+        /// The listener may accept another connection when the driver drops this.
+        permit: tokio::sync::OwnedSemaphorePermit,
     },
     /// An outgoing connection is open, or could not be opened.
     Connected {

@@ -6,12 +6,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{self, Receiver, Sender, UnboundedSender};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use trialog_core::event::Event;
@@ -36,6 +37,8 @@ const MAIL_MAX: usize = 1024;
 const BATCH_MAX: usize = 256;
 /// After a halt, what was given to connections may take so long to leave.
 const FAREWELL: Duration = Duration::from_millis(500);
+/// A listener accepts at most so many connections that the loop has not counted yet, so that a crowd cannot take the descriptors of files.
+pub(crate) const ACCEPTED_MAX: usize = 16;
 /// A pause after a failed accept: most likely there is no free file descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -355,6 +358,7 @@ impl<M: Machine> Driver<M> {
                 listener,
                 stream,
                 peer,
+                permit: _,
             } => {
                 if self.conns.len() >= self.connections_max {
                     let limit = self.connections_max;
@@ -473,7 +477,13 @@ async fn accept(
     mail: Sender<Mail>,
     mut listened: watch::Receiver<()>,
 ) {
+    let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
     loop {
+        let permit = tokio::select! {
+            biased;
+            _ = listened.changed() => return,
+            Ok(permit) = Arc::clone(&permits).acquire_owned() => permit,
+        };
         let accepted = tokio::select! {
             biased;
             _ = listened.changed() => return,
@@ -486,6 +496,7 @@ async fn accept(
                     listener,
                     stream,
                     peer,
+                    permit,
                 };
                 if mail.send(accepted).await.is_err() {
                     return;
@@ -525,7 +536,6 @@ async fn connect(token: Token, host: String, port: u16, patience: Duration, mail
 mod tests {
     use super::*;
 
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::{Context, Poll};
 
@@ -659,6 +669,25 @@ mod tests {
             std::mem::forget(disk);
             let halt = Halt::Fatal("3 frames".into());
             assert_eq!(ended, Ended::Halted(halt));
+        });
+    }
+
+    #[test]
+    fn a_listener_leaves_a_crowd_in_the_backlog_until_the_loop_has_counted() {
+        run_on_tokio(async {
+            let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let to = socket.local_addr().expect("its address");
+            let connect = |_| std::net::TcpStream::connect(to).expect("it listens");
+            let _crowd: Vec<_> = (0..2 * ACCEPTED_MAX).map(connect).collect();
+            let (mail_in, mut mail) = mpsc::channel(MAIL_MAX);
+            let (_listening, listened) = watch::channel(());
+            tokio::spawn(accept(socket, ListenerId(0), mail_in, listened));
+            let mut all = 0;
+            while all < 2 * ACCEPTED_MAX {
+                let accepted = mail.recv_many(&mut Vec::new(), MAIL_MAX).await;
+                assert!((1..=ACCEPTED_MAX).contains(&accepted), "{accepted} at once");
+                all += accepted;
+            }
         });
     }
 

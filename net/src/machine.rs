@@ -1,5 +1,7 @@
 //! What the machine says of itself.
 
+use crate::driver::ACCEPTED_MAX;
+
 /// The kernel's boot id: it changes when the machine, and with it the page cache, was lost. Zero if it is unknown.
 #[must_use]
 pub fn boot_id() -> [u8; 16] {
@@ -15,17 +17,39 @@ fn parse_boot_id(text: &str) -> Option<[u8; 16]> {
         .map(u128::to_be_bytes)
 }
 
-/// How many connections fit beside the open files: as many, for each partition has two files open. Raises the limit of open files
-/// as far as it may.
+/// Descriptors that are neither in the cache nor counted as connections: standard streams, the runtime, a recording, and those that the
+/// disk's threads are using.
+const DESCRIPTORS_SPARE: usize = 32;
+
+/// How a node divides its limit of open files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Descriptors {
+    /// For the cache of open files.
+    pub files: usize,
+    /// For connections.
+    pub connections: usize,
+}
+
+/// Raises the limit of open files as far as the process may, and gives files and connections half of it each.
 #[must_use]
-pub fn connections_max() -> usize {
+pub fn descriptors(log_dirs: usize, listeners: usize) -> Descriptors {
+    // A log directory has its own descriptor and that of its lock.
+    let fixed = DESCRIPTORS_SPARE + 2 * log_dirs + (1 + ACCEPTED_MAX) * listeners;
+    let half = (raise_open_files().saturating_sub(fixed) / 2).max(8);
+    Descriptors {
+        files: half,
+        connections: half,
+    }
+}
+
+fn raise_open_files() -> usize {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // Without the privilege the old limit stays, and is read again.
     let _ = setrlimit(Resource::Nofile, limit);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files / 2).unwrap_or(usize::MAX)
+    usize::try_from(files).unwrap_or(usize::MAX)
 }
 
 /// Was this process told to outlive its terminal, as `nohup` tells it? Then SIGHUP asks it for nothing.

@@ -168,6 +168,7 @@ pub struct Setup {
     arguments: Vec<String>,
     features: Vec<String>,
     core: Option<usize>,
+    open_files: Option<u32>,
     measured: bool,
 }
 
@@ -220,6 +221,7 @@ impl Setup {
             arguments: Vec::new(),
             features: Vec::new(),
             core: None,
+            open_files: None,
             measured: false,
         }
     }
@@ -271,6 +273,12 @@ impl Setup {
     /// Formats with a feature at this level, as in metadata.version=25.
     pub fn with_feature(mut self, level: &str) -> Setup {
         self.features.push(level.to_owned());
+        self
+    }
+
+    /// Limits the files that the process may have open, as `ulimit -n` does.
+    pub fn with_open_files(mut self, limit: u32) -> Setup {
+        self.open_files = Some(limit);
         self
     }
 
@@ -355,14 +363,16 @@ impl Setup {
             Kind::Kafka => PathBuf::from("java"),
             Kind::Trialog => binary(),
         };
-        let mut command = match self.core {
-            Some(core) => {
-                let mut command = Command::new("taskset");
-                command.args(["-c", &core.to_string()]).arg(program);
-                command
-            }
-            None => Command::new(program),
-        };
+        let mut words: Vec<std::ffi::OsString> = Vec::new();
+        if let Some(core) = self.core {
+            words.extend(["taskset".into(), "-c".into(), core.to_string().into()]);
+        }
+        if let Some(limit) = self.open_files {
+            words.extend(["prlimit".into(), format!("--nofile={limit}").into()]);
+        }
+        words.push(program.into());
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         match self.kind {
             Kind::Kafka => {
                 command.args(match self.measured {

@@ -2,7 +2,8 @@
 //!
 //! What only touches the page cache (writes, reads of cached pages) happens where it stands: a hand-off to another core
 //! costs more than the copy. What can wait for a device goes to threads: one for directory entries, in order; one for
-//! reads of cold pages and large writes; some for syncs, which block nothing else. Paths are only used to open the roots.
+//! reads of cold pages and large writes; some for syncs, which block nothing else. An operation on a file whose
+//! descriptor the cache has closed goes to a thread, too.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,6 +21,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Token};
 
+use super::descriptors::{Cache, DIRECTORY, FILE, FILE_MODE, Handle, NEW};
 use super::lane::{Lane, Shared};
 use super::{Completion, Disk};
 
@@ -32,7 +34,6 @@ const SLICES_MAX: usize = 1024;
 /// Syncs of different files run side by side: the file system joins their journal commits and flushes.
 const SYNC_THREADS: usize = 4;
 
-const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 const DIR_MODE: Mode = Mode::from_raw_mode(0o755);
 
 /// A log directory that cannot be used.
@@ -67,8 +68,8 @@ impl std::error::Error for OpenError {}
 
 /// The files of some log directories.
 pub struct FileDisk {
-    dirs: HashMap<DirId, Arc<OwnedFd>>,
-    files: HashMap<FileId, Arc<OwnedFd>>,
+    dirs: HashMap<DirId, Arc<Handle>>,
+    files: HashMap<FileId, Arc<Handle>>,
     entries: Lane<Task>,
     bulk: Lane<Task>,
     syncs: Lane<Task>,
@@ -87,21 +88,21 @@ struct Task {
 }
 
 enum What {
-    MakeDir(Arc<OwnedFd>, Name, DirId),
-    OpenDir(Arc<OwnedFd>, Name, DirId),
-    RemoveDir(Arc<OwnedFd>, Name),
-    List(Arc<OwnedFd>, Option<Name>, u32),
-    Create(Arc<OwnedFd>, Name, FileId),
-    Open(Arc<OwnedFd>, Name, FileId),
-    Close(Arc<OwnedFd>),
-    Rename(Arc<OwnedFd>, Name, Name),
-    Unlink(Arc<OwnedFd>, Name),
-    SyncDir(Arc<OwnedFd>),
-    Truncate(Arc<OwnedFd>, u64),
-    Allocate(Arc<OwnedFd>, u64),
-    Read(Arc<OwnedFd>, u64, u32),
+    MakeDir(Arc<Handle>, Name, DirId),
+    OpenDir(Arc<Handle>, Name, DirId),
+    RemoveDir(Arc<Handle>, Name),
+    List(Arc<Handle>, Option<Name>, u32),
+    Create(Arc<Handle>, Name, FileId),
+    Open(Arc<Handle>, Name, FileId),
+    Close(Arc<Handle>),
+    Rename(Arc<Handle>, Name, Name),
+    Unlink(Arc<Handle>, Name),
+    SyncDir(Arc<Handle>),
+    Truncate(Arc<Handle>, u64),
+    Allocate(Arc<Handle>, u64),
+    Read(Arc<Handle>, u64, u32),
     Write(Box<WriteGroup>),
-    SyncFile(Arc<OwnedFd>, Arc<SyncRound>),
+    SyncFile(Arc<Handle>, Arc<SyncRound>),
 }
 
 /// Files that one [`DiskOp::Sync`] names: the last to finish answers for all.
@@ -113,13 +114,13 @@ struct SyncRound {
 /// What a task brought.
 enum Outcome {
     Plain(Completion),
-    File(Token, FileId, OwnedFd, u64),
-    Dir(Token, DirId, OwnedFd),
+    File(Token, FileId, Arc<Handle>, u64),
+    Dir(Token, DirId, Arc<Handle>),
 }
 
 /// Writes to one file whose ranges follow each other.
 struct WriteGroup {
-    file: Arc<OwnedFd>,
+    file: Arc<Handle>,
     id: FileId,
     at: u64,
     len: usize,
@@ -129,18 +130,19 @@ struct WriteGroup {
 
 impl FileDisk {
     /// Opens and locks the log directories. One that cannot be opened is as one whose device failed: every operation in it fails, and
-    /// the core decides whether the node can go on without it.
+    /// the core decides whether the node can go on without it. The disk caches up to `descriptors_max` descriptors.
     ///
     /// # Errors
     /// If none of them can be opened, another process uses one, or the threads do not start.
-    pub fn open(roots: &[(DirId, PathBuf)]) -> Result<FileDisk, OpenError> {
+    pub fn open(roots: &[(DirId, PathBuf)], descriptors_max: usize) -> Result<FileDisk, OpenError> {
+        let cache = Cache::new(descriptors_max);
         let mut dirs = HashMap::new();
         let mut locks = Vec::new();
         let mut failed = Vec::new();
         for (id, path) in roots {
             match open_and_lock(path) {
                 Ok((dir, locked)) => {
-                    dirs.insert(*id, Arc::new(dir));
+                    dirs.insert(*id, Handle::root(&cache, dir));
                     locks.push(locked);
                 }
                 Err(error @ OpenError::Directory(..)) => failed.push(error),
@@ -181,11 +183,11 @@ impl FileDisk {
         })
     }
 
-    fn dir(&self, id: DirId) -> Result<Arc<OwnedFd>, DiskError> {
+    fn dir(&self, id: DirId) -> Result<Arc<Handle>, DiskError> {
         self.dirs.get(&id).cloned().ok_or(DiskError::Failed)
     }
 
-    fn file(&self, id: FileId) -> Result<Arc<OwnedFd>, DiskError> {
+    fn file(&self, id: FileId) -> Result<Arc<Handle>, DiskError> {
         self.files.get(&id).cloned().ok_or(DiskError::Failed)
     }
 
@@ -277,10 +279,11 @@ impl FileDisk {
     }
 
     /// Reads without waiting for a device; `None` if that cannot be done here.
-    fn read_cached(&mut self, file: &OwnedFd, at: u64, len: u32) -> Option<Bytes> {
+    fn read_cached(&mut self, file: &Handle, at: u64, len: u32) -> Option<Bytes> {
         if !self.nowait || len > INLINE_READ_BYTES {
             return None;
         }
+        let file = &file.cached()?;
         let size = rustix::fs::fstat(file).ok()?.st_size;
         let left = u64::try_from(size).ok()?.saturating_sub(at);
         let mut buffer = vec![0; usize::try_from(left.min(u64::from(len))).ok()?];
@@ -313,12 +316,14 @@ impl Disk for FileDisk {
         self.entries.shared().push(plan.entries);
         self.bulk.shared().push(plan.bulk);
         for group in plan.writes {
-            if group.len > INLINE_WRITE_BYTES {
+            if group.len <= INLINE_WRITE_BYTES
+                && let Some(descriptor) = group.file.cached()
+            {
+                group.write(Ok(descriptor), |completion| done.push(completion));
+            } else {
                 let token = group.members[0].0;
                 let what = What::Write(Box::new(group));
                 self.bulk.shared().push([Task { token, what }]);
-            } else {
-                group.write(|completion| done.push(completion));
             }
         }
         done.append(&mut plan.done);
@@ -331,7 +336,7 @@ impl Disk for FileDisk {
             done.push(match outcome {
                 Outcome::Plain(completion) => completion,
                 Outcome::File(token, id, file, len) => {
-                    self.files.insert(id, Arc::new(file));
+                    self.files.insert(id, file);
                     let opened = if len == u64::MAX {
                         DiskDone::Done
                     } else {
@@ -340,7 +345,7 @@ impl Disk for FileDisk {
                     (token, Ok(opened))
                 }
                 Outcome::Dir(token, id, dir) => {
-                    self.dirs.insert(id, Arc::new(dir));
+                    self.dirs.insert(id, dir);
                     (token, Ok(DiskDone::Done))
                 }
             });
@@ -366,7 +371,7 @@ impl Plan {
         &mut self,
         token: Token,
         id: FileId,
-        file: Arc<OwnedFd>,
+        file: Arc<Handle>,
         at: u64,
         data: &trialog_core::io::Parts,
     ) {
@@ -394,8 +399,12 @@ impl Plan {
 
 impl WriteGroup {
     /// Writes it all and answers each member: those that are in the file whole before an error are written.
-    fn write(self, mut answer: impl FnMut(Completion)) {
-        let (written, error) = write_all(&self.file, &self.slices, self.at);
+    fn write(self, descriptor: Result<Arc<OwnedFd>, Errno>, mut answer: impl FnMut(Completion)) {
+        let write = |file: &OwnedFd| write_all(file, &self.slices, self.at);
+        let (written, error) = match descriptor {
+            Ok(descriptor) => self.file.change(&descriptor, write),
+            Err(errno) => (0, Some(error(errno))),
+        };
         let mut end = 0;
         for (token, len) in self.members {
             end += len;
@@ -443,9 +452,12 @@ fn work_off(tasks: Vec<Task>, tell: &UnboundedSender<Outcome>, onward: Option<&A
     for Task { token, what } in tasks {
         match (what, onward) {
             (what @ What::SyncDir(_), Some(onward)) => onward.push([Task { token, what }]),
-            (What::Write(group), _) => group.write(|completion| say(Outcome::Plain(completion))),
+            (What::Write(group), _) => {
+                let descriptor = group.file.descriptor();
+                group.write(descriptor, |completion| say(Outcome::Plain(completion)));
+            }
             (What::SyncFile(file, round), _) => {
-                if retry_on_intr(|| rustix::fs::fdatasync(&file)).is_err() {
+                if file.sync().is_err() {
                     round.failed.store(true, Ordering::Relaxed);
                 }
                 if round.left.fetch_sub(1, Ordering::AcqRel) == 1 {
@@ -470,29 +482,29 @@ fn carry_out(token: Token, what: What) -> Result<Outcome, Errno> {
     let done = |done| Ok(Outcome::Plain((token, Ok(done))));
     match what {
         What::MakeDir(parent, name, id) => {
-            rustix::fs::mkdirat(&parent, name.as_str(), DIR_MODE)?;
-            let opened = open_dir(&parent, &name).inspect_err(|_| {
+            let descriptor = parent.descriptor()?;
+            rustix::fs::mkdirat(&descriptor, name.as_str(), DIR_MODE)?;
+            let opened = parent.open(name.clone(), DIRECTORY).inspect_err(|_| {
                 // A failure means that nothing was done: it may be tried again.
-                _ = rustix::fs::unlinkat(&parent, name.as_str(), AtFlags::REMOVEDIR);
+                _ = rustix::fs::unlinkat(&descriptor, name.as_str(), AtFlags::REMOVEDIR);
             });
             Ok(Outcome::Dir(token, id, opened?))
         }
-        What::OpenDir(parent, name, id) => Ok(Outcome::Dir(token, id, open_dir(&parent, &name)?)),
+        What::OpenDir(parent, name, id) => {
+            Ok(Outcome::Dir(token, id, parent.open(name, DIRECTORY)?))
+        }
         What::RemoveDir(parent, name) => {
-            rustix::fs::unlinkat(&parent, name.as_str(), AtFlags::REMOVEDIR)?;
+            parent.unlink(&name, AtFlags::REMOVEDIR)?;
             done(DiskDone::Done)
         }
-        What::List(dir, after, limit) => done(list(&dir, after.as_ref(), limit)?),
+        What::List(dir, after, limit) => done(list(&*dir.descriptor()?, after.as_ref(), limit)?),
         What::Create(dir, name, id) => {
-            let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-            let file = retry_on_intr(|| rustix::fs::openat(&dir, name.as_str(), flags, FILE_MODE))?;
+            let file = dir.open(name, FILE | NEW)?;
             Ok(Outcome::File(token, id, file, u64::MAX))
         }
         What::Open(dir, name, id) => {
-            let flags = OFlags::RDWR | OFlags::CLOEXEC;
-            let file =
-                retry_on_intr(|| rustix::fs::openat(&dir, name.as_str(), flags, Mode::empty()))?;
-            let len = rustix::fs::fstat(&file)?.st_size;
+            let file = dir.open(name, FILE)?;
+            let len = rustix::fs::fstat(file.descriptor()?)?.st_size;
             let len = u64::try_from(len).map_err(|_| Errno::IO)?;
             Ok(Outcome::File(token, id, file, len))
         }
@@ -501,29 +513,31 @@ fn carry_out(token: Token, what: What) -> Result<Outcome, Errno> {
             done(DiskDone::Done)
         }
         What::Rename(dir, from, to) => {
-            rustix::fs::renameat(&dir, from.as_str(), &dir, to.as_str())?;
+            dir.rename(&from, to)?;
             done(DiskDone::Done)
         }
         What::Unlink(dir, name) => {
-            rustix::fs::unlinkat(&dir, name.as_str(), AtFlags::empty())?;
+            dir.unlink(&name, AtFlags::empty())?;
             done(DiskDone::Done)
         }
         What::SyncDir(dir) => {
+            let dir = dir.descriptor()?;
             retry_on_intr(|| rustix::fs::fsync(&dir))?;
             done(DiskDone::Synced)
         }
         What::Truncate(file, len) => {
-            retry_on_intr(|| rustix::fs::ftruncate(&file, len))?;
+            let truncate = |file: &OwnedFd| retry_on_intr(|| rustix::fs::ftruncate(file, len));
+            file.change(&*file.descriptor()?, truncate)?;
             done(DiskDone::Done)
         }
         What::Allocate(file, len) => {
-            match rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, len) {
+            match rustix::fs::fallocate(file.descriptor()?, FallocateFlags::KEEP_SIZE, 0, len) {
                 Err(errno @ (Errno::NOSPC | Errno::DQUOT)) => Err(errno),
                 // A hint: a file system without it is as good.
                 Ok(()) | Err(_) => done(DiskDone::Done),
             }
         }
-        What::Read(file, at, len) => done(DiskDone::Read(read(&file, at, len)?)),
+        What::Read(file, at, len) => done(DiskDone::Read(read(&*file.descriptor()?, at, len)?)),
         What::Write(_) | What::SyncFile(..) => {
             unreachable!("answered where the lane's tasks are told apart")
         }
@@ -531,16 +545,10 @@ fn carry_out(token: Token, what: What) -> Result<Outcome, Errno> {
 }
 
 fn open_and_lock(path: &Path) -> Result<(OwnedFd, OwnedFd), OpenError> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let opened = rustix::fs::open(path, flags, Mode::empty());
+    let opened = rustix::fs::open(path, DIRECTORY, Mode::empty());
     let dir = opened.map_err(|errno| OpenError::Directory(path.into(), errno.into()))?;
     let locked = lock(&dir, path)?;
     Ok((dir, locked))
-}
-
-fn open_dir(parent: &OwnedFd, name: &Name) -> Result<OwnedFd, Errno> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    rustix::fs::openat(parent, name.as_str(), flags, Mode::empty())
 }
 
 /// Takes Kafka's lock on a log directory: a POSIX lock on `.lock`, so that either broker keeps the other out.

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Token};
 
+mod descriptors;
 pub mod files;
 mod lane;
 pub mod memory;

@@ -14,6 +14,8 @@ use super::files::{FileDisk, OpenError};
 use super::{Completion, Disk};
 
 const ROOT: DirId = DirId(0);
+/// The size of the cache of descriptors.
+const CACHED: usize = 2;
 
 /// A disk and the tokens of what it has in flight.
 struct Bench {
@@ -23,7 +25,7 @@ struct Bench {
 
 impl Bench {
     fn over(roots: &[(DirId, PathBuf)]) -> Bench {
-        let disk = FileDisk::open(roots).expect("a directory opens");
+        let disk = FileDisk::open(roots, CACHED).expect("a directory opens");
         Bench { disk, tokens: 0 }
     }
 
@@ -73,6 +75,18 @@ impl Bench {
             Ok(DiskDone::Done)
         );
         file
+    }
+
+    /// Opens so many other files that the cache closes every descriptor that it may.
+    async fn crowd_out(&mut self) {
+        for _ in 0..=CACHED {
+            let id = 1000 + u64::from(self.tokens);
+            self.create(ROOT, &format!("other-{id}"), id).await;
+        }
+    }
+
+    async fn must(&mut self, op: DiskOp) {
+        self.one(op).await.expect("it succeeds");
     }
 
     async fn names(&mut self, dir: DirId) -> Vec<String> {
@@ -203,7 +217,7 @@ async fn a_directory_that_cannot_be_opened_fails_alone() {
     let file = home.path().join("file");
     std::fs::write(&file, "").expect("written");
     let (good, bad) = ((ROOT, home.path().into()), (DirId(1), file));
-    let none = FileDisk::open(std::slice::from_ref(&bad));
+    let none = FileDisk::open(std::slice::from_ref(&bad), CACHED);
     assert!(matches!(none, Err(OpenError::Directory(..))));
     let mut bench = Bench::over(&[good, bad]);
     let list = |dir| DiskOp::List {
@@ -220,12 +234,12 @@ async fn a_directory_that_cannot_be_opened_fails_alone() {
 fn a_directory_that_is_in_use_is_refused() {
     const DIRECTORY: &str = "TRIALOG_TEST_LOCKED_DIRECTORY";
     if let Some(path) = std::env::var_os(DIRECTORY) {
-        let refused = FileDisk::open(&[(ROOT, path.into())]);
+        let refused = FileDisk::open(&[(ROOT, path.into())], CACHED);
         assert!(matches!(refused, Err(OpenError::Locked(_))));
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let _held = FileDisk::open(&[(ROOT, dir.path().into())]).expect("free");
+    let _held = FileDisk::open(&[(ROOT, dir.path().into())], CACHED).expect("free");
     let me = std::env::current_exe().expect("the test itself");
     let status = std::process::Command::new(me)
         .args([
@@ -236,4 +250,129 @@ fn a_directory_that_is_in_use_is_refused() {
         .status()
         .expect("it runs");
     assert!(status.success());
+}
+
+/// How many descriptors this process has below `dir`.
+fn descriptors_below(dir: &std::path::Path) -> usize {
+    let dir = dir.canonicalize().expect("it exists");
+    let all = std::fs::read_dir("/proc/self/fd").expect("a listing");
+    let targets = all.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    targets.filter(|target| target.starts_with(&dir)).count()
+}
+
+#[tokio::test]
+async fn many_open_files_share_a_few_descriptors() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut files = Vec::new();
+    for id in 0..60 {
+        files.push(bench.create(ROOT, &id.to_string(), id).await);
+    }
+    // The threads open files by path while their names change.
+    let ops = files.iter().flat_map(|&file| {
+        let (from, to) = (name(&file.0.to_string()), name(&format!("{}.new", file.0)));
+        [
+            write(file, 0, &[&file.0.to_be_bytes()]),
+            DiskOp::Rename {
+                dir: ROOT,
+                from,
+                to,
+            },
+        ]
+    });
+    let results = bench.all(ops.collect()).await;
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    bench
+        .must(DiskOp::Sync {
+            root: ROOT,
+            files: files.clone(),
+        })
+        .await;
+    for file in files {
+        assert_eq!(
+            bench.one(read(file, 0, 9)).await,
+            bytes(&file.0.to_be_bytes())
+        );
+    }
+    let open = descriptors_below(home.path());
+    assert!((CACHED..=16).contains(&open), "{open} descriptors");
+}
+
+#[tokio::test]
+async fn an_id_without_a_descriptor_keeps_its_file_when_names_change() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let dir = DirId(1);
+    bench
+        .must(DiskOp::MakeDir {
+            parent: ROOT,
+            name: name("t-0"),
+            dir,
+        })
+        .await;
+    let files = [(1, "renamed"), (2, "replaced"), (3, "unlinked")];
+    for (id, text) in files {
+        let file = bench.create(dir, text, id).await;
+        bench.must(write(file, 0, &[text.as_bytes()])).await;
+    }
+    let rename = |dir, from, to| DiskOp::Rename {
+        dir,
+        from: name(from),
+        to: name(to),
+    };
+    let unlink = DiskOp::Unlink {
+        dir,
+        name: name("unlinked"),
+    };
+    for op in [
+        rename(dir, "renamed", "replaced"),
+        unlink,
+        rename(ROOT, "t-0", "t-0-delete"),
+    ] {
+        bench.crowd_out().await;
+        bench.must(op).await;
+    }
+    bench.create(dir, "renamed", 4).await;
+    bench.create(dir, "unlinked", 5).await;
+    for (id, text) in files {
+        bench.crowd_out().await;
+        let file = FileId(id);
+        assert_eq!(bench.one(read(file, 0, 99)).await, bytes(text.as_bytes()));
+        bench.must(DiskOp::Close { file }).await;
+    }
+    bench.crowd_out().await;
+    assert_eq!(descriptors_below(&home.path().join("t-0-delete")), 0);
+}
+
+#[tokio::test]
+async fn a_write_error_outlives_the_descriptor() {
+    for (written, synced) in [
+        (false, Ok(DiskDone::Synced)),
+        (true, Err(DiskError::Failed)),
+    ] {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+        // The null device takes writes, and fails every sync.
+        let (path, file) = (home.path().join("a"), FileId(1));
+        std::os::unix::fs::symlink("/dev/null", &path).expect("linked");
+        bench
+            .must(DiskOp::Open {
+                dir: ROOT,
+                name: name("a"),
+                file,
+            })
+            .await;
+        if written {
+            bench.must(write(file, 0, &[b"lost"])).await;
+        }
+        bench.crowd_out().await;
+        // A new descriptor knows of no error.
+        std::fs::remove_file(&path).expect("removed");
+        std::fs::write(&path, "").expect("written");
+        let sync = DiskOp::Sync {
+            root: ROOT,
+            files: vec![file],
+        };
+        assert_eq!(bench.one(sync).await, synced);
+    }
 }

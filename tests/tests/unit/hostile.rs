@@ -174,7 +174,7 @@ fn frames_that_never_end_do_not_fill_the_memory_nor_shut_others_out() {
 #[test]
 fn many_small_frames_that_never_end_do_not_either() {
     // 372 MiB, of which 256 MiB have a place; those that wait hold 16 KiB each.
-    let connections = trialog_net::machine::connections_max();
+    let connections = trialog_net::machine::descriptors(1, 2).connections;
     assert!(
         connections > 3_000,
         "raise the limit of open files (ulimit -Hn): only {connections} connections fit"

@@ -61,8 +61,8 @@ impl Driven {
         }
     }
 
-    fn files(home: &Path) -> Driven {
-        Driven::new(FileDisk::open(&[(ROOT, home.to_owned())]).expect("it opens"))
+    fn files(home: &Path, descriptors_max: usize) -> Driven {
+        Driven::new(FileDisk::open(&[(ROOT, home.to_owned())], descriptors_max).expect("it opens"))
     }
 }
 
@@ -88,8 +88,10 @@ impl BoundedDevice for Bounded {
 fn real_files_pass_the_suite_of_the_simulated_disk() {
     for (name, case) in CASES {
         println!("{name}");
-        let home = tempfile::tempdir().expect("a directory");
-        case(&mut Driven::files(home.path()), ROOT);
+        for descriptors_max in [1, 100] {
+            let home = tempfile::tempdir().expect("a directory");
+            case(&mut Driven::files(home.path(), descriptors_max), ROOT);
+        }
     }
 }
 
@@ -110,7 +112,7 @@ fn real_files_pass_the_suite_of_a_full_disk() {
     for (name, case) in ROOM_CASES {
         println!("{name}");
         let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
-        let files = Driven::files(&fs.path());
+        let files = Driven::files(&fs.path(), 100);
         case(&mut Bounded { files, fs }, ROOT);
     }
 }

@@ -1,0 +1,352 @@
+//! A bounded cache of file descriptors, so that the core may keep more files open than the process may.
+//!
+//! A [`Handle`] stands for a file or directory that the core has open. The cache closes the descriptor that was used least recently, and
+//! the handle opens its path again when an operation needs it. Three rules hide that from the core:
+//!
+//! - The cache syncs a file with unsynced changes before it closes the descriptor. Linux may forget a failed writeback of a file that
+//!   nobody has open.
+//! - Linux reports a failed writeback once. So after any sync of a file has failed, every later one in that log directory fails.
+//! - A handle follows renames. The cache never closes the descriptor of a file that was unlinked or replaced.
+//!
+//! Opening and syncing may wait for a device, so only the disk's threads do them. The driver's loop uses [`Handle::cached`].
+
+use std::collections::{BTreeMap, HashMap};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+
+use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::io::{Errno, retry_on_intr};
+use trialog_core::io::Name;
+
+pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
+pub(super) const FILE: OFlags = OFlags::RDWR.union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
+pub(super) const NEW: OFlags = OFlags::CREATE.union(OFlags::EXCL);
+
+/// The open descriptors of all log directories. Descriptors that are in use may exceed `capacity`: a few for each thread.
+pub(super) struct Cache {
+    capacity: usize,
+    next_key: AtomicU64,
+    /// The driver's loop takes this lock, so nobody holds it during a system call.
+    table: Mutex<Table>,
+}
+
+/// A file or directory that the core has open. All ids of one file share its handle.
+pub(super) struct Handle {
+    key: u64,
+    log_dir: Arc<LogDir>,
+    /// `None` for the log directory itself.
+    parent: Option<Arc<Handle>>,
+    /// Its entry in `parent`; `None` once that is removed.
+    name: Mutex<Option<Name>>,
+    flags: OFlags,
+    /// The entries of this directory that have a handle.
+    children: Mutex<HashMap<Name, Weak<Handle>>>,
+    /// The descriptor of a file or directory that cannot be opened again.
+    pinned: OnceLock<Arc<OwnedFd>>,
+    /// The file was changed after its last sync began.
+    dirty: AtomicBool,
+    /// Held from a sync until its failure is noted: of two concurrent syncs only one would see the error.
+    syncing: Mutex<()>,
+}
+
+/// What the handles of one log directory share.
+struct LogDir {
+    descriptor: Arc<OwnedFd>,
+    cache: Arc<Cache>,
+    /// Held for reading while a handle opens its path, and for writing while a path changes.
+    paths: RwLock<()>,
+    sync_failed: AtomicBool,
+}
+
+#[derive(Default)]
+struct Table {
+    by_key: HashMap<u64, Slot>,
+    /// The keys, least recently used first.
+    by_use: BTreeMap<u64, u64>,
+    uses: u64,
+}
+
+struct Slot {
+    /// It is in use while anybody holds a clone.
+    descriptor: Arc<OwnedFd>,
+    handle: Weak<Handle>,
+    last_use: u64,
+}
+
+impl Cache {
+    pub(super) fn new(capacity: usize) -> Arc<Cache> {
+        Arc::new(Cache {
+            capacity,
+            next_key: AtomicU64::new(0),
+            table: Mutex::default(),
+        })
+    }
+
+    /// Makes room for one descriptor and calls `open`. If the system has none left all the same, closes further ones and tries again.
+    fn with_room<T>(&self, open: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
+        let is_full = || lock(&self.table).by_key.len() >= self.capacity;
+        while is_full() && self.evict() {}
+        loop {
+            match open() {
+                Err(Errno::MFILE | Errno::NFILE) if self.evict() => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Closes the idle descriptor that was used least recently. If its file is dirty, syncs it instead, so that the next call can close it.
+    /// False if all are in use.
+    fn evict(&self) -> bool {
+        let mut table = lock(&self.table);
+        let Some((handle, descriptor)) = table.oldest_idle() else {
+            return false;
+        };
+        let dirty = handle.dirty.load(Ordering::SeqCst);
+        if !dirty {
+            table.remove(handle.key);
+        }
+        drop(table);
+        if dirty {
+            handle.sync_through(&descriptor);
+        }
+        true
+    }
+}
+
+impl Handle {
+    /// The handle of a log directory.
+    pub(super) fn root(cache: &Arc<Cache>, descriptor: OwnedFd) -> Arc<Handle> {
+        let descriptor = Arc::new(descriptor);
+        let log_dir = Arc::new(LogDir {
+            descriptor: Arc::clone(&descriptor),
+            cache: Arc::clone(cache),
+            paths: RwLock::default(),
+            sync_failed: AtomicBool::new(false),
+        });
+        let root = Handle::new(log_dir, None, DIRECTORY);
+        root.pinned.get_or_init(|| descriptor);
+        root
+    }
+
+    /// The descriptor, if it is open. Never waits for a device.
+    pub(super) fn cached(&self) -> Option<Arc<OwnedFd>> {
+        let pinned = self.pinned.get().cloned();
+        pinned.or_else(|| lock(&self.log_dir.cache.table).touch(self.key))
+    }
+
+    /// The descriptor, opened again if the cache has closed it. It stays open while the caller holds it.
+    pub(super) fn descriptor(self: &Arc<Handle>) -> Result<Arc<OwnedFd>, Errno> {
+        match self.cached() {
+            Some(descriptor) => Ok(descriptor),
+            None => self.log_dir.cache.with_room(|| self.reopen()),
+        }
+    }
+
+    /// Writes or truncates the file through its `descriptor`, and notes that it needs a sync.
+    pub(super) fn change<T>(&self, descriptor: &OwnedFd, change: impl FnOnce(&OwnedFd) -> T) -> T {
+        let result = change(descriptor);
+        // Only now: a sync that began during the change may not cover it.
+        self.dirty.store(true, Ordering::SeqCst);
+        result
+    }
+
+    /// Syncs the file. Fails if any sync of a file in its log directory ever has.
+    pub(super) fn sync(self: &Arc<Handle>) -> Result<(), Errno> {
+        self.sync_through(&*self.descriptor()?);
+        match self.log_dir.sync_failed.load(Ordering::SeqCst) {
+            true => Err(Errno::IO),
+            false => Ok(()),
+        }
+    }
+
+    /// Opens an entry of this directory. One thread makes all calls of this, [`Handle::rename`] and [`Handle::unlink`].
+    pub(super) fn open(
+        self: &Arc<Handle>,
+        name: Name,
+        flags: OFlags,
+    ) -> Result<Arc<Handle>, Errno> {
+        let dir = self.descriptor()?;
+        let open = || rustix::fs::openat(&dir, name.as_str(), flags, FILE_MODE);
+        let descriptor = self.log_dir.cache.with_room(|| retry_on_intr(open))?;
+        let known = self.child(&name).filter(|_| !flags.contains(NEW));
+        let child = known.unwrap_or_else(|| {
+            self.forget(&name);
+            let parent = Some(Arc::clone(self));
+            let child = Handle::new(Arc::clone(&self.log_dir), parent, flags - NEW);
+            self.adopt(name, &child);
+            child
+        });
+        child.cache(descriptor);
+        Ok(child)
+    }
+
+    /// Renames an entry of this directory.
+    pub(super) fn rename(self: &Arc<Handle>, from: &Name, to: Name) -> Result<(), Errno> {
+        let dir = self.descriptor()?;
+        let _replaced = self.hold_open(&to)?;
+        let _paths = self.log_dir.paths.write();
+        rustix::fs::renameat(&dir, from.as_str(), &dir, to.as_str())?;
+        let moved = lock(&self.children).remove(from);
+        self.forget(&to);
+        if let Some(moved) = moved.as_ref().and_then(Weak::upgrade) {
+            self.adopt(to, &moved);
+        }
+        Ok(())
+    }
+
+    /// Removes an entry of this directory.
+    pub(super) fn unlink(self: &Arc<Handle>, name: &Name, flags: AtFlags) -> Result<(), Errno> {
+        let dir = self.descriptor()?;
+        let removed = self.hold_open(name)?;
+        // Freeing a large file takes long. Nobody needs to wait for one that has no handle.
+        let _paths = removed.as_ref().map(|_| self.log_dir.paths.write());
+        rustix::fs::unlinkat(&dir, name.as_str(), flags)?;
+        self.forget(name);
+        Ok(())
+    }
+
+    fn new(log_dir: Arc<LogDir>, parent: Option<Arc<Handle>>, flags: OFlags) -> Arc<Handle> {
+        Arc::new(Handle {
+            key: log_dir.cache.next_key.fetch_add(1, Ordering::Relaxed),
+            log_dir,
+            parent,
+            name: Mutex::default(),
+            flags,
+            children: Mutex::default(),
+            pinned: OnceLock::new(),
+            dirty: AtomicBool::new(false),
+            syncing: Mutex::default(),
+        })
+    }
+
+    fn reopen(self: &Arc<Handle>) -> Result<Arc<OwnedFd>, Errno> {
+        let _paths = self.log_dir.paths.read();
+        // Another thread may have opened and unlinked it while this one waited.
+        if let Some(descriptor) = self.cached() {
+            return Ok(descriptor);
+        }
+        let (root, path) = (&self.log_dir.descriptor, self.path().ok_or(Errno::IO)?);
+        match retry_on_intr(|| rustix::fs::openat(root, &path, self.flags, Mode::empty())) {
+            Ok(descriptor) => Ok(self.cache(descriptor)),
+            // Somebody else has removed it. That is damage, whereas the core often expects an entry to be missing.
+            Err(Errno::NOENT) => Err(Errno::IO),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Its path within the log directory, if it still has one.
+    fn path(&self) -> Option<PathBuf> {
+        match &self.parent {
+            Some(parent) => Some(parent.path()?.join(lock(&self.name).as_ref()?.as_str())),
+            None => Some(PathBuf::new()),
+        }
+    }
+
+    /// Puts `descriptor` into the cache unless the handle has one there. Returns the one in the cache.
+    fn cache(self: &Arc<Handle>, descriptor: OwnedFd) -> Arc<OwnedFd> {
+        let mut table = lock(&self.log_dir.cache.table);
+        match table.touch(self.key) {
+            Some(cached) => cached,
+            None => table.insert(self, descriptor),
+        }
+    }
+
+    fn sync_through(&self, descriptor: &OwnedFd) {
+        let _syncing = lock(&self.syncing);
+        self.dirty.store(false, Ordering::SeqCst);
+        if retry_on_intr(|| rustix::fs::fdatasync(descriptor)).is_err() {
+            self.log_dir.sync_failed.store(true, Ordering::SeqCst);
+        }
+    }
+
+    fn child(&self, name: &Name) -> Option<Arc<Handle>> {
+        lock(&self.children).get(name)?.upgrade()
+    }
+
+    /// The descriptor of an entry that has a handle and is about to be removed.
+    fn hold_open(&self, name: &Name) -> Result<Option<Arc<OwnedFd>>, Errno> {
+        self.child(name).map(|child| child.descriptor()).transpose()
+    }
+
+    fn adopt(&self, name: Name, child: &Arc<Handle>) {
+        *lock(&child.name) = Some(name.clone());
+        lock(&self.children).insert(name, Arc::downgrade(child));
+    }
+
+    /// An entry was removed. Its handle, if it has one, keeps its descriptor from now on.
+    fn forget(&self, name: &Name) {
+        let child = lock(&self.children).remove(name);
+        if let Some(child) = child.as_ref().and_then(Weak::upgrade) {
+            *lock(&child.name) = None;
+            if let Some(descriptor) = child.cached() {
+                child.pinned.get_or_init(|| descriptor);
+            }
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        // The descriptor closes at the end, when no lock is held.
+        let _slot = lock(&self.log_dir.cache.table).remove(self.key);
+        let name = lock(&self.name).take();
+        if let (Some(parent), Some(name)) = (&self.parent, name) {
+            let mut children = lock(&parent.children);
+            // The entry may have a new handle by now.
+            if children
+                .get(&name)
+                .is_some_and(|child| child.strong_count() == 0)
+            {
+                children.remove(&name);
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Returns the descriptor of `key`, and makes it the most recently used one.
+    fn touch(&mut self, key: u64) -> Option<Arc<OwnedFd>> {
+        let slot = self.by_key.get_mut(&key)?;
+        self.uses += 1;
+        self.by_use.remove(&slot.last_use);
+        self.by_use.insert(self.uses, key);
+        slot.last_use = self.uses;
+        Some(Arc::clone(&slot.descriptor))
+    }
+
+    fn insert(&mut self, handle: &Arc<Handle>, descriptor: OwnedFd) -> Arc<OwnedFd> {
+        let descriptor = Arc::new(descriptor);
+        self.uses += 1;
+        let slot = Slot {
+            descriptor: Arc::clone(&descriptor),
+            handle: Arc::downgrade(handle),
+            last_use: self.uses,
+        };
+        self.by_use.insert(self.uses, handle.key);
+        self.by_key.insert(handle.key, slot);
+        descriptor
+    }
+
+    fn remove(&mut self, key: u64) -> Option<Slot> {
+        let slot = self.by_key.remove(&key)?;
+        self.by_use.remove(&slot.last_use);
+        Some(slot)
+    }
+
+    fn oldest_idle(&mut self) -> Option<(Arc<Handle>, Arc<OwnedFd>)> {
+        self.by_use.values().find_map(|key| {
+            let slot = self.by_key.get_mut(key)?;
+            // Unlike a look at the count, this makes what the last user did visible: it may have set `dirty`.
+            Arc::get_mut(&mut slot.descriptor)?;
+            Some((slot.handle.upgrade()?, Arc::clone(&slot.descriptor)))
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic ends the process.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
