@@ -87,7 +87,7 @@ const REQUEST_BYTES: u64 = 256 << 20;
 /// Bytes of unsent answers above which fetches bring one batch only.
 const ANSWER_BYTES: u64 = 256 << 20;
 /// So long a creation waits for its logs when it is committed. Kafka does not wait at all; but then who writes to a new topic at once is
-/// told that nobody leads it.
+/// told that nobody leads it. A Produce waits no longer for a new log either.
 const LOGS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the requests of one step work on.
@@ -206,7 +206,7 @@ pub struct Api {
     /// Connections whose next request is so large that it is appended in pieces, in turn.
     appending: VecDeque<ConnId>,
     /// Connections whose next append waits until a log is open.
-    opening: BTreeMap<LogId, BTreeSet<ConnId>>,
+    opening: BTreeSet<(LogId, ConnId)>,
     /// Reads and lookups of the disk, and the place in the request that they are for.
     reads: BTreeMap<ReadId, (RequestId, usize)>,
     /// Waits for commit, by offset of the metadata log.
@@ -273,7 +273,7 @@ impl Api {
             appends: BTreeMap::new(),
             appends_at_once: Sizes::default().appends,
             appending: VecDeque::new(),
-            opening: BTreeMap::new(),
+            opening: BTreeSet::new(),
             reads: BTreeMap::new(),
             commits: BTreeSet::new(),
             creations: BTreeSet::new(),
@@ -338,6 +338,7 @@ impl Api {
                 None => {}
             }
         }
+        self.append_in_order(rooms, cx, conn);
     }
 
     /// Begins what may begin, up to a share. Returns how many.

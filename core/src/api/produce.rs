@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::connection::Answer;
-use super::{Api, Asked, Rooms, Waiting};
+use super::{Api, Asked, LOGS_PATIENCE, Rooms, Waiting};
 use crate::controller::is_internal_topic;
 use crate::ids::{ConnId, LogId, Offset, PartitionIndex, RequestId, Uuid};
 use crate::io::{CloseWhy, Cx, Effect, Token};
@@ -47,6 +47,11 @@ pub(super) struct ProduceWait {
     asked: Asked,
     acks: Acks,
     deadline: Instant,
+    /// Until then it waits for logs that are being created. That is half of its timeout at most, so that its other partitions can be
+    /// acknowledged before the producer gives up and sends their batches again.
+    logs_deadline: Instant,
+    /// The log whose creation it waits for.
+    awaited_log: Option<LogId>,
     topics: Vec<Topic>,
     slots: Vec<Slot>,
     /// Bytes of the frame that the records are slices of.
@@ -246,10 +251,13 @@ impl Api {
         request: ProduceRequest,
     ) {
         let acks = Acks::from_wire(request.acks);
+        let timeout = super::millis(request.timeout_ms);
         let mut wait = ProduceWait {
             asked,
             acks: acks.unwrap_or(Acks::Leader),
-            deadline: cx.now.mono + super::millis(request.timeout_ms),
+            deadline: cx.now.mono + timeout,
+            logs_deadline: cx.now.mono + LOGS_PATIENCE.min(timeout / 2),
+            awaited_log: None,
             topics: Vec::with_capacity(request.topic_data.len()),
             slots: Vec::new(),
             frame_bytes: self.connections.hold(asked.id, 0),
@@ -369,7 +377,7 @@ impl Api {
     }
 
     /// Appends what is checked, up to the first request of the connection that is not.
-    fn append_in_order(&mut self, rooms: &mut Rooms, cx: &mut Cx, conn: ConnId) {
+    pub(super) fn append_in_order(&mut self, rooms: &mut Rooms, cx: &mut Cx, conn: ConnId) {
         // A request that goes on in pieces has its turn.
         if self.appending.contains(&conn) {
             return;
@@ -383,11 +391,19 @@ impl Api {
                 if wait.unchecked > 0 {
                     return;
                 }
-                // A topic that was just created: refusing this batch and taking the next one would break the producer's sequence.
+                if let Some(log) = wait.awaited_log.take() {
+                    self.opening.remove(&(log, conn));
+                    self.timers.remove(&(wait.logs_deadline, first));
+                }
+                // The log of a new topic is usually open in a moment. A producer that has hung up without its answer sends the batch again.
                 if wait.appended == 0
+                    && cx.now.mono < wait.logs_deadline
                     && let Some(log) = wait.opening(rooms)
+                    && (wait.acks == Acks::None || !self.connections.is_gone(first))
                 {
-                    self.opening.entry(log).or_default().insert(conn);
+                    wait.awaited_log = Some(log);
+                    self.opening.insert((log, conn));
+                    self.timers.insert((wait.logs_deadline, first));
                     return;
                 }
                 wait.append_further(self.appends_at_once, rooms, cx);
@@ -438,6 +454,10 @@ impl Api {
         let behind = cx.mutants.instead(Mutant::DropRequestInWork, behind, || 0);
         for id in queue.split_off(behind) {
             if let Some(Waiting::Produce(wait)) = self.requests.remove(&id) {
+                if let Some(log) = wait.awaited_log {
+                    self.opening.remove(&(log, conn));
+                    self.timers.remove(&(wait.logs_deadline, id));
+                }
                 for slot in wait.slots {
                     if let State::Checking(token) = slot.state {
                         self.pending.cancel(token);
@@ -450,7 +470,11 @@ impl Api {
 
     /// A log is open, has failed or is gone: appends that waited for that go on.
     pub fn on_opened(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId) {
-        for conn in self.opening.remove(&log).unwrap_or_default() {
+        let waiting = self
+            .opening
+            .range((log, ConnId(0))..=(log, ConnId(u64::MAX)));
+        for (_, conn) in waiting.copied().collect::<Vec<_>>() {
+            self.opening.remove(&(log, conn));
             self.append_in_order(rooms, cx, conn);
         }
     }
@@ -538,6 +562,12 @@ impl Api {
 
     /// The client waits no longer: what is not acknowledged is told so.
     pub(super) fn expire_produce(&mut self, rooms: &mut Rooms, cx: &mut Cx, mut wait: ProduceWait) {
+        if wait.awaited_log.is_some() {
+            // Only its wait for a log is over.
+            let Asked { id, conn, .. } = wait.asked;
+            self.requests.insert(id, Waiting::Produce(wait));
+            return self.append_in_order(rooms, cx, conn);
+        }
         for slot in &mut wait.slots {
             if let State::Appended { end, result } = &slot.state {
                 let partition = slot.log.and_then(|log| rooms.partitions.of_mut(log));
@@ -750,6 +780,20 @@ impl Rooms {
             && self.partitions.of(log).is_some()
         {
             return Err(Box::new(Outcome::refused(fault.clone(), Offset(-1))));
+        }
+        if let Ok(batch) = &checked
+            && self
+                .partitions
+                .of(log)
+                .is_some_and(|partition| partition.is_opening())
+        {
+            // Once it is open, the log must not take a later batch of this producer before the retry of this one.
+            self.store.refuse(log, &batch.header);
+            let why = "the broker has not been able to create the partition's log yet";
+            return Err(Box::new(Outcome::because(
+                ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                why,
+            )));
         }
         let log_start = self.view(log).map_or(Offset(-1), |view| view.start);
         // There is no transaction log: as with a coordinator that cannot be asked, Kafka's code is one that makes any client try again.

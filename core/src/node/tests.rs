@@ -9,6 +9,7 @@ mod disk;
 mod durability;
 mod fetch_sessions;
 mod hostile;
+mod new_logs;
 mod offline;
 mod offsets;
 mod replication;

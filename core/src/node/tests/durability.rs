@@ -14,7 +14,7 @@ use crate::wire::metadata_request::MetadataRequestTopic;
 use crate::wire::{CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest};
 
 /// A batch of an idempotent producer.
-fn sequenced(topic: Uuid, sequence: i32, value: &'static str) -> ProduceRequest {
+pub fn sequenced(topic: Uuid, sequence: i32, value: &'static str) -> ProduceRequest {
     let options = BatchOptions {
         producer_id: ProducerId(7),
         producer_epoch: 0,

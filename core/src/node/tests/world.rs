@@ -37,6 +37,8 @@ pub struct World {
     pub hold_syncs: bool,
     /// The disk has no room: nothing grows until this is false.
     pub full: bool,
+    /// The directory of this name is not made while this is set.
+    pub hold_directory: Option<&'static str>,
     config: Config,
     sizes: Sizes,
     lives: u8,
@@ -85,6 +87,7 @@ impl World {
             waiting: VecDeque::new(),
             hold_syncs: false,
             full: false,
+            hold_directory: None,
             config,
             sizes,
             lives: 1,
@@ -228,8 +231,7 @@ impl World {
     pub fn settle(&mut self) {
         for _ in 0..100_000 {
             let wakeup = self.node.next_wakeup();
-            let (held, waiting) = (self.hold_syncs, self.waiting.iter());
-            let next = waiting.map(is_sync).position(|sync| !(sync && held));
+            let next = self.waiting.iter().position(|effect| !self.holds(effect));
             if wakeup.is_some_and(|(due, _)| due <= self.now.mono) {
                 self.step(Input::Wakeup);
             } else if let Some(effect) = next.and_then(|at| self.waiting.remove(at)) {
@@ -239,6 +241,17 @@ impl World {
             }
         }
         panic!("the node never comes to rest");
+    }
+
+    fn holds(&self, effect: &Effect) -> bool {
+        if let Effect::Disk {
+            op: DiskOp::MakeDir { name, .. },
+            ..
+        } = effect
+        {
+            return self.hold_directory == Some(name.as_str());
+        }
+        self.hold_syncs && is_sync(effect)
     }
 
     /// Time passes.
