@@ -311,8 +311,8 @@ impl Node {
             moved |= self.replicate(cx);
             self.api.on_committed(cx, self.rooms.image.offset);
             self.api.on_quorum(&mut self.rooms, cx);
-            if self.replicas.is_settled() || !self.is_broker() {
-                self.api.on_settled(cx);
+            if !self.replicas.has_work() {
+                self.api.on_assigned(&self.rooms, cx);
             }
             moved |= self.api.run(&mut self.rooms, cx) > 0;
             if !moved || self.phase == Phase::Halted {

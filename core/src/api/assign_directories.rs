@@ -17,6 +17,6 @@ impl Api {
         let outcome = rooms.controller.assign_directories(request);
         let answer = self.encode(cx, asked, asked.version, &outcome.response);
         let last = rooms.append_metadata(cx, &outcome.records);
-        self.finish_when_committed(rooms, cx, asked.id, last, answer, false);
+        self.finish_when_committed(rooms, cx, asked.id, last, answer);
     }
 }

@@ -53,7 +53,7 @@ impl Api {
             };
             let answer = self.encode(cx, asked, asked.version, &response);
             let last = rooms.append_metadata(cx, &[]);
-            self.finish_when_committed(rooms, cx, id, last, answer, false);
+            self.finish_when_committed(rooms, cx, id, last, answer);
         }
     }
 
@@ -77,7 +77,7 @@ impl Api {
         // It stops because others lead: that must not be taken back.
         let answer = self.encode(cx, asked, asked.version, &response);
         let last = rooms.append_metadata(cx, &[]);
-        self.finish_when_committed(rooms, cx, asked.id, last, answer, false);
+        self.finish_when_committed(rooms, cx, asked.id, last, answer);
     }
 
     pub(super) fn allocate_producer_ids(
@@ -109,6 +109,6 @@ impl Api {
         };
         let answer = self.encode(cx, asked, asked.version, &response);
         let last = rooms.append_metadata(cx, &outcome.records);
-        self.finish_when_committed(rooms, cx, asked.id, last, answer, false);
+        self.finish_when_committed(rooms, cx, asked.id, last, answer);
     }
 }

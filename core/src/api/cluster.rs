@@ -84,7 +84,16 @@ impl Api {
     ) {
         let controller = &mut rooms.controller;
         let outcome = create_topics::handle(request, asked.version, controller, cx.rng);
-        self.change(rooms, cx, asked, outcome, true);
+        let topics = outcome.response.topics.iter();
+        let exist = topics.filter(|topic| {
+            matches!(
+                topic.error_code,
+                ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS
+            )
+        });
+        let names = exist.map(|topic| topic.name.clone()).collect();
+        self.change(rooms, cx, asked, outcome);
+        self.expect_logs(asked.id, names);
     }
 
     pub(super) fn delete_topics(
@@ -95,7 +104,7 @@ impl Api {
         request: &DeleteTopicsRequest,
     ) {
         let outcome = delete_topics::handle(request, asked.version, &mut rooms.controller);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 
     pub(super) fn create_partitions(
@@ -106,7 +115,11 @@ impl Api {
         request: &CreatePartitionsRequest,
     ) {
         let outcome = create_partitions::handle(request, &mut rooms.controller, cx.rng);
-        self.change(rooms, cx, asked, outcome, true);
+        let topics = outcome.response.results.iter();
+        let grown = topics.filter(|topic| topic.error_code == ErrorCode::NONE);
+        let names = grown.map(|topic| topic.name.clone()).collect();
+        self.change(rooms, cx, asked, outcome);
+        self.expect_logs(asked.id, names);
     }
 
     pub(super) fn init_producer_id(
@@ -127,7 +140,7 @@ impl Api {
         let block = ids.committed_with();
         let block = block.filter(|_| outcome.response.error_code == ErrorCode::NONE);
         let answer = self.encode(cx, asked, asked.version, &outcome.response);
-        self.finish_when_committed(rooms, cx, asked.id, block, answer, false);
+        self.finish_when_committed(rooms, cx, asked.id, block, answer);
     }
 
     pub(super) fn alter_configs(
@@ -142,7 +155,7 @@ impl Api {
         }
         let (node, controller) = rooms.asked_to_alter(asked);
         let outcome = alter_configs::handle(request, node, controller, cx.mutants);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 
     pub(super) fn incremental_alter_configs(
@@ -157,7 +170,7 @@ impl Api {
         }
         let (node, controller) = rooms.asked_to_alter(asked);
         let outcome = alter_configs::handle_incremental(request, node, controller, cx.mutants);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 
     /// Answers a request to alter properties that this broker cannot go by, though another node is the controller; true if it did.
@@ -213,7 +226,7 @@ impl Api {
         let kraft_version = rooms.quorum.kraft_version();
         let controller = &mut rooms.controller;
         let outcome = update_features::handle(request, asked.version, controller, kraft_version);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 
     /// Dynamic properties of brokers have changed: from now on this node goes by them.
@@ -225,27 +238,31 @@ impl Api {
         connections.reconfigure(cx.now.mono, &rooms.config, cx.out);
     }
 
-    /// Writes what the controller decided; the answer leaves when that is committed and the image has it. Where it `makes_logs`, they
-    /// should be open by then.
+    /// Writes what the controller decided; the answer leaves when that is committed and the image has it.
     pub(super) fn change<M: Message>(
         &mut self,
         rooms: &mut Rooms,
         cx: &mut Cx,
         asked: Asked,
         outcome: Outcome<M>,
-        makes_logs: bool,
     ) {
         let answer = self.encode(cx, asked, asked.version, &outcome.response);
         if rooms.controller.is_creating() {
             self.creator = Some(asked.id);
-            self.requests.insert(asked.id, Waiting::Creation(answer));
+            self.requests.insert(
+                asked.id,
+                Waiting::Creation {
+                    answer,
+                    topics: Vec::new(),
+                },
+            );
             return;
         }
         let last = match outcome.records.is_empty() {
             true => rooms.confirm_decision(cx),
             false => rooms.append_metadata(cx, &outcome.records),
         };
-        self.finish_when_committed(rooms, cx, asked.id, last, answer, makes_logs);
+        self.finish_when_committed(rooms, cx, asked.id, last, answer);
     }
 
     /// The last record of a large creation was appended, at `last`: its answer leaves when that is committed.
@@ -253,8 +270,9 @@ impl Api {
         let Some(id) = self.creator.take() else {
             return;
         };
-        if let Some(Waiting::Creation(answer)) = self.requests.remove(&id) {
-            self.finish_when_committed(rooms, cx, id, last, answer, true);
+        if let Some(Waiting::Creation { answer, topics }) = self.requests.remove(&id) {
+            self.finish_when_committed(rooms, cx, id, last, answer);
+            self.expect_logs(id, topics);
         }
     }
 
@@ -265,7 +283,6 @@ impl Api {
         id: RequestId,
         last: Option<Offset>,
         answer: Answer,
-        makes_logs: bool,
     ) {
         let waits = |last: &Offset| {
             *last > rooms.image.offset && !cx.mutants.has(Mutant::AnswerUncommittedMetadata)
@@ -273,7 +290,10 @@ impl Api {
         match last.filter(waits) {
             Some(last) => {
                 self.commits.insert((last, id));
-                let waiting = Waiting::Commit { answer, makes_logs };
+                let waiting = Waiting::Commit {
+                    answer,
+                    topics: Vec::new(),
+                };
                 self.requests.insert(id, waiting);
             }
             None => self.connections.finish(id, answer, cx.out),

@@ -15,6 +15,6 @@ impl Api {
         request: &ElectLeadersRequest,
     ) {
         let outcome = rooms.controller.elect_leaders(request);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 }

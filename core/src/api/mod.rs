@@ -35,6 +35,7 @@ mod list_transactions;
 mod listing;
 pub mod metadata;
 mod metadata_listing;
+mod new_logs;
 mod offset_for_leader_epoch;
 mod produce;
 mod quorum;
@@ -151,12 +152,12 @@ enum Waiting {
     Groups(groups::GroupsWait),
     /// For its turn to tell more.
     Listing(listing::ListingWait),
-    /// For the metadata log to commit; the answer is made.
-    Commit { answer: Answer, makes_logs: bool },
+    /// For the metadata log to commit; the answer is made. It then waits for the logs of `topics`.
+    Commit { answer: Answer, topics: Vec<Str> },
     /// For the logs of what was created; the answer is made.
-    Logs(Answer),
+    Logs(new_logs::LogsWait),
     /// For the last record of a large creation; the answer is made.
-    Creation(Answer),
+    Creation { answer: Answer, topics: Vec<Str> },
     /// For the records of a broker's registration.
     Registration((Asked, NodeId)),
     /// For news of the metadata log, or for the disk.
@@ -211,8 +212,8 @@ pub struct Api {
     reads: BTreeMap<ReadId, (RequestId, usize)>,
     /// Waits for commit, by offset of the metadata log.
     commits: BTreeSet<(Offset, RequestId)>,
-    /// Creations that are committed and wait for their logs, with their timers.
-    creations: BTreeSet<(Instant, RequestId)>,
+    /// Creations that are committed and wait for their logs.
+    creations: new_logs::Creations,
     /// Requests for the controller, which is busy.
     queue: VecDeque<Queued>,
     /// The request whose creation the controller is busy with.
@@ -276,7 +277,7 @@ impl Api {
             opening: BTreeSet::new(),
             reads: BTreeMap::new(),
             commits: BTreeSet::new(),
-            creations: BTreeSet::new(),
+            creations: new_logs::Creations::default(),
             queue: VecDeque::new(),
             creator: None,
             timers: BTreeSet::new(),
@@ -678,26 +679,13 @@ impl Api {
             }
             self.commits.pop_first();
             match self.requests.remove(&id) {
-                Some(Waiting::Commit { answer, makes_logs }) if makes_logs => {
-                    let timer = (cx.now.mono + LOGS_PATIENCE, id);
-                    self.timers.insert(timer);
-                    self.creations.insert(timer);
-                    self.requests.insert(id, Waiting::Logs(answer));
+                Some(Waiting::Commit { answer, topics }) if !topics.is_empty() => {
+                    self.await_logs(cx, id, answer, topics);
                 }
                 Some(Waiting::Commit { answer, .. }) => {
                     self.connections.finish(id, answer, cx.out);
                 }
                 _ => {}
-            }
-        }
-    }
-
-    /// Every partition is open or offline: what was created can be used.
-    pub fn on_settled(&mut self, cx: &mut Cx) {
-        for timer in std::mem::take(&mut self.creations) {
-            self.timers.remove(&timer);
-            if let Some(Waiting::Logs(answer)) = self.requests.remove(&timer.1) {
-                self.connections.finish(timer.1, answer, cx.out);
             }
         }
     }
@@ -853,10 +841,7 @@ impl Api {
                 Some(Waiting::DeleteRecords(wait)) => self.expire_delete_records(rooms, cx, wait),
                 Some(Waiting::Markers(wait)) => self.expire_markers(rooms, cx, wait),
                 Some(Waiting::Quorum(wait)) => self.expire_quorum_fetch(rooms, cx, wait),
-                Some(Waiting::Logs(answer)) => {
-                    self.creations.remove(&(due, id));
-                    self.connections.finish(id, answer, cx.out);
-                }
+                Some(Waiting::Logs(wait)) => self.answer_creation(cx, id, wait),
                 Some(other) => {
                     self.requests.insert(id, other);
                 }
@@ -899,7 +884,7 @@ impl Api {
                 Waiting::Groups(wait) => wait.describe(out),
                 Waiting::Listing(wait) => wait.describe(out),
                 Waiting::Commit { .. } => out.number(4),
-                Waiting::Creation(_) => out.number(5),
+                Waiting::Creation { .. } => out.number(5),
                 Waiting::Logs(_) => out.number(6),
                 Waiting::Registration(_) => out.number(7),
                 Waiting::Quorum(_) => out.number(8),

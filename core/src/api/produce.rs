@@ -468,8 +468,9 @@ impl Api {
         }
     }
 
-    /// A log is open, has failed or is gone: appends that waited for that go on.
+    /// A log is open, has failed or is gone: appends and creations that waited for that go on.
     pub fn on_opened(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId) {
+        self.creations.on_opened(log);
         let waiting = self
             .opening
             .range((log, ConnId(0))..=(log, ConnId(u64::MAX)));

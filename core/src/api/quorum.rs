@@ -329,7 +329,7 @@ impl Api {
         let waits = |waiting: &Waiting| {
             matches!(
                 waiting,
-                Waiting::Commit { .. } | Waiting::Creation(_) | Waiting::Registration(_)
+                Waiting::Commit { .. } | Waiting::Creation { .. } | Waiting::Registration(_)
             )
         };
         let given_up = self.requests.iter().filter(|(_, waiting)| waits(waiting));

@@ -16,7 +16,7 @@ impl Api {
         request: &AlterPartitionReassignmentsRequest,
     ) {
         let outcome = rooms.controller.alter_partition_reassignments(request);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 
     pub(super) fn list_partition_reassignments(

@@ -15,6 +15,6 @@ impl Api {
         request: &UnregisterBrokerRequest,
     ) {
         let outcome = rooms.controller.unregister_broker(request);
-        self.change(rooms, cx, asked, outcome, false);
+        self.change(rooms, cx, asked, outcome);
     }
 }

@@ -82,3 +82,21 @@ fn no_batch_overtakes_the_refused_one_of_an_idempotent_producer() {
     assert_eq!(outcome(&mut world, conn, &first), (ErrorCode::NONE, 0));
     assert_eq!(outcome(&mut world, conn, &second), (ErrorCode::NONE, 1));
 }
+
+#[test]
+fn a_creation_waits_for_its_own_logs_only() {
+    for released in [false, true] {
+        let mut world = World::ready();
+        world.hold_directory = Some("t-1");
+        let (slow, quick) = (world.connect(), world.connect());
+        world.send(slow, 7, &topic_request("t", 3));
+        world.send(quick, 7, &topic_request("other", 3));
+        world.settle();
+        assert!(world.has_answer(quick) && !world.has_answer(slow));
+        match released {
+            true => release(&mut world),
+            false => world.pass(Duration::from_secs(5)),
+        }
+        assert!(world.has_answer(slow));
+    }
+}
