@@ -30,6 +30,7 @@ mod find_coordinator;
 mod forward;
 mod groups;
 pub mod init_producer_id;
+mod list_config_resources;
 mod list_offsets;
 mod list_transactions;
 mod listing;
@@ -491,6 +492,11 @@ impl Api {
             ApiKey::DescribeConfigs => {
                 let request = body(&mut reader, asked)?;
                 self.describe_configs(asked, request);
+            }
+            ApiKey::ListConfigResources => {
+                let request = body(&mut reader, asked)?;
+                let response = list_config_resources::handle(&request, asked.version, &rooms.image);
+                self.reply(cx, asked, &response);
             }
             ApiKey::CreateTopics => {
                 let request = body(&mut reader, asked)?;

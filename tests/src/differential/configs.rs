@@ -1,4 +1,4 @@
-//! DescribeConfigs: every property, its value, default and source.
+//! DescribeConfigs: every property, its value, default and source. ListConfigResources.
 
 use super::{Pair, Side};
 use crate::client::text;
@@ -6,6 +6,10 @@ use kafka_protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResponse;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 use kafka_protocol::protocol::StrBytes;
 
 /// Configs in order, without those that the two setups give differently; `only` the names that the broker under test knows.
@@ -141,6 +145,7 @@ pub fn configs_and_their_defaults(pair: &mut Pair) {
         request
     };
     pair.every_version_fixed("DescribeConfigs of a topic three times", repeated, all);
+    resources(pair);
     pair.at_controllers();
     pair.every_version_fixed("a controller's of a topic", of(2, "c", None, true), all);
     pair.every_version_fixed("a controller's of no topic", of(2, "d", None, true), all);
@@ -149,4 +154,41 @@ pub fn configs_and_their_defaults(pair: &mut Pair) {
         of(4, "1", None, true),
         |answer| comparable_configs(answer, Some(&known)),
     );
+}
+
+/// ListConfigResources, with one resource of each type.
+fn resources(pair: &mut Pair) {
+    let set = |kind, resource, name| {
+        let config = AlterableConfig::default()
+            .with_name(text(name))
+            .with_value(Some(text("50000")));
+        AlterConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(resource))
+            .with_configs(vec![config])
+    };
+    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![
+        set(32, "group", "consumer.session.timeout.ms"),
+        set(16, "metrics", "interval.ms"),
+    ]);
+    pair.both(|side| {
+        side.client().call(1, &alter)?;
+        // Kafka's broker learns of the change after its controller has answered.
+        for _ in 0..1000 {
+            let all = side
+                .client()
+                .call(1, &ListConfigResourcesRequest::default())?;
+            if all.config_resources.len() >= 5 {
+                return Ok(());
+            }
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        Err(std::io::Error::other("a resource is never listed"))
+    });
+    for types in [&[][..], &[2], &[4, 32, 4], &[8, 16], &[2, 99], &[0]] {
+        pair.every_version(&format!("ListConfigResources {types:?}"), |_, version| {
+            let types = if version > 0 { types } else { &[] };
+            ListConfigResourcesRequest::default().with_resource_types(types.to_vec())
+        });
+    }
 }

@@ -2,8 +2,9 @@
 
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, ErrorCode, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
-    alter_partition_reassignments_request, describe_log_dirs_request, elect_leaders_request,
+    ElectLeadersRequest, ErrorCode, ListConfigResourcesRequest, ListPartitionReassignmentsRequest,
+    UnregisterBrokerRequest, alter_partition_reassignments_request, describe_log_dirs_request,
+    elect_leaders_request,
 };
 
 use super::{Asker, made};
@@ -87,6 +88,17 @@ pub fn moved(asker: &mut Asker) {
             let partition = &found.expect("there").partitions[0];
             assert_eq!((partition.leader_id, &partition.isr_nodes), (1, &vec![1]));
             assert_eq!(partition.eligible_leader_replicas, Some(Vec::new()));
+        },
+    );
+    asker.each_of_ours(
+        |_| ListConfigResourcesRequest::default(),
+        |version, answer| {
+            let mut resources = answer.config_resources.iter();
+            let has_topic = resources.any(|own| own.resource_type == 2 && own.resource_name == "t");
+            assert_eq!(
+                (answer.error_code, has_topic),
+                (ErrorCode::NONE, version > 0)
+            );
         },
     );
     asker.each_of_ours(
