@@ -44,7 +44,7 @@ use crate::event::Event;
 use crate::ids::{ConnId, DirId, FileId, ListenerId};
 use crate::mutant::Mutants;
 use crate::rng::Rng;
-use crate::time::Now;
+use crate::time::{Now, WallMs};
 use crate::work::{Facts, Job};
 
 /// The frame limit of a connection that has not authenticated: 64 KiB.
@@ -475,6 +475,8 @@ pub struct Entry {
     pub dir: bool,
     /// A file's length in bytes; 0 for a directory.
     pub len: u64,
+    /// When a file was last written; `None` for a directory, and on a disk that keeps no times.
+    pub modified: Option<WallMs>,
 }
 
 /// Why a disk operation failed.

@@ -312,7 +312,7 @@ impl LogStore {
         let (dir, handle) = (log.dir, log.handle);
         let mut unlink: Vec<Name> = Vec::new();
         let mut rename: Vec<(Name, Name)> = Vec::new();
-        let mut files: BTreeMap<String, u64> = BTreeMap::new();
+        let mut files: BTreeMap<String, &Entry> = BTreeMap::new();
         let cleaned_from = opening
             .entries
             .iter()
@@ -337,7 +337,7 @@ impl LogStore {
                             let from = opening.swapped_from.map_or(offset, |o| o.min(offset));
                             opening.swapped_from = Some(from);
                         }
-                        files.insert(plain.as_str().to_owned(), entry.len);
+                        files.insert(plain.as_str().to_owned(), entry);
                         rename.push((entry.name.clone(), plain));
                     }
                     None => unlink.push(entry.name.clone()),
@@ -348,11 +348,11 @@ impl LogStore {
             {
                 unlink.push(entry.name.clone());
             } else {
-                files.entry(text.to_owned()).or_insert(entry.len);
+                files.entry(text.to_owned()).or_insert(entry);
             }
         }
         let now = cx.now.wall;
-        for (text, len) in &files {
+        for (text, Entry { len, modified, .. }) in &files {
             let Some((offset, suffix)) = split_name(text) else {
                 continue;
             };
@@ -360,9 +360,9 @@ impl LogStore {
                 ".log" => {
                     let index = files.get(file_name(offset, ".index").as_str());
                     let times = files.get(file_name(offset, ".timeindex").as_str());
-                    let whole = index.is_some_and(|len| len % OFFSET_ENTRY as u64 == 0)
+                    let whole = index.is_some_and(|index| index.len % OFFSET_ENTRY as u64 == 0)
                         // A rolled segment has its greatest timestamp there.
-                        && times.is_some_and(|t| t % TIME_ENTRY as u64 == 0 && (*t > 0 || *len == 0));
+                        && times.is_some_and(|t| t.len % TIME_ENTRY as u64 == 0 && (t.len > 0 || *len == 0));
                     let aborted = files.get(file_name(offset, TRANSACTION_INDEX).as_str());
                     opening.aborted_files.extend(aborted.map(|_| offset));
                     log.segments.push(Segment {
@@ -374,6 +374,7 @@ impl LogStore {
                         has_aborted: aborted.is_some(),
                         index: None,
                         max: None,
+                        modified: modified.unwrap_or(now),
                         ..Segment::new(offset, FileId(0), now)
                     });
                 }
@@ -389,8 +390,8 @@ impl LogStore {
             }
         }
         opening.phase = Phase::Tidying;
-        opening.entries = Vec::new();
         opening.files_outstanding = 2 + usize::from(files.contains_key(TRUNCATION));
+        opening.entries = Vec::new();
         log.state = State::Opening(Box::new(opening));
         let rename = rename
             .into_iter()

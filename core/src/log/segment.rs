@@ -51,7 +51,7 @@ pub(super) struct Segment {
     pub(super) first_timestamp: Option<i64>,
     /// When it was created or opened.
     pub(super) created: WallMs,
-    /// When it was last appended to or opened.
+    /// When it was last appended to. After a start, the modification time of its file.
     pub(super) modified: WallMs,
 }
 

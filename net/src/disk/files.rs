@@ -20,6 +20,7 @@ use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Token};
+use trialog_core::time::WallMs;
 
 use super::descriptors::{Cache, DIRECTORY, FILE, FILE_MODE, Handle, NEW};
 use super::lane::{Lane, Shared};
@@ -593,10 +594,12 @@ fn list(dir: &OwnedFd, after: Option<&Name>, limit: u32) -> Result<DiskDone, Err
         } else {
             u64::try_from(stat.st_size).unwrap_or(0)
         };
+        let ms = i128::from(stat.st_mtime) * 1000 + i128::from(stat.st_mtime_nsec) / 1_000_000;
         entries.push(Entry {
             name,
             dir: is_dir,
             len,
+            modified: i64::try_from(ms).ok().filter(|_| !is_dir).map(WallMs),
         });
     }
     Ok(DiskDone::Listed { entries, more })

@@ -264,7 +264,12 @@ fn list(
             Node::Dir(_) => (true, 0),
             Node::File(content) => (false, content.len() as u64),
         };
-        Entry { name, dir, len }
+        Entry {
+            name,
+            dir,
+            len,
+            modified: None,
+        }
     };
     Ok(DiskDone::Listed {
         entries: page.into_iter().map(entry).collect(),

@@ -376,3 +376,21 @@ async fn a_write_error_outlives_the_descriptor() {
         assert_eq!(bench.one(sync).await, synced);
     }
 }
+
+#[tokio::test]
+async fn a_listing_tells_when_a_file_was_written() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let file = std::fs::File::create(home.path().join("a")).expect("created");
+    let then = std::time::UNIX_EPOCH + Duration::from_millis(1_500_000_000_123);
+    file.set_modified(then).expect("ours");
+    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let list = DiskOp::List {
+        dir: ROOT,
+        after: Some(name(".lock")),
+        limit: 1,
+    };
+    let Ok(DiskDone::Listed { entries, .. }) = bench.one(list).await else {
+        panic!("a listing");
+    };
+    assert_eq!(entries[0].modified.map(|at| at.0), Some(1_500_000_000_123));
+}

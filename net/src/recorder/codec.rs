@@ -12,6 +12,7 @@ use trialog_core::io::{
     Boot, CloseReason, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot, LogDirBoot,
     Name, Room, Token,
 };
+use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::{
     EndMarker, Facts, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
@@ -320,6 +321,38 @@ impl Item for Bytes {
     }
 }
 
+/// The number behind the name has a bit for a directory, and one for a time behind the length. Earlier releases recorded no times.
+impl Item for Entry {
+    fn put(&self, to: &mut Writer) {
+        let Entry {
+            name,
+            dir,
+            len,
+            modified,
+        } = self;
+        name.put(to);
+        to.number(u64::from(*dir) | u64::from(modified.is_some()) << 1);
+        len.put(to);
+        if let Some(modified) = modified {
+            modified.put(to);
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Entry, Torn> {
+        let (name, bits, len) = (Name::take(from)?, from.number()?, from.number()?);
+        let modified = match bits >> 1 {
+            0 => None,
+            1 => Some(WallMs::take(from)?),
+            _ => return Err(Torn),
+        };
+        Ok(Entry {
+            name,
+            dir: bits & 1 == 1,
+            len,
+            modified,
+        })
+    }
+}
+
 /// Newtypes over one number.
 macro_rules! newtypes {
     ($($type:ident)*) => { $(impl Item for $type {
@@ -331,7 +364,7 @@ macro_rules! newtypes {
         }
     })* };
 }
-newtypes!(ConnId DirId LeaderEpoch ListenerId Offset ProducerId);
+newtypes!(ConnId DirId LeaderEpoch ListenerId Offset ProducerId WallMs);
 
 /// Structures, field by field.
 macro_rules! structures {
@@ -378,7 +411,6 @@ structures! {
     LogDirBoot { dir, path }
     ListenerBoot { name, host, port }
     Token { room, slot, generation }
-    Entry { name, dir, len }
     ValidBatch { header, body, log_append_time, marker }
     EndMarker { commit, coordinator_epoch }
     RecordsFault { kind, message, records }

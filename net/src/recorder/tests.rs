@@ -490,8 +490,14 @@ fn inputs() -> Vec<Input> {
         name: name("ä"),
         dir: true,
         len: u64::MAX,
+        modified: None,
     };
-    let entries = vec![entry.clone(), entry];
+    let file = Entry {
+        dir: false,
+        modified: Some(WallMs(1 << 40)),
+        ..entry.clone()
+    };
+    let entries = vec![file, entry];
     let disk = |result| Input::Disk { token, result };
     let worked = |facts| Input::Worked { token, facts };
     let mut all = vec![
@@ -594,4 +600,17 @@ fn blanked_bytes_come_back_as_zeros_of_the_same_length() {
         Ok(Bytes::from_static(b"\x00\x00234\x00\x00\x00\x00\x00"))
     );
     assert_eq!(Bytes::take(&mut reader), Ok(bytes));
+}
+
+#[test]
+fn a_listing_that_an_earlier_release_recorded_is_read() {
+    let recorded = [2, 1, b'a', 0, 7, 1, b'b', 1, 0];
+    let entry = |text, dir, len| Entry {
+        name: Name::new(text).expect("a name"),
+        dir,
+        len,
+        modified: None,
+    };
+    let read = Vec::take(&mut codec::Reader::new(&recorded));
+    assert_eq!(read, Ok(vec![entry("a", false, 7), entry("b", true, 0)]));
 }

@@ -195,6 +195,8 @@ fn created_is_listed(disk: &mut dyn Device, root: DirId) {
         name: name("a"),
         dir: false,
         len: 4,
+        // Not every disk keeps times.
+        modified: entries.first().and_then(|entry| entry.modified),
     };
     assert_eq!((entries, more), (vec![entry], false));
 }

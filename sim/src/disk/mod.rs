@@ -902,6 +902,7 @@ impl Disk {
                 Entry {
                     name: name.clone(),
                     dir: file.is_none(),
+                    modified: None,
                     len: file.map_or(0, |file| file.cache.len() as u64),
                 }
             })

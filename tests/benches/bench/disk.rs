@@ -112,7 +112,12 @@ impl Disk {
                 let entry = |((_, name), content): (&Place, &Option<Vec<u8>>)| {
                     let len = content.as_ref().map_or(0, |content| content.len() as u64);
                     let dir = content.is_none();
-                    Name::new(name.clone()).map(|name| Entry { name, dir, len })
+                    Name::new(name.clone()).map(|name| Entry {
+                        name,
+                        dir,
+                        len,
+                        modified: None,
+                    })
                 };
                 let page = here.by_ref().take(limit as usize);
                 let entries = page.filter_map(entry).collect();

@@ -110,6 +110,8 @@ pub(super) struct Disk {
     /// Bytes that may still be written; `None`: without limit.
     pub(super) room: Option<usize>,
     allocated: BTreeMap<u64, usize>,
+    /// When the files of these names were last written.
+    pub(super) modified: BTreeMap<String, crate::time::WallMs>,
     /// The next read fails.
     pub(super) fail_read: bool,
     /// The next sync fails.
@@ -371,6 +373,7 @@ impl Disk {
                     .map(|(name, node)| Entry {
                         name: Name::new(name.clone()).expect("a name"),
                         dir: matches!(node, Node::Dir(_)),
+                        modified: self.modified.get(name).copied(),
                         len: match node {
                             Node::File(file) => self.files[file].now.len() as u64,
                             Node::Dir(_) => 0,

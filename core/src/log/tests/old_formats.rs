@@ -5,9 +5,10 @@ use bytes::Bytes;
 use super::world::{World, batch, boot, topic_id};
 use super::{goes_wrong, small};
 use crate::log::checkpoint::encode_partition_metadata;
-use crate::log::{LogStore, Notice};
+use crate::log::{LogConfig, LogStore, Notice};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
+use crate::time::WallMs;
 use crate::wire::batch::{Compression, stored_batches};
 use crate::wire::message_set::checksum;
 use crate::work::TimestampTarget;
@@ -193,4 +194,40 @@ fn a_message_that_is_not_where_its_offset_says_takes_the_log_offline() {
     let why = view.offline.expect("offline");
     assert!(why.contains("offset 3 cannot follow"), "{why}");
     assert_eq!(world.disk.tree()[LOG], messages);
+}
+
+/// Messages of version 0 have no timestamp. Those of version 1 expire by theirs, however old their file is.
+#[test]
+fn messages_without_timestamps_are_as_old_as_their_file() {
+    const HOUR: i64 = 3_600_000;
+    for clean in [false, true] {
+        let mut world = kafkas(1, &[], clean);
+        world.now.wall = WallMs(100 * HOUR);
+        let segments = [
+            (0, 89, message(0, 0, -1, "expired")),
+            (1, 92, message(0, 1, -1, "expires in two hours")),
+            (9, 1, message(1, 9, 99 * HOUR, "stays")),
+        ];
+        for (base, hour, bytes) in &segments {
+            let file = format!("{base:020}.log");
+            world.disk.put(&format!("t-0/{file}"), bytes);
+            world.disk.modified.insert(file, WallMs(hour * HOUR));
+        }
+        world.start();
+        for (hours, kept) in [(1, &segments[1..]), (2, &segments[2..])] {
+            let id = world.find("t");
+            let config = LogConfig {
+                retention_ms: 10 * HOUR,
+                ..LogConfig::default()
+            };
+            world.store.configure(id, config);
+            world.store.note_high_watermark(id, crate::ids::Offset(10));
+            world.sleep(hours * HOUR.unsigned_abs());
+            let start = world.store.view(id).expect("there").start.0;
+            assert_eq!(start, kept[0].0, "clean: {clean}");
+            let bytes: Vec<u8> = kept.iter().flat_map(|kept| kept.2.clone()).collect();
+            assert_eq!(served(&mut world, start), bytes);
+            world.restart(true);
+        }
+    }
 }

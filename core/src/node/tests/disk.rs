@@ -187,6 +187,7 @@ impl Disk {
         let page = left.by_ref().take(limit as usize).map(|(name, at)| Entry {
             name: name.clone(),
             dir: matches!(self.inodes[*at], Inode::Dir(_)),
+            modified: None,
             len: match &self.inodes[*at] {
                 Inode::Dir(_) => 0,
                 Inode::File(content) => content.len() as u64,
