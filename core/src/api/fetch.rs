@@ -272,9 +272,7 @@ impl Api {
             return;
         };
         let before = slot.readable;
-        // What must come from disk is not the news that the fetch waits for: it is counted, and read when the wait ends.
-        slot.read(rooms, cx, log, wait.reader, most, true);
-        slot.result.records = Parts::new();
+        slot.count(rooms, cx, log, wait.reader, most);
         let urgent = slot.is_urgent();
         wait.places.readable = wait.places.readable - before + slot.readable;
         if (urgent || wait.places.readable >= wait.min_bytes)
@@ -348,6 +346,13 @@ impl Api {
         let Some(Waiting::Fetch(wait)) = self.requests.get_mut(&request) else {
             return;
         };
+        if wait.slots.len() >= LOOKED_AT && !wait.places.by_key.contains_key(&key) {
+            // One step answers the fetch, so it must not grow further. The partition stays due for the next one.
+            if let Some(Waiting::Fetch(wait)) = self.requests.remove(&request) {
+                self.complete_fetch(rooms, cx, wait);
+            }
+            return;
+        }
         let Some(ask) = self.sessions.take(session, &key) else {
             return;
         };
@@ -634,6 +639,20 @@ impl Slot {
             self.result.aborted = aborted.collect();
         }
         self.result.records = records.parts;
+    }
+
+    /// Finds out how many bytes the partition has for a fetch that waits, without reading the disk. Records that are not in memory count as
+    /// all the bytes that were asked for; the fetch reads them when its wait ends.
+    fn count(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId, reader: Reader, most: i64) {
+        let ask = self.result.ask;
+        let in_memory = rooms.store.is_in_memory(log, ask.offset);
+        let left = if in_memory { most } else { most.min(0) };
+        let later = self.read(rooms, cx, log, reader, left, in_memory);
+        debug_assert_eq!(later, None, "a read of no bytes needs no disk");
+        if !in_memory && self.result.more {
+            self.readable = most.min(i64::from(ask.max_bytes)).max(1).unsigned_abs();
+        }
+        self.result.records = Parts::new();
     }
 
     /// Reads the partition as it is now. Returns the read of the disk that must end first, if one must; `bytes` then counts as

@@ -112,12 +112,7 @@ pub(super) fn part_of(block: &Bytes, part: Range<usize>) -> Bytes {
 impl Cold {
     /// Reads from the blocks in memory.
     pub(super) fn read(&self, log: LogId, read: Read) -> Option<Records> {
-        let holds = |block: &&Block| {
-            block.log == log
-                && block.from <= read.from
-                && block.batches.last().is_some_and(|b| b.last >= read.from)
-        };
-        let block = self.blocks.iter().rev().find(holds)?;
+        let block = self.block_of(log, read.from)?;
         let at = block
             .batches
             .partition_point(|batch| batch.last < read.from);
@@ -142,6 +137,15 @@ impl Cold {
             picker.records.parts = Parts::from(part_of(&block.data, begin..end));
         }
         Some(picker.records)
+    }
+
+    /// The newest block that holds `offset`.
+    pub(super) fn block_of(&self, log: LogId, offset: Offset) -> Option<&Block> {
+        self.blocks.iter().rev().find(|block| {
+            block.log == log
+                && block.from <= offset
+                && block.batches.last().is_some_and(|b| b.last >= offset)
+        })
     }
 
     /// The position behind a block that ends right before `from`.

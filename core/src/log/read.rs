@@ -105,7 +105,12 @@ impl LogStore {
         read: Read,
     ) -> Result<ReadOutcome, ReadError> {
         let log = self.readable(id)?;
+        // A fetch that is full asks all the same: the disk has nothing that would fit.
+        let wants_nothing = read.max_bytes == 0 && !read.at_least_one;
         if log.is_read_back() {
+            if wants_nothing {
+                return Ok(ReadOutcome::Ready(Picker::new(read).records));
+            }
             let (want, first) = (Want::Records(read), Offset(0));
             return Ok(ReadOutcome::Later(self.begin_cold(cx, id, want, first)));
         }
@@ -125,8 +130,7 @@ impl LogStore {
         if let Some(records) = read_hot(log, read).or_else(|| self.cold.read(id, read)) {
             return Ok(ReadOutcome::Ready(records));
         }
-        // A fetch that is full asks all the same: the disk has nothing that would fit.
-        if read.max_bytes == 0 && !read.at_least_one {
+        if wants_nothing {
             return Ok(ReadOutcome::Ready(Picker::new(read).records));
         }
         if self.shutdown.is_some() {
@@ -141,6 +145,15 @@ impl LogStore {
             Want::Records(read),
             segment,
         )))
+    }
+
+    /// Is the batch that holds `offset` in memory, so that [`LogStore::read`] needs no disk for it?
+    #[must_use]
+    pub fn is_in_memory(&self, id: LogId, offset: Offset) -> bool {
+        self.log(id).is_some_and(|log| {
+            let is_hot = log.hot.front().is_some_and(|first| first.base <= offset);
+            !log.is_read_back() && (is_hot || self.cold.block_of(id, offset).is_some())
+        })
     }
 
     pub(super) fn readable(&self, id: LogId) -> Result<&Log, ReadError> {

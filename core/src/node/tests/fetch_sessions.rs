@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::stories::{create_topic, fetch, fetched, produce, produced};
+use super::stories::{bytes, create_topic, fetch, fetched, produce, produced};
 use super::world::World;
 use crate::ids::{ConnId, Uuid};
+use crate::io::{DiskOp, Effect};
+use crate::log::Sizes;
 use crate::wire::delete_topics_request::DeleteTopicState;
 use crate::wire::fetch_request::{FetchPartition, ForgottenTopic};
 use crate::wire::{DeleteTopicsRequest, ErrorCode, FetchRequest};
@@ -223,4 +225,69 @@ fn the_log_start_is_told_with_what_the_log_refuses() {
     let crc = crate::wire::batch::checksum(&empty);
     empty[17..21].copy_from_slice(&crc.to_be_bytes());
     assert_eq!(told(empty.into()), (ErrorCode::INVALID_RECORD, 0));
+}
+
+#[test]
+fn a_waiting_fetch_gathers_no_more_partitions_than_one_step_answers() {
+    let mut world = World::ready();
+    let (conn, other) = (world.connect(), world.connect());
+    let topic = create_topic(&mut world, conn, "t", 1010);
+    let (id, epoch) = quiet_session(&mut world, conn, topic, 1010);
+    let hungry = FetchRequest {
+        min_bytes: 1_000_000,
+        ..patient(id, epoch)
+    };
+    let waits = world.send(conn, 17, &hungry);
+    let mut to_all = produce(-1, topic, 0, &["a"]);
+    let others = (1..1010).flat_map(|index| produce(-1, topic, index, &["a"]).topic_data);
+    to_all.topic_data.extend(others);
+    world.ask(other, 13, &to_all);
+    world.pass(Duration::from_millis(500));
+    let first = world.answer::<FetchRequest>(conn, waits);
+    assert_eq!(first.responses[0].partitions.len(), 1000);
+    let second = world.ask(conn, 17, &next(id, epoch + 1));
+    let told = [&first, &second].map(|answer| &answer.responses[0].partitions);
+    let served = told.into_iter().flatten().filter(|own| bytes(own) > 0);
+    let served: std::collections::BTreeSet<i32> = served.map(|own| own.partition_index).collect();
+    assert_eq!(served.len(), 1010);
+}
+
+#[test]
+fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
+    // Records on disk count as the 1,000 bytes that the fetch asks of the partition.
+    for (min_bytes, is_enough) in [(500, true), (2000, false)] {
+        let sizes = Sizes {
+            hot_bytes: 0,
+            ..Sizes::default()
+        };
+        let mut world = World::sized(&[], sizes);
+        let (conn, other) = (world.connect(), world.connect());
+        let topic = create_topic(&mut world, conn, "t", 1);
+        let mut request = FetchRequest {
+            min_bytes,
+            ..fetch(topic, 0)
+        };
+        request.topics[0].partitions[0].partition_max_bytes = 1000;
+        let waits = world.send(conn, 17, &request);
+        world.ask(other, 13, &produce(-1, topic, 0, &["a"]));
+        // The second batch pushes the first one out of memory.
+        world.send(other, 13, &produce(-1, topic, 0, &["b"]));
+        let mut reads = 0;
+        while let Some(effect) = world.waiting.pop_front() {
+            if let Effect::Disk {
+                op: DiskOp::Read { .. },
+                ..
+            } = effect
+            {
+                reads += 1;
+            }
+            world.happen(effect);
+        }
+        assert_eq!(
+            (world.has_answer(conn), reads),
+            (is_enough, usize::from(is_enough))
+        );
+        world.pass(Duration::from_millis(500));
+        assert!(bytes(fetched(&world.answer::<FetchRequest>(conn, waits))) > 0);
+    }
 }
