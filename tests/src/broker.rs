@@ -169,6 +169,7 @@ pub struct Setup {
     features: Vec<String>,
     core: Option<usize>,
     open_files: Option<u32>,
+    default_features: bool,
     measured: bool,
 }
 
@@ -222,6 +223,7 @@ impl Setup {
             features: Vec::new(),
             core: None,
             open_files: None,
+            default_features: false,
             measured: false,
         }
     }
@@ -273,6 +275,12 @@ impl Setup {
     /// Formats with a feature at this level, as in metadata.version=25.
     pub fn with_feature(mut self, level: &str) -> Setup {
         self.features.push(level.to_owned());
+        self
+    }
+
+    /// Apache Kafka formats with its own default features, even those that Trialog lacks.
+    pub fn with_default_features(mut self) -> Setup {
+        self.default_features = true;
         self
     }
 
@@ -341,7 +349,7 @@ impl Setup {
             Kind::Trialog => Command::new(binary()),
         };
         command.arg("format");
-        if self.kind == Kind::Kafka {
+        if self.kind == Kind::Kafka && !self.default_features {
             // What a node of ours does not claim would keep it from opening the directory.
             for feature in ["transaction.version", "share.version", "streams.version"] {
                 command.args(["--feature", &format!("{feature}=0")]);

@@ -3,6 +3,7 @@
 
 mod codec_java;
 mod differential;
+mod features;
 mod golden;
 mod groups;
 mod status;

@@ -129,6 +129,8 @@ fn every_block_is_run_here_or_runs_these_tests() {
             "target/release/trialog dev kill 2",
             "cargo build --release",
             "for n in 1 2 3; do",
+            // It needs Apache Kafka: `oracle/features.rs` runs it.
+            "kafka-features.sh --bootstrap-server 127.0.0.1:9092 downgrade --feature transaction.version=0 --feature share.version=0 --feature streams.version=0",
             "target/release/trialog start server.properties --record recording",
         ]
     );
@@ -257,4 +259,13 @@ fn seeds_are_run_replayed_and_broken() {
         .any(|line| line.trim_start().starts_with("AckBeforeSync "));
     assert!(found, "{out}");
     assert!(out.contains("seeds: 0 violated"), "{out}");
+}
+
+#[test]
+fn the_feature_levels_are_those_that_a_node_accepts() {
+    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
+    for feature in trialog_core::metadata::features::SUPPORTED {
+        let row = format!("| `{}` | {} to {} ", feature.name, feature.min, feature.max);
+        assert!(readme.contains(&row), "{row}");
+    }
 }

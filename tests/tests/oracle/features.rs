@@ -1,0 +1,40 @@
+//! A directory with the default features of Apache Kafka 4 opens after the README's command, and not before.
+
+use std::time::Duration;
+
+use trialog_tests::broker::{Kind, Setup, java, root, run};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[test]
+fn the_command_in_the_readme_prepares_a_directory_of_kafka_4() {
+    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
+    let command = readme
+        .lines()
+        .find_map(|line| line.strip_prefix("kafka-features.sh "));
+    let command = command.expect("the README shows it");
+    let home = tempfile::tempdir().expect("a home");
+    let data = home.path().join("data");
+    let as_kafka = Setup::new(Kind::Kafka, home.path(), &data).with_default_features();
+    let as_trialog = Setup::new(Kind::Trialog, home.path(), &data);
+    as_kafka.format();
+    let mut kafka = as_kafka.start();
+    kafka.client().create_topic("t", 1, &[]).expect("a topic");
+    kafka.client().touch("t", 1).expect("a record");
+    kafka.stop();
+
+    let refusal = as_trialog.try_start(PATIENCE).err().expect("a refusal");
+    for level in command.split(" --feature ").skip(1) {
+        assert!(refusal.contains(level), "{level}: {refusal}");
+    }
+
+    let mut kafka = as_kafka.start();
+    let command = command.replace("127.0.0.1:9092", &kafka.bootstrap());
+    run(
+        java("org.apache.kafka.tools.FeatureCommand").args(command.split(' ')),
+        PATIENCE,
+    );
+    kafka.stop();
+    let trialog = as_trialog.start();
+    assert_eq!(trialog.client().read_all("t", 0).expect("records").len(), 1);
+}
