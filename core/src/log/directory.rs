@@ -612,7 +612,10 @@ impl LogStore {
             return false;
         };
         let directory = &mut self.dirs[dir];
-        let starts = directory.start.is_some();
+        // A recovery point may be the only proof that a log is missing. It stays until the list of incarnations has been reset.
+        let is_proof =
+            kind == CheckpointKind::RecoveryPoints && directory.incarnations.is_doubted();
+        let keeps = directory.start.is_some() || is_proof;
         let checkpoint = directory.checkpoint(kind);
         let from = after.take().map_or(Bound::Unbounded, Bound::Excluded);
         let rest = checkpoint.former.range((from, Bound::Unbounded));
@@ -624,7 +627,7 @@ impl LogStore {
             let Some(former) = checkpoint.former.get_mut(key) else {
                 continue;
             };
-            if starts {
+            if keeps {
                 former.until = checkpoint.begun;
                 build.file.add(&key.0, key.1, former.offset);
             } else if former.until < checkpoint.written {

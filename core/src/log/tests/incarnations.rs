@@ -108,6 +108,10 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
     for seed in 0..20 {
         let mut world = world_with(seed, 100);
         world.remember(ONE, None);
+        // After a clean stop only its recovery point tells of the log.
+        if seed % 2 == 1 {
+            world.stop();
+        }
         world.crash(true);
         world.disk.remove("", "t-0");
         let of_t = |log: &Missing| match log {
