@@ -16,6 +16,7 @@ use crate::wire::Parts;
 use super::checkpoint::{self, Key, OffsetsWriter};
 use super::frontier;
 use super::incarnations::Incarnations;
+use super::index_intervals::IndexIntervals;
 use super::notice::{Notice, ReadId};
 use super::partition_log::{Reached, State};
 use super::plan::{CheckpointKind, Then, may, must};
@@ -70,6 +71,7 @@ pub(super) struct Directory {
     pub(super) unclosed: bool,
     pub(super) reserve: Reserve,
     pub(super) incarnations: Incarnations,
+    pub(super) index_intervals: IndexIntervals,
     /// Retention has waited for this read from one check to the next: it passes over the directory as long as the read is under way.
     pub(super) slow_read: Option<ReadId>,
 }
@@ -195,6 +197,7 @@ impl Directory {
             unclosed: false,
             reserve: Reserve::default(),
             incarnations: Incarnations::default(),
+            index_intervals: IndexIntervals::default(),
             slow_read: None,
         }
     }

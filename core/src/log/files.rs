@@ -47,6 +47,7 @@ pub(super) enum StartFile {
     MetaProperties,
     Checkpoint(CheckpointKind),
     Incarnations,
+    IndexIntervals,
     CleanShutdown,
     Frontier(u64),
 }

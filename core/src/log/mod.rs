@@ -44,6 +44,7 @@ mod files;
 mod frontier;
 mod incarnations;
 mod index;
+mod index_intervals;
 mod lookup;
 mod notice;
 mod opening;

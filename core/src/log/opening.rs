@@ -174,11 +174,14 @@ impl LogStore {
         let had_frontier = home.start.as_ref().is_some_and(|s| s.had_frontier);
         let opening = Opening::new(recovery_point, home.was_clean, had_frontier);
         let is_metadata = topic == METADATA_TOPIC;
-        let config = if is_metadata {
+        let mut config = if is_metadata {
             self.config.metadata_config.clone()
         } else {
             self.config.default_config.clone()
         };
+        if let Some(interval) = home.index_intervals.recall(&topic) {
+            config.index_interval_bytes = interval;
+        }
         let handle = self.fresh_dir();
         let id = self.add_log(|id| {
             let state = State::Opening(Box::new(opening));

@@ -59,6 +59,8 @@ pub(super) enum Then {
     Checkpointed(CheckpointKind),
     /// The list of the broker's incarnations is replaced.
     Remembered,
+    /// The file of index intervals is replaced.
+    IndexIntervalsWritten,
     /// The clean-shutdown marker is written.
     MarkedClean,
     /// Frontier files are removed after the marker.
@@ -123,6 +125,7 @@ impl Then {
             | Then::FrontierReady
             | Then::Checkpointed(_)
             | Then::Remembered
+            | Then::IndexIntervalsWritten
             | Then::MarkedClean
             | Then::Stopped => None,
         }

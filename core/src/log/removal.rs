@@ -101,6 +101,7 @@ impl LogStore {
             return id;
         }
         log.unmade = true;
+        self.note_index_interval(id);
         self.forget_namesake(cx, id);
         id
     }

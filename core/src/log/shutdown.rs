@@ -259,7 +259,8 @@ impl LogStore {
                     .checkpoints
                     .values()
                     .any(|c| c.writing.is_some() || c.build.is_some())
-                || directory.failed.is_none() && directory.incarnations.is_busy()
+                || directory.failed.is_none()
+                    && (directory.incarnations.is_busy() || directory.index_intervals.writing)
         });
         let busy = busy && !cx.mutants.has(Mutant::MarkBeforeCheckpoints);
         let Some(shutdown) = self.shutdown.as_mut().filter(|_| !busy) else {

@@ -16,6 +16,7 @@ use super::directory::{Former, PIECE_OF_LOGS, checkpoint_name};
 use super::files::{FileResult, FileThen, StartFile};
 use super::frontier;
 use super::incarnations::INCARNATIONS;
+use super::index_intervals::INDEX_INTERVALS;
 use super::notice::{NewLog, Notice};
 use super::plan::{CheckpointKind, Step, Then, may, must};
 use super::removal::DELETE_SUFFIX;
@@ -38,6 +39,7 @@ pub(super) struct Start {
     deleted: Vec<Name>,
     files_outstanding: usize,
     has_meta: bool,
+    has_index_intervals: bool,
     /// Checkpoint files that are taken in; `None`: one that is damaged, and what was taken goes.
     decoding: VecDeque<(CheckpointKind, Option<OffsetsReader>)>,
     frontiers: Vec<frontier::File>,
@@ -104,6 +106,9 @@ impl LogStore {
         let text = entry.as_str();
         if !is_dir {
             directory.was_clean |= text == checkpoint::CLEAN_SHUTDOWN;
+            if let Some(start) = &mut directory.start {
+                start.has_index_intervals |= text == INDEX_INTERVALS;
+            }
             if let Some(number) = frontier::number(text) {
                 directory.last_frontier_number = directory.last_frontier_number.max(number);
                 directory.old_frontiers.push(number);
@@ -141,6 +146,9 @@ impl LogStore {
             wanted.push((name(frontier::name(number)), StartFile::Frontier(number)));
         }
         if let Some(start) = &mut directory.start {
+            if start.has_index_intervals {
+                wanted.push((name(INDEX_INTERVALS), StartFile::IndexIntervals));
+            }
             start.files_outstanding = wanted.len();
             let old = &directory.old_frontiers;
             start.had_frontier = !old.is_empty() && !old.contains(&frontier::AFTER_KAFKA);
@@ -186,6 +194,9 @@ impl LogStore {
             }
             (StartFile::Incarnations, Some(content)) => {
                 self.dirs[dir].incarnations.read(content);
+            }
+            (StartFile::IndexIntervals, Some(content)) => {
+                self.dirs[dir].index_intervals.read(&content);
             }
             (StartFile::CleanShutdown, Some(content)) => {
                 let epoch = checkpoint::decode_clean_shutdown(&content);

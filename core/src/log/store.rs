@@ -119,6 +119,8 @@ pub(super) enum Continue {
     Prove(usize),
     /// A checkpoint file of a directory is being put together.
     Checkpoints(usize),
+    /// The file of index intervals of a directory is written.
+    IndexIntervals(usize),
     /// Retention goes over the logs.
     Retention,
     /// Logs are opened.
@@ -216,6 +218,7 @@ impl LogStore {
             log.config = config;
             log.configured = true;
         }
+        self.note_index_interval(id);
     }
 
     /// From now on an idempotent producer is forgotten when it has been idle for so long.
@@ -302,6 +305,7 @@ impl LogStore {
                 Continue::Decode(dir) => self.decode_more(cx, dir),
                 Continue::Prove(dir) => self.prove_more(cx, dir),
                 Continue::Checkpoints(dir) => self.build_checkpoints(cx, dir),
+                Continue::IndexIntervals(dir) => self.write_index_intervals(cx, dir),
                 Continue::Retention => self.continue_retention(cx),
                 Continue::Open => self.open_more(cx),
                 Continue::Cut => self.cut_more(cx),
@@ -740,6 +744,7 @@ impl LogStore {
             Then::DirectoryReady => self.on_directory_ready(cx, dir),
             Then::FrontierReady => self.on_frontier_ready(cx, dir),
             Then::Checkpointed(kind) => self.on_checkpointed(cx, dir, kind),
+            Then::IndexIntervalsWritten => self.on_index_intervals_written(cx, dir),
             Then::Remembered => self.on_remembered(cx, dir),
             Then::MarkedClean => self.on_marked_clean(cx, dir),
             Then::Stopped => self.on_directory_stopped(dir),
@@ -796,6 +801,9 @@ impl LogStore {
             }
             (Then::RolledBack(log), DiskError::Full) => self.on_not_rolled_back(cx, dir, log),
             (Then::Checkpointed(kind), DiskError::Full) => self.on_not_checkpointed(cx, dir, kind),
+            (Then::IndexIntervalsWritten, DiskError::Full) => {
+                self.on_index_intervals_written(cx, dir)
+            }
             (Then::Remembered, DiskError::Full) => self.on_not_remembered(cx, dir),
             (Then::FrontierReady, DiskError::Full) => self.on_no_frontier(cx, dir),
             (Then::Sealed(log, base) | Then::IndexRebuilt(log, base), DiskError::Full) => {

@@ -103,3 +103,28 @@ fn a_producer_that_was_idle_too_long_is_forgotten() {
     world.sleep(600_000);
     assert_eq!(send(&mut world, 7), None, "nobody knows it any more");
 }
+
+#[test]
+fn recovery_rebuilds_an_index_with_the_interval_of_its_topic() {
+    // The interval at the creation, the one that is set then, and the entries for ten batches of about 1,000 bytes.
+    for (created, set, entries) in [(0, None, 9), (4096, Some(1 << 20), 0), (0, Some(4096), 2)] {
+        let (mut world, id) = log_with(|config| config.index_interval_bytes = created);
+        if let Some(index_interval_bytes) = set {
+            world.store.configure(
+                id,
+                LogConfig {
+                    index_interval_bytes,
+                    ..LogConfig::default()
+                },
+            );
+        }
+        for _ in 0..10 {
+            world.put(id, &batch(&["x".repeat(1000)], 5000, None));
+            world.settle();
+        }
+        world.restart(true);
+        world.stop();
+        let index = &world.disk.tree()["t-0/00000000000000000000.index"];
+        assert_eq!(index.len(), entries * 8, "{created}, then {set:?}");
+    }
+}
