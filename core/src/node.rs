@@ -122,6 +122,7 @@ impl Node {
                 partitions: Partitions::default(),
                 groups: Coordinator::new(OFFSETS_TOPIC, Room::Group),
                 wanted: None,
+                unmet_factors: BTreeSet::new(),
                 file: config.clone(),
                 config,
             },
@@ -653,6 +654,14 @@ impl Node {
             self.phase = Phase::Ready;
             let partitions = rooms.partitions.len() as u64;
             cx.out.event(Event::Ready { partitions });
+            const MINIMUM: &str = "min.insync.replicas";
+            let (own, cluster) = (rooms.file.int(MINIMUM), rooms.config.int(MINIMUM));
+            if own > cluster {
+                let message = format!(
+                    "{MINIMUM}={own} has no effect: the cluster's metadata sets {cluster}. To change that, run kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config {MINIMUM}={own}"
+                );
+                note(cx, Level::Warn, message);
+            }
             let quotas = rooms.image.quotas.len();
             if quotas > 0 {
                 let message = format!(

@@ -138,7 +138,11 @@ pub struct Machine {
     sizes: Sizes,
     mutants: Mutants,
     disks_replaced: u8,
+    features: Features,
 }
+
+/// Feature levels that differ from those of a new cluster.
+pub type Features = &'static [(&'static str, i16)];
 
 /// Where a machine is in the network, and with whom it votes.
 #[derive(Clone, Debug)]
@@ -204,7 +208,7 @@ impl Seat<'_> {
 const CHECK_EVERY: u32 = 4;
 
 /// The disk of a machine as the format command leaves it. Each has other directory ids.
-fn formatted(config: &Config, place: MachineId, replaced: u8) -> Disk {
+fn formatted(config: &Config, place: MachineId, replaced: u8, features: Features) -> Disk {
     let log_dirs = config.log_dirs().len();
     let directory_ids: Vec<Uuid> = (1..=log_dirs)
         .map(|nth| {
@@ -215,6 +219,7 @@ fn formatted(config: &Config, place: MachineId, replaced: u8) -> Disk {
         .collect();
     let format = Format {
         now_ms: EPOCH_MS,
+        features,
         ..Format::new(config, "c2ltdWxhdGlvbi1jbHVzdA", &directory_ids)
     };
     let files = format.files().unwrap_or_else(|error| panic!("{error}"));
@@ -247,7 +252,8 @@ impl Machine {
         Machine {
             choices,
             pace: hardware.pace,
-            disk: formatted(&config, seat.place, 0),
+            disk: formatted(&config, seat.place, 0, &[]),
+            features: &[],
             clock: Clock::new(hardware.skew_ms, hardware.drift_ppm),
             life: 0,
             paused_until: 0,
@@ -279,7 +285,13 @@ impl Machine {
     /// It has new disks, which are formatted.
     pub fn replace_disks(&mut self) {
         self.disks_replaced += 1;
-        self.disk = formatted(&self.config, self.place, self.disks_replaced);
+        self.format(self.features);
+    }
+
+    /// Formats its disks with these feature levels.
+    pub fn format(&mut self, features: Features) {
+        self.features = features;
+        self.disk = formatted(&self.config, self.place, self.disks_replaced, features);
     }
 
     /// Does it have power?

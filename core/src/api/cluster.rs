@@ -10,6 +10,7 @@ use super::{
     create_topics, delete_topics, describe_cluster, metadata, metadata_listing, update_features,
 };
 use crate::controller::{Controller, Outcome};
+use crate::event::{Event, Level};
 use crate::ids::{Offset, RequestId};
 use crate::io::{CloseWhy, Cx};
 use crate::mutant::Mutant;
@@ -67,7 +68,7 @@ impl Api {
     ) {
         let (version, view) = (asked.version, rooms.seen_from(asked));
         let response = if rooms.is_controller_listener(asked.listener) {
-            let leader = rooms.quorum.is_leading().then_some(rooms.node);
+            let leader = rooms.quorum.leader();
             describe_cluster::handle_by_controller(request, version, view, leader)
         } else {
             describe_cluster::handle(request, version, view)
@@ -342,6 +343,19 @@ impl Rooms {
         }
         let alone = self.config.is_standalone() && self.image.brokers.len() <= 1;
         let create = metadata::auto_creation(&self.config, missing, alone);
+        let brokers = self.image.brokers.len();
+        for topic in &create.topics {
+            let (name, factor) = (&topic.name, topic.replication_factor);
+            if usize::try_from(factor).is_ok_and(|factor| factor > brokers)
+                && self.unmet_factors.insert(factor)
+            {
+                let message = format!(
+                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups) or default.replication.factor"
+                );
+                let level = Level::Warn;
+                cx.out.event(Event::Note { level, message });
+            }
+        }
         if !self.controller.is_active() {
             self.wanted = Some(create);
             return;

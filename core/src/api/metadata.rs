@@ -200,11 +200,19 @@ pub fn answer(
 /// The request that creates `names` on behalf of clients that asked for their metadata; `alone`: the cluster is one node.
 #[must_use]
 pub fn auto_creation(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRequest {
+    // What this broker's configuration sets beats the controller's defaults.
+    let set = |name: &str| {
+        if config.set().contains_key(name) {
+            config.int(name)
+        } else {
+            -1
+        }
+    };
     let topics = names.iter().map(|name| {
         let topic = CreatableTopic {
             name: name.clone(),
-            num_partitions: -1,
-            replication_factor: -1,
+            num_partitions: i32::try_from(set("num.partitions")).unwrap_or(-1),
+            replication_factor: i16::try_from(set("default.replication.factor")).unwrap_or(-1),
             ..Default::default()
         };
         match name.as_str() {

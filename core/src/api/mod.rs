@@ -115,6 +115,8 @@ pub struct Rooms {
     pub groups: Coordinator<Groups>,
     /// Topics that another node should create: a client asked for their metadata.
     pub wanted: Option<CreateTopicsRequest>,
+    /// Replication factors for which the log has warned of too few brokers.
+    pub unmet_factors: BTreeSet<i16>,
 }
 
 /// One request: what its answer needs to know of it.

@@ -79,14 +79,9 @@ impl Controller {
             if !known.fenced && !is_same && self.has_session(id, now) {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
-            // When all brokers failed at once, each that returns would leave the ISR, and a dead one could stay as its last member. So a new
-            // controller registers nobody again until every broker has contacted it, or the sessions of the missing ones have expired.
-            self.spoke.insert(id);
-            let me = self.own_broker().unwrap_or(id);
-            let others = self.image.brokers.iter();
-            let mut others = others.filter(|(other, _)| **other != id && **other != me);
-            if others.any(|(other, own)| !own.fenced && !self.spoke.contains(other)) {
-                return Err(ErrorCode::NOT_CONTROLLER);
+            let ended = self.end_life(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
+            if ended.iter().any(|other| *other != id) {
+                self.fence(ended);
             }
         }
         let listener = |own: &crate::wire::broker_registration_request::Listener| {
@@ -119,6 +114,32 @@ impl Controller {
         };
         self.register(registration, is_clean);
         Ok(())
+    }
+
+    /// The registered life of broker `id` is over. Returns the brokers to fence now; `None` while it is too soon.
+    ///
+    /// When all brokers fail at once and leave the ISR one by one, only the last stays electable, and that one may be dead or damaged. So a new
+    /// controller waits until every broker has contacted it or the sessions of the missing ones have expired, and then fences them together.
+    fn end_life(&mut self, id: i32) -> Option<BTreeSet<i32>> {
+        self.spoke.insert(id);
+        self.restarted.insert(id, self.broker_epoch(NodeId(id)));
+        let is_known =
+            |other: &i32| self.spoke.contains(other) || Some(*other) == self.own_broker();
+        let mut brokers = self.image.brokers.iter();
+        let knows_all = brokers.all(|(other, own)| own.fenced || is_known(other));
+        knows_all.then(|| self.take_ended_lives())
+    }
+
+    /// Unfenced brokers that are known to have restarted since they registered.
+    fn take_ended_lives(&mut self) -> BTreeSet<i32> {
+        let restarted = std::mem::take(&mut self.restarted);
+        let ended = self.image.brokers.iter().filter(|(id, known)| {
+            let me = self.me.as_ref().filter(|me| me.node_id.0 == **id);
+            let is_over = restarted.get(id) == Some(&known.broker_epoch)
+                || me.is_some_and(|me| me.incarnation != known.incarnation_id);
+            is_over && !known.fenced
+        });
+        ended.map(|(id, _)| *id).collect()
     }
 
     /// The epoch of the registration of `node`; -1 if there is none.
@@ -171,9 +192,16 @@ impl Controller {
                 false
             }
             (true, (true, false)) | (false, (false, false)) => false,
-            (false, (true, stops)) => {
+            // It has restarted, and is still reading its logs.
+            (false, (true, false)) => {
+                if let Some(ended) = self.end_life(id) {
+                    self.fence(ended);
+                }
+                false
+            }
+            (false, (true, true)) => {
                 self.fence(BTreeSet::from([id]));
-                stops
+                true
             }
             (false, (false, true)) => self.shut_down(id),
         };
@@ -221,8 +249,9 @@ impl Controller {
             self.sessions.entry(*id).or_insert(Session::new(now));
         }
         let expired = others.into_iter().filter(|id| !self.has_session(*id, now));
-        let expired: BTreeSet<i32> = expired.collect();
+        let mut expired: BTreeSet<i32> = expired.collect();
         if !expired.is_empty() {
+            expired.extend(self.take_ended_lives());
             self.fence(expired);
         }
     }

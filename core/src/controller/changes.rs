@@ -93,7 +93,12 @@ impl Controller {
             next.replace_isr(rules, isr);
         }
         if leaving.unclean {
-            next.elr.retain(|id| !leaving.brokers.contains(id));
+            let stays = |id: &i32| !leaving.brokers.contains(id);
+            next.elr.retain(stays);
+            // Without KIP-966 fenced brokers stay in the ISR, but one that may have lost records must not lead before the others.
+            if next.isr.iter().any(stays) {
+                next.isr.retain(stays);
+            }
         }
         self.settle(partition, next, leaving, rules)
     }
@@ -169,14 +174,16 @@ impl Controller {
         };
         let fewest = directories.iter().min_by_key(|id| self.replicas.get(id));
         for (at, id) in next.replicas.iter().enumerate() {
-            let mut complete = next.isr.iter().chain(&next.elr).chain(&next.last_known_elr);
+            let mut complete = next.isr.iter().chain(&next.elr).peekable();
             let is_gone = |own: &Uuid| own.names_directory() && !directories.contains(own);
             if leaving.brokers.contains(id)
+                && complete.peek().is_some()
                 && !complete.any(|own| own == id)
                 && let Some(directory) = next.directories.get_mut(at).filter(|own| is_gone(own))
                 && let Some(fewest) = fewest
             {
                 *directory = *fewest;
+                next.last_known_elr.retain(|own| own != id);
             }
         }
     }

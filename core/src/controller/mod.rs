@@ -110,6 +110,8 @@ pub struct Controller {
     sessions: brokers::Sessions,
     /// Brokers that have said something since this controller became active.
     spoke: BTreeSet<i32>,
+    /// Brokers that wait to register again, each with the epoch of the life that has ended.
+    restarted: BTreeMap<i32, i64>,
     /// When leaders are balanced next.
     balance_at: Option<Instant>,
     /// Directories that failed and are not dealt with yet.
@@ -140,6 +142,7 @@ impl Controller {
             jobs: VecDeque::new(),
             sessions: brokers::Sessions::new(),
             spoke: BTreeSet::new(),
+            restarted: BTreeMap::new(),
             balance_at: None,
             lost: None,
             creation: None,

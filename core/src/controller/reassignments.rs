@@ -117,10 +117,10 @@ impl Controller {
             beyond.sort_unstable();
             beyond
         };
-        // What another reassignment was adding has never belonged to it. It goes at once, unless nobody else is in sync.
+        // What another reassignment was adding has never belonged to it. It goes at once, unless no other replica has all committed records.
         let former = beyond(&partition.replicas, &partition.adding_replicas);
         let stays = |id: &i32| target.contains(id) || former.contains(id);
-        let present = match partition.isr.iter().any(stays) || partition.isr.is_empty() {
+        let present = match keeps_committed(partition, stays) {
             true => former,
             false => partition.replicas.clone(),
         };
@@ -162,7 +162,7 @@ impl Controller {
         next.elr.retain(stays);
         next.adding_replicas.clear();
         next.removing_replicas.clear();
-        if next.isr.is_empty() && !partition.isr.is_empty() {
+        if !keeps_committed(partition, stays) {
             // All that is in sync is new: one of the former replicas would lead without what came since.
             if self.topic_property(topic.id, UNCLEAN_ELECTION) != Value::Boolean(true) {
                 let why = format!(
@@ -176,6 +176,13 @@ impl Controller {
         }
         Ok(next)
     }
+}
+
+/// Does a replica stay that has all committed records? Where the ISR is empty, those are in the ELR, or else with the last known leader.
+fn keeps_committed(partition: &Partition, stays: impl Fn(&i32) -> bool) -> bool {
+    let sets = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    let complete = sets.into_iter().find(|set| !set.is_empty());
+    complete.is_none_or(|set| set.iter().any(stays))
 }
 
 /// The reassignments that go on, of all topics or of those that `request` names.

@@ -105,7 +105,7 @@ impl Controller {
     pub fn register(&mut self, broker: Registration, is_clean: bool) {
         let known = self.image.brokers.get(&broker.node_id.0);
         let known = known.map(|known| &known.log_dirs);
-        let is_new = |id| known.is_some_and(|known| !known.is_empty() && !known.contains(id));
+        let is_new = |id| known.is_none_or(|known| !known.is_empty() && !known.contains(id));
         let former = Leaving {
             brokers: BTreeSet::from([broker.node_id.0]),
             unclean: !is_clean,

@@ -196,7 +196,7 @@ impl LogStore {
             (None, Want::Time { .. } | Want::Index | Want::Rebuild) => base,
         };
         let message = format!(
-            "{}/{} is damaged at byte {position}, at or after offset {offset}: {what}. The partition is offline, so that nothing is skipped silently. Check the disk, restore the directory from a copy and restart the node; or, to give up the records of this segment, move the directory away and create the topic anew",
+            "{}/{} is damaged at byte {position}, at or after offset {offset}: {what}. The partition is offline, so that nothing is skipped silently. Check the disk, restore the directory from a copy and restart the node; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the records of this segment, move the directory away and create the topic anew",
             self.log_path(log_id),
             file_name(base, ".log"),
         );

@@ -470,7 +470,7 @@ impl LogStore {
             };
             let file = file_name(scan.task.base, ".log");
             let message = format!(
-                "{path}/{file} is damaged at byte {position}, offset {offset}, although {promise}: records were lost on the disk. Restore the directory from a copy; or, to give up the records from offset {offset} on, move the directory away and create the topic anew"
+                "{path}/{file} is damaged at byte {position}, offset {offset}, although {promise}: records were lost on the disk. Restore the directory from a copy; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the records from offset {offset} on, move the directory away and create the topic anew"
             );
             return self.take_offline(cx, id, message);
         }
@@ -554,7 +554,7 @@ impl LogStore {
             .unwrap_or_default();
         cx.out.mark(Mark::RotDetected);
         let message = format!(
-            "{path} ends at offset {end}, although everything below offset {floor} had been synced: files were lost or replaced. Restore the directory from a copy; or, to give up the missing records, move the directory away and create the topic anew"
+            "{path} ends at offset {end}, although everything below offset {floor} had been synced: files were lost or replaced. Restore the directory from a copy; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the missing records, move the directory away and create the topic anew"
         );
         self.take_offline(cx, id, message);
     }

@@ -122,6 +122,10 @@ impl Node {
         }
         let actual = match (view.offline, view.online) {
             (Some(_), _) => Uuid::LOST,
+            // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
+            (None, true) if rooms.image.brokers.get(&rooms.node.0)?.log_dirs.is_empty() => {
+                return None;
+            }
             (None, true) => rooms.store.directory_id(view.dir)?,
             // It is being opened.
             (None, false) => return None,

@@ -175,6 +175,16 @@ impl Node {
             .listeners()
             .iter()
             .filter(|l| config.is_controller_listener(&l.name));
+        // Tools cannot connect to a wildcard address: they get the host that the other nodes use.
+        let reachable = |mut listener: crate::config::Listener| {
+            let voter = self.rooms.quorum.address(*node);
+            if let Some((host, _)) =
+                voter.filter(|_| ["0.0.0.0", "::"].contains(&listener.host.as_str()))
+            {
+                host.clone_into(&mut listener.host);
+            }
+            listener
+        };
         Registration {
             node_id: *node,
             incarnation: Uuid::random_from(incarnation),
@@ -184,7 +194,7 @@ impl Node {
                 .cloned()
                 .map(bound)
                 .collect(),
-            controller_listeners: controller.cloned().map(bound).collect(),
+            controller_listeners: controller.cloned().map(bound).map(reachable).collect(),
             rack: config.rack().map(str::to_owned),
             log_dirs: self.online_directories(),
             features: Registration::supported(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Node, note};
 use crate::event::Level;
-use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
+use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::{Cx, Wake};
 use crate::mark::Mark;
 use crate::metadata::Image;
@@ -146,7 +146,8 @@ impl Node {
                 continue;
             };
             let able = |id: NodeId, epoch: i64| may_join(image, id, epoch);
-            let Some(isr) = partition.propose(now, lag, cx.mutants, able) else {
+            let start = rooms.store.view(log).map_or(Offset(0), |view| view.start);
+            let Some(isr) = partition.propose(now, lag, start, cx.mutants, able) else {
                 continue;
             };
             cx.out

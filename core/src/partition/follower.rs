@@ -112,6 +112,8 @@ struct Copy {
     index: PartitionIndex,
     leader: NodeId,
     epoch: LeaderEpoch,
+    /// The leader's log start offset. A fetch session tells it once, perhaps before the copy reaches that far.
+    leader_start: Offset,
     phase: Phase,
 }
 
@@ -179,6 +181,7 @@ impl Followers {
                 index: partition.index,
                 leader: partition.follows()?,
                 epoch: partition.assignment().leader_epoch,
+                leader_start: Offset(0),
                 phase: if partition.is_truncating() {
                     Phase::Truncating
                 } else {
@@ -306,6 +309,16 @@ impl Followers {
         let leaders: Vec<NodeId> = self.fetchers.keys().copied().collect();
         for leader in leaders {
             self.await_syncs(cx, store, leader);
+            let changed = self.fetchers.get(&leader).filter(|own| !own.asked);
+            for log in changed.into_iter().flat_map(|own| &own.changed) {
+                let ready = self
+                    .copies
+                    .get(log)
+                    .filter(|copy| copy.phase == Phase::Ready);
+                if let Some((copy, partition)) = ready.zip(partitions.of(*log)) {
+                    follow_start(cx, store, partition, copy.leader_start);
+                }
+            }
             self.fetch(cx, store, image, leader);
         }
         moved
@@ -546,11 +559,9 @@ impl Followers {
         if partition.on_told(Offset(told.high_watermark)) {
             moved.push(log);
         }
-        let start = Offset(told.log_start_offset);
-        if start > view.start && start <= partition.high_watermark() {
-            store.note_high_watermark(log, partition.high_watermark());
-            // It is asked again with every answer until the copy starts there, too.
-            let _ = store.delete_records(cx, log, start);
+        if let Some(copy) = self.copies.get_mut(&log) {
+            copy.leader_start = Offset(told.log_start_offset);
+            follow_start(cx, store, partition, copy.leader_start);
         }
         let block = told.records.unwrap_or_default();
         if block.is_empty() {
@@ -702,6 +713,16 @@ impl Followers {
         let own = rested.into_iter().chain(lingers).min();
         let own = own.map(|at| (at, Wake::Replicas));
         own.into_iter().chain(self.peers.next_wakeup()).min()
+    }
+}
+
+/// Deletes the records below the leader's log start offset, once the copy is committed that far.
+fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start: Offset) {
+    let (log, committed) = (partition.log, partition.high_watermark());
+    if start <= committed && store.view(log).is_some_and(|view| view.start < start) {
+        store.note_high_watermark(log, committed);
+        // After a refusal the next fetch tries again.
+        let _ = store.delete_records(cx, log, start);
     }
 }
 

@@ -137,7 +137,7 @@ impl InSync {
             .filter(|id| match look.isr.contains(id) {
                 // The controller takes no in-sync set with a broker that is fenced.
                 true => *id == look.leader || keeps_up(id) && is_able(*id, -1),
-                false => joins(id),
+                false => joins(id) && keeps_up(id),
             })
             .collect();
         let same = wanted.len() == look.isr.len() && wanted.iter().all(|id| look.isr.contains(id));
@@ -228,6 +228,12 @@ mod tests {
         assert_eq!(own.propose(look(&isr, 30, 129), |_, _| true), None);
         let alone = vec![(NodeId(1), -1)];
         assert_eq!(own.propose(look(&isr, 30, 130), |_, _| true), Some(alone));
+        own.settle();
+        let again = own.propose(look(&[NodeId(1)], 30, 131), |_, _| true);
+        assert_eq!(
+            again, None,
+            "it has all committed records, but is still stuck"
+        );
     }
 
     #[test]

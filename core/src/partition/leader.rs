@@ -378,6 +378,7 @@ impl Partition {
         &mut self,
         now: Instant,
         lag: Duration,
+        log_start: Offset,
         mutants: &mut Mutants,
         is_able: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Vec<(NodeId, i64)>> {
@@ -390,7 +391,8 @@ impl Partition {
             replicas: &self.assignment.replicas,
             isr: &self.assignment.isr,
             least: mutants.instead(Mutant::JoinTooEarly, least, || Offset(0)),
-            start: self.deleted,
+            // The leader cannot tell whether a follower's records below the log start offset have diverged, so the follower drops them first.
+            start: self.deleted.max(log_start),
             end: self.written,
             now,
             lag,

@@ -314,6 +314,10 @@ impl Replicas {
             }
             None => {
                 let directory = state.directory(self.node).filter(Uuid::names_directory);
+                // The operator has moved a damaged replica away: the broker copies it again, if nobody counts on it.
+                let complete = [&state.isr, &state.elr, &state.last_known_elr];
+                let is_spare = !complete.iter().any(|set| set.contains(&self.node.0));
+                let directory = directory.filter(|own| *own != Uuid::LOST || !is_spare);
                 let dir = directory.and_then(|directory| store.directory_of(directory));
                 match directory {
                     Some(id) if dir.is_none() => {

@@ -29,8 +29,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Requests to one node that wait for an answer or a connection; more are refused at once.
 const WAITING_MAX: usize = 1_000;
-/// No answer of a node is larger, in bytes.
-const FRAME_BYTES_MAX: u32 = 100 << 20;
+/// No answer of a node is larger, in bytes: the largest batch has 128 MiB, and other partitions share its response.
+const FRAME_BYTES_MAX: u32 = 256 << 20;
 
 /// Why there is no answer. Whether the request was carried out is not known, but for [`Failure::Refused`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

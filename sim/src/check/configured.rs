@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 
 use super::{Invariant, Judge, Sight, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
+const SEGMENT_BYTES: &str = "internal.segment.bytes";
 /// By then a partition has its new properties, and what was appended before is on the medium, however slow both are.
 const SETTLES: u64 = 8 * SECOND;
 
@@ -73,7 +75,15 @@ impl Judge {
         let (name, _) = dir.rsplit_once('-')?;
         let topic = sight.image.topics.id(name)?;
         let properties = self.topic_properties(topic)?;
-        let bytes = properties.get("internal.segment.bytes")?.parse().ok()?;
+        let bytes = properties.get(SEGMENT_BYTES)?;
+        // A broker of a cluster may lag behind the metadata, and an abandoned request may still change the limit.
+        let known = sight.image.config(&Resource::topic(name.to_owned().into()));
+        if self.spread.is_some()
+            && (known.get(SEGMENT_BYTES) != Some(bytes) || self.is_unclear(name))
+        {
+            return None;
+        }
+        let bytes = bytes.parse().ok()?;
         (bytes > 0).then(|| (bytes, self.topic_altered(topic)))
     }
 }

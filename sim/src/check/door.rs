@@ -121,6 +121,8 @@ pub(super) struct Door {
     /// The machine that has each partition, by what the names of topics have in common, and how far the image went that told it.
     homes: BTreeMap<(TopicNo, i32), MachineId>,
     housed: Option<Offset>,
+    /// Topics that have or had a partition with several replicas.
+    replicated: BTreeSet<Uuid>,
 }
 
 impl Waiting {
@@ -138,6 +140,9 @@ impl Door {
         if self.seen.insert(machine, image.offset) != Some(image.offset) {
             for topic in image.topics.iter() {
                 self.born.entry((machine, topic.id)).or_insert(now);
+                if topic.partitions.values().any(|own| own.replicas.len() > 1) {
+                    self.replicated.insert(topic.id);
+                }
             }
             if self.housed < Some(image.offset) {
                 self.housed = Some(image.offset);
@@ -160,12 +165,6 @@ impl Door {
 }
 
 impl Sight<'_> {
-    /// Does the log have several replicas?
-    fn is_copied(&self, log: Log) -> bool {
-        let partition = self.newest.topics.partition(log.topic, log.index);
-        partition.is_some_and(|partition| partition.replicas.len() > 1)
-    }
-
     fn name(&self, log: Log) -> String {
         let topic = self.image.topics.by_id(log.topic);
         let name = topic.map_or_else(|| log.topic.to_string(), |topic| topic.name.to_string());
@@ -432,6 +431,8 @@ impl Judge {
             Ask::Group => return,
             // Other nodes take part in it, and may be away.
             _ if self.spread.is_some() => FORWARDED,
+            // A creation waits so long for its logs, which a full disk holds up.
+            Ask::Topics(_) => 5 * SECOND,
             _ => 0,
         };
         let free = self.door.free.get(&conn).copied().unwrap_or(0);

@@ -34,7 +34,7 @@ use crate::client::{Client, MILLISECOND, SECOND, topic_name};
 use crate::disk::{Cut, OpId};
 use crate::faults::{Fault, Swarm};
 use crate::hash::Roll;
-use crate::machine::{self, Machine, Seat};
+use crate::machine::{self, Features, Machine, Seat};
 use crate::net::{ClientId, MachineId, Net, NetEvent, Party};
 use crate::report::{Report, Verdict};
 use crate::tale::Tale;
@@ -243,6 +243,17 @@ impl World {
         world.brokers = brokers;
         world.compares_replicas = true;
         world.quorum.set_observers(voters(0).start);
+        if world.is_cluster {
+            // Clusters that come from Apache Kafka 3.9 have no eligible leader replicas, those from 3.6 no directory ids either.
+            let features: Features = match world.choices.below(8, Subsystem::Workload, 133) {
+                0 if log_dirs == 1 => &[("metadata.version", 14), ("group.version", 1)],
+                0 | 1 => &[("metadata.version", 21), ("group.version", 1)],
+                _ => &[],
+            };
+            for machine in &mut world.machines {
+                machine.format(features);
+            }
+        }
         if options.probes {
             world.machines.iter_mut().for_each(Machine::probe);
         }

@@ -30,7 +30,7 @@ impl World {
         false
     }
 
-    /// Does every other machine run, with all metadata that is committed, and does the controller count on none of this one's replicas? One that is
+    /// Does every other machine run, with all metadata that is committed, and does every ISR consist of others? One that is
     /// still taken for alive could be elected with its new disks, when another one dies.
     fn can_spare(&mut self, machine: MachineId) -> bool {
         let disks = self.machines.iter().map(|machine| &machine.disk);
@@ -54,10 +54,7 @@ impl World {
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.values());
-        let all_copied = partitions.all(|own| {
-            let mut complete = own.isr.iter().chain(&own.elr).chain(&own.last_known_elr);
-            complete.all(|id| *id != node)
-        });
+        let all_copied = partitions.all(|own| !own.isr.is_empty() && !own.isr.contains(&node));
         all_know && all_copied && self.quorum.is_held_by_all(&disks)
     }
 }

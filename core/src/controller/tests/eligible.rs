@@ -208,6 +208,43 @@ fn replicas_move_to_the_disk_that_took_the_place_of_their_own() {
 }
 
 #[test]
+fn the_last_leader_fills_a_new_disk_if_others_are_eligible() {
+    let mut world = World::with_elr("1");
+    world.fence(&[1, 2, 3]);
+    assert_eq!(world.partition().last_known_elr, [1]);
+    let mut wiped = me(9);
+    wiped.log_dirs = vec![Uuid([200; 16])];
+    world.controller.register(wiped, false);
+    world.settle();
+    let partition = world.partition();
+    assert_eq!(partition.directories[0], Uuid([200; 16]));
+    assert_eq!(
+        (partition.elr, partition.last_known_elr),
+        (vec![2, 3], vec![])
+    );
+}
+
+#[test]
+fn without_the_feature_an_unclean_broker_leaves_the_isr_to_the_others() {
+    let mut world = World::of_three(&[]);
+    world.fence(&[1, 2, 3]);
+    world.return_with(2, 9, false);
+    assert_eq!(world.state(), (-1, vec![1, 3]));
+}
+
+#[test]
+fn a_new_reassignment_keeps_the_only_eligible_replica() {
+    let mut world = World::with_elr("1");
+    world.reassign(&[1]);
+    world.reassign(&[1, 2, 3]);
+    assert_eq!(world.alter_isr(&[1, 2]), ErrorCode::NONE);
+    world.fence(&[1]);
+    world.fence(&[2]);
+    assert_eq!(world.reassign(&[1]), ErrorCode::NONE);
+    assert_eq!(world.all(), (-1, vec![], vec![2]));
+}
+
+#[test]
 fn a_crashed_replica_that_stays_eligible_is_a_bug() {
     let mut world = World::with_elr("2");
     world.fence(&[2, 3]);

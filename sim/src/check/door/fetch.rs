@@ -196,7 +196,7 @@ impl Judge {
     /// A fetch that one record satisfies is answered as soon as there is one.
     fn is_due(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
         let Some(since) = self
-            .readable_since(log, want, sight)
+            .readable_since(log, want)
             .filter(|_| ask.min_bytes <= 1)
         else {
             return;
@@ -218,7 +218,7 @@ impl Judge {
 
     /// Nothing was told of a partition, and there was room.
     fn is_left_out(&mut self, asked: &Waiting, log: Log, want: Want, sight: &Sight<'_>) {
-        let since = self.readable_since(log, want, sight);
+        let since = self.readable_since(log, want);
         if since.is_some_and(|since| since < asked.arrived) {
             let (name, from) = (sight.name(log), want.offset);
             self.violate_of(
@@ -230,9 +230,9 @@ impl Judge {
     }
 
     /// Since when a record is known to be there that was asked for.
-    fn readable_since(&self, log: Log, want: Want, sight: &Sight<'_>) -> Option<u64> {
+    fn readable_since(&self, log: Log, want: Want) -> Option<u64> {
         // What one leader knows to be committed the next one learns again.
-        if sight.is_copied(log) {
+        if self.door.replicated.contains(&log.topic) {
             return None;
         }
         self.door.logs.get(&log)?.since(want.offset)

@@ -148,7 +148,12 @@ impl GroupConsumer {
             .iter()
             .filter(|(_, own)| own.place == Place::First);
         let first: Vec<(Tp, ())> = first.map(|(tp, _)| (*tp, ())).collect();
-        match !first.is_empty() && self.next_reset <= cx.now {
+        // A partition without a leader does not keep the member from reading the others.
+        let is_led = first.iter().any(|(tp, ())| self.leaders.knows(cx, *tp));
+        if !first.is_empty() && !is_led {
+            self.ask_metadata_at = self.ask_metadata_at.min(cx.now + 200 * MILLISECOND);
+        }
+        match is_led && self.next_reset <= cx.now {
             true => self.ask_earliest(cx, first),
             false => self.fetch(cx),
         }
@@ -273,7 +278,7 @@ impl GroupConsumer {
                                 topic: *topic,
                                 index: *index,
                             };
-                            asked.push((tp, cx.judge.bounds_at(tp, self.session.node())));
+                            asked.push((tp, cx.judge.bounds_at(tp, self.reader.node())));
                             ListOffsetsPartition {
                                 partition_index: *index,
                                 timestamp: EARLIEST,
@@ -417,7 +422,7 @@ impl GroupConsumer {
         let Some(places) = self.led_here(cx, places) else {
             return false;
         };
-        let node = self.session.node();
+        let node = self.reader.node();
         let asked = places.iter();
         let asked = asked.map(|(tp, at)| (*tp, *at, cx.judge.bounds_at(*tp, node)));
         let asked = asked.collect();
