@@ -67,11 +67,13 @@ pub enum Fault {
     DisksReplaced,
     /// A leader's request to add a follower to the ISR reaches the controller late, and that follower restarts meanwhile.
     LateExpansion,
+    /// A leader dies, and its successor, which lags behind a third replica, is cut off as soon as it is elected.
+    TwoElections,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 26] = [
+    pub const ALL: [Fault; 27] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -98,6 +100,7 @@ impl Fault {
         Fault::WorstMajority,
         Fault::DisksReplaced,
         Fault::LateExpansion,
+        Fault::TwoElections,
     ];
 
     /// Its name in reports.
@@ -130,6 +133,7 @@ impl Fault {
             Fault::WorstMajority => "worst-majority",
             Fault::DisksReplaced => "disks-replaced",
             Fault::LateExpansion => "late-expansion",
+            Fault::TwoElections => "two-elections",
         }
     }
 
@@ -146,6 +150,7 @@ impl Fault {
                 | Fault::WorstMajority
                 | Fault::DisksReplaced
                 | Fault::LateExpansion
+                | Fault::TwoElections
         )
     }
 
@@ -174,7 +179,7 @@ impl Fault {
             Fault::Isolation => (50, 12),
             Fault::PowerCuts => (30, 20),
             Fault::WorstMajority => (30, 15),
-            Fault::DisksReplaced | Fault::LateExpansion => (30, 10),
+            Fault::DisksReplaced | Fault::LateExpansion | Fault::TwoElections => (30, 10),
         }
     }
 }
@@ -348,7 +353,8 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::PowerCuts
         | Fault::WorstMajority
         | Fault::DisksReplaced
-        | Fault::LateExpansion => (0, 0),
+        | Fault::LateExpansion
+        | Fault::TwoElections => (0, 0),
     };
     choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }

@@ -294,6 +294,12 @@ impl Machine {
         self.disk = formatted(&self.config, self.place, self.disks_replaced, features);
     }
 
+    /// Were its disks ever replaced?
+    #[must_use]
+    pub fn has_new_disks(&self) -> bool {
+        self.disks_replaced > 0
+    }
+
     /// Does it have power?
     #[must_use]
     pub fn is_powered(&self) -> bool {

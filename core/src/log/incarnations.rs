@@ -94,6 +94,9 @@ impl Incarnations {
 impl LogStore {
     /// Every log of the directory is open or offline: is what is there everything that was there?
     pub(super) fn judge_directory(&mut self, dir: usize, start: &Start) {
+        for (key, mark) in &start.proven {
+            self.note_moved(*key, mark.truncations);
+        }
         let boot_id = self.boot_id;
         let directory = &mut self.dirs[dir];
         let (was_clean, failed) = (directory.was_clean, directory.failed.is_some());

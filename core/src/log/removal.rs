@@ -8,6 +8,7 @@ use crate::rng::Purpose;
 use crate::wire::Parts;
 
 use super::checkpoint;
+use super::frontier::LogKey;
 use super::notice::{NewLog, Notice, ReadError};
 use super::partition_log::{Log, State};
 use super::plan::{CheckpointKind, Then, may, must};
@@ -150,12 +151,8 @@ impl LogStore {
             })],
             // The segment holds nothing yet: the round that promises its first batch syncs it.
             vec![self.sync_file(dir, meta_file)],
-            vec![must(DiskOp::Rename {
-                dir: handle,
-                from: aside,
-                to: name(checkpoint::PARTITION_METADATA),
-            })],
         ];
+        // Before `partition.metadata` has its name: from then on a start holds the log to what the frontier files prove.
         if truncations > 0 {
             let noted = Noted {
                 truncations,
@@ -165,6 +162,11 @@ impl LogStore {
             stages.extend(self.replacement(cx, dir, handle, &name(TRUNCATION), noted.encode()));
         }
         stages.extend([
+            vec![must(DiskOp::Rename {
+                dir: handle,
+                from: aside,
+                to: name(checkpoint::PARTITION_METADATA),
+            })],
             self.sync_dir(cx, handle),
             self.sync_dir_by(cx, root, Mutant::TrustNameOfNewLog),
             vec![must(DiskOp::Close { file: meta_file })],
@@ -173,14 +175,14 @@ impl LogStore {
     }
 
     /// A checkpoint may still speak of an earlier log of the same name: it is rewritten before anything of the new log is on disk, or
-    /// recovery would miss records that the new log never had.
+    /// recovery would miss records that the new log never had, and a replica would take the old high watermark for its own.
     fn forget_namesake(&mut self, cx: &mut Cx<'_>, id: LogId) {
         let Some(log) = self.logs[id.0 as usize].as_deref_mut() else {
             return;
         };
         let key = (log.topic.clone(), log.partition);
         let mut stale = Vec::new();
-        for kind in [CheckpointKind::RecoveryPoints, CheckpointKind::StartOffsets] {
+        for kind in CheckpointKind::ALL {
             let known = self.dirs[log.dir].checkpoints[&kind].knows_former(&key);
             if known && !cx.mutants.has(Mutant::MakeBeforeNamesakeIsForgotten) {
                 stale.push(kind);
@@ -241,7 +243,7 @@ impl LogStore {
         };
         log.stray = true;
         let path = self.log_path(id);
-        self.delete(cx, id);
+        self.delete_moved(cx, id);
         if let Some(log) = self.log(id) {
             let aside = removed_name(cx, id, log);
             let message = format!(
@@ -271,10 +273,15 @@ impl LogStore {
     /// Deletes the log of a partition that has other replicas now. If it comes back, what is known of this one says nothing of the new one.
     pub fn delete_moved(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some(log) = self.log(id) {
-            let (key, truncations) = ((log.topic_id, log.partition), log.truncations);
-            self.moved.insert(key, truncations);
+            self.note_moved((log.topic_id, log.partition), log.truncations);
         }
         self.delete(cx, id);
+    }
+
+    /// A log is gone, and frontier files may still prove its end. A new log of that partition starts with more truncations, which voids the proof.
+    pub(super) fn note_moved(&mut self, key: LogKey, truncations: u32) {
+        let known = self.moved.entry(key).or_default();
+        *known = truncations.max(*known);
     }
 
     /// Deletes a log: its directory is renamed at once ([`Notice::Deleted`]), its files go after `file.delete.delay.ms`.

@@ -35,7 +35,8 @@ macro_rules! for_each_mutant {
 
             /// When a coordinator writes its state anew, it leaves a record out. The old one is deleted, and a committed offset or a group is
             /// gone after a restart.
-            RenewWithoutSome: on 1 [] missed "?",
+            RenewWithoutSome: on 1 []
+                missed "no run commits enough offsets for a coordinator to rewrite its state",
 
             /// Replay of the metadata log skips a record.
             DropMetadataRecordAtReplay: on 1 [Replay],
@@ -49,50 +50,60 @@ macro_rules! for_each_mutant {
 
             /// The producer state keeps the sequences of an append that was taken back because the disk was full. A retry of what was refused
             /// is acknowledged as a duplicate of something that is not there.
-            KeepRefusedSequence: on 1 [Lost, InconsistentOffset, Order] missed "?",
+            KeepRefusedSequence: on 1 [Lost, InconsistentOffset, Order]
+                missed "a full disk must refuse a batch, and its retry arrive before the producer starts a new epoch or the node restarts",
 
             /// The recovery point falls back to the base of a segment that is being sealed. Rot is cut as a torn tail, or taken for the end.
-            LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "rot must strike the one segment that was being sealed at the last checkpoint before a crash",
 
             /// `partition.metadata` has its name before its content is durable, and the next life believes it. The log of a partition is
             /// nobody's after a power cut.
-            TrustUnsyncedPartitionMetadata: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Progress] missed "?",
+            TrustUnsyncedPartitionMetadata: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Progress]
+                missed "a crash must fall between two operations of a log's creation, and a later power cut lose that file",
 
             /// A flipped bit in `partition.metadata` makes a log nobody's: it is set aside, and the partition begins again with nothing.
-            TrustPartitionMetadata: on 1 [InconsistentOffset] missed "?",
+            TrustPartitionMetadata: on 1 [InconsistentOffset]
+                missed "rot must strike the topic id in that one small file, and a restart follow",
 
             /// A stop gives up where the metadata log finds no room, instead of ending without what was never committed.
-            StopFailsWithoutRoom: on 1 [NodeInvariant] missed "?",
+            StopFailsWithoutRoom: on 1 [NodeInvariant]
+                missed "the metadata log must use up its reserve on a full disk during a stop",
 
-            /// The marker of a clean stop stands over a `leader-epoch-checkpoint`, or over indexes, that found no room. No client of the
-            /// simulator asks for the end of a leader's epoch.
-            MarkCleanWithoutEpochs: on 1 [] missed "?",
+            /// The marker of a clean stop stands over a `leader-epoch-checkpoint`, or over indexes, that found no room.
+            MarkCleanWithoutEpochs: on 1 []
+                missed "the disk must be full for exactly these files during a stop",
 
-            /// Of a client that has gone, nothing more is appended, not even the request in work. No client of the simulator can know what
-            /// became of a batch without an answer.
-            DropRequestInWork: on 1 [] missed "?",
+            /// Of a client that has gone, nothing more is appended, not even the request in work.
+            DropRequestInWork: on 1 []
+                missed "no client can know what became of a batch without a response",
 
-            /// Of a client that has gone, what stands behind the first answer that cannot be sent is appended, too. No client of the simulator
-            /// can know.
-            AppendBehindLostAnswer: on 1 [] missed "?",
+            /// Of a client that has gone, what stands behind the first answer that cannot be sent is appended, too.
+            AppendBehindLostAnswer: on 1 []
+                missed "no client can know what became of a batch without a response",
 
             /// Recovery believes the indexes of the segment that the recovery point is the end of.
-            TrustIndexesAtRecoveryPoint: on 1 [TimestampLookup] missed "?",
+            TrustIndexesAtRecoveryPoint: on 1 [TimestampLookup]
+                missed "the power must fail after a checkpoint at a segment's exact end, and before its indexes are synced",
 
             /// A lookup that waits for an index keeps the bound of its request.
-            KeepLookupBound: on 1 [TimestampLookup] missed "?",
+            KeepLookupBound: on 1 [TimestampLookup]
+                missed "batches must be committed and leave memory while one lookup waits for the disk",
 
             /// A log of a failed directory takes appends until its turn to go out of service comes.
             AppendToFailedDirectory: on 1 [Boundary],
 
             /// A stop waits for the logs of a failed directory that are not out of service yet, and never ends.
-            StopWaitsForFailedDirectory: on 1 [Progress] missed "?",
+            StopWaitsForFailedDirectory: on 1 [Progress]
+                missed "a stop must arrive within the few steps in which a failed directory's logs go offline",
 
             /// A deletion under way goes on in a directory that failed.
-            DeleteInFailedDirectory: on 1 [Boundary] missed "?",
+            DeleteInFailedDirectory: on 1 [Boundary]
+                missed "a directory must fail between two operations of a deletion",
 
             /// What found no room in a directory that then failed waits for it for ever, and a stop with it.
-            WaitForRoomInFailedDirectory: on 1 [Progress] missed "?",
+            WaitForRoomInFailedDirectory: on 1 [Progress]
+                missed "a directory must be full, then fail, and the node be stopped before an operator restarts it",
 
             /// A start ends the metadata transaction that an earlier life left open, instead of aborting it. (KIP-868.) A topic has a part of
             /// its partitions, and whoever asks for the others waits for ever.
@@ -100,50 +111,60 @@ macro_rules! for_each_mutant {
 
             /// Of a log that goes offline a checkpoint keeps what the one before had, while the files that prove more are retired. Damage is
             /// cut as a torn tail, without a word.
-            ForgetSyncedWhenOffline: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            ForgetSyncedWhenOffline: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
 
             /// What was under way for a roll that a full disk took back goes on, and meets the next roll of the segment. The node gives up on a
             /// disk that is only full.
-            SealTwiceAtOnce: on 1 [NodeInvariant] missed "?",
+            SealTwiceAtOnce: on 1 [NodeInvariant]
+                missed "a full disk must undo a roll, and have room for the next one before the first one's operations end",
 
             /// Recovery without a snapshot forgets the producers of batches below the start of the log.
-            ForgetProducersBelowStart: on 1 [Duplicate, Order] missed "?",
+            ForgetProducersBelowStart: on 1 [Duplicate, Order]
+                missed "a producer must retry a batch that was deleted meanwhile, across a crash without a snapshot",
 
             /// A clean start forgets the producers whose snapshot is damaged.
-            ForgetProducersOfLostSnapshot: on 1 [Duplicate, Order] missed "?",
+            ForgetProducersOfLostSnapshot: on 1 [Duplicate, Order]
+                missed "rot must strike the snapshot of a clean stop, and a producer retry across that stop",
 
             /// A clean start takes a log for whole that ends below its recovery point.
-            TrustMarkerOfShorterLog: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            TrustMarkerOfShorterLog: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "no fault removes segments while a node is stopped",
 
-            /// A log that no topic of the metadata has is deleted, whatever became of the metadata. Nobody takes the simulated node's
-            /// metadata away from it.
-            DeleteStray: on 1 [] missed "?",
+            /// A log that no topic of the metadata has is deleted, whatever became of the metadata.
+            DeleteStray: on 1 []
+                missed "no fault replaces the metadata log by that of another cluster",
 
             /// A deletion of records is told when any checkpoint, or the removal of any segment, is over. Deleted records are back after a
             /// power cut, although the client was told.
-            TellStartBeforeCheckpoint: on 1 [Undeleted] missed "?",
+            TellStartBeforeCheckpoint: on 1 [Undeleted, Unsynced],
 
             /// A checkpoint leaves out the start of a log that a segment's name tells, while the one before it may still come back.
-            ForgetStartWhileRemoving: on 1 [Undeleted] missed "?",
+            ForgetStartWhileRemoving: on 1 [Undeleted]
+                missed "a checkpoint and then a power cut must both fall before the sync of one segment's removal",
 
             /// A log is made while a checkpoint still speaks of an earlier log of its name. After a crash it is held to what the other had, and
             /// is out of reach.
-            MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost] missed "?",
+            MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost],
 
             /// A segment that a full disk took back may come back in a power cut, in front of what was acknowledged.
-            KeepRolledBackSegment: on 1 [Lost, Damaged, PollSkip, Progress] missed "?",
+            KeepRolledBackSegment: on 1 [Lost, Damaged, PollSkip, Progress]
+                missed "a full disk must undo a roll, and the power fail before anything else syncs that directory",
 
             /// A frontier file goes with a checkpoint that was put together before it was retired. Damage is cut as a torn tail, without a word.
-            RetireFrontierTooSoon: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            RetireFrontierTooSoon: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "rot must strike the few records between one checkpoint and the end of a frontier file, before the next checkpoint",
 
-            /// A log takes appends while its file names leader epochs that were cut off. No topic of the simulator is flushed loosely.
-            OpenOverLostEpochs: on 1 [] missed "?",
+            /// A log takes appends while its file names leader epochs that were cut off.
+            OpenOverLostEpochs: on 1 []
+                missed "no simulated topic sets flush.ms or flush.messages",
 
-            /// Recovery cuts messages of versions 0 and 1 as a torn tail. No client of the simulator writes those.
-            CutOldMessages: on 1 [] missed "?",
+            /// Recovery cuts messages of versions 0 and 1 as a torn tail.
+            CutOldMessages: on 1 []
+                missed "no simulated log has messages of versions 0 and 1",
 
             /// Recovery takes what it reads for something that a sync will write, although a sync failed before. It is gone after a power cut.
-            TrustPageCache: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Replay, Order, NodeInvariant] missed "?",
+            TrustPageCache: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Replay, Order, NodeInvariant, Unsynced],
 
             /// A coordinator answers when its records are appended, not when they are committed. What it said is gone after a power cut.
             AnswerBeforeCommit: on 1 [CommittedOffset, GroupOwner, GroupFenced, GroupSkip, Replay, Protocol],
@@ -166,12 +187,13 @@ macro_rules! for_each_mutant {
             /// A heartbeat does not keep a member in its group.
             IgnoreHeartbeat: on 1 [GroupOwner, Progress],
 
-            /// Members that are silent stay in their group for ever, and what is theirs is read by nobody. The next rebalance ends that, and in the
-            /// simulator somebody always comes back and begins one.
-            KeepSilentMember: on 1 [Progress] missed "?",
+            /// Members that are silent stay in their group for ever, and what is theirs is read by nobody.
+            KeepSilentMember: on 1 [Progress]
+                missed "every simulated member comes back, and the rebalance that it starts removes the silent one",
 
-            /// The members that the log tells of are not awaited when a coordinator begins to serve. The next rebalance ends that, too.
-            ForgetMembersAtLoad: on 1 [Progress] missed "?",
+            /// The members that the log tells of are not awaited when a coordinator begins to serve.
+            ForgetMembersAtLoad: on 1 [Progress]
+                missed "every simulated member comes back, and the rebalance that it starts removes the silent one",
 
             /// A generation begins without those who have not joined yet, and who still read what was theirs.
             BeginWithoutOthers: on 1 [GroupOwner],
@@ -232,12 +254,13 @@ macro_rules! for_each_mutant {
             SyncNewestSegmentAlone: on 1 [Unsynced],
 
             /// Of a topic with `flush.ms` only the first flush comes in time: nobody notes that it is over. After a power cut records are
-            /// gone that are much older than that. No topic of the simulator is flushed loosely.
-            ForgetFlushTimer: on 1 [] missed "?",
+            /// gone that are much older than that.
+            ForgetFlushTimer: on 1 []
+                missed "no simulated topic sets flush.ms",
 
             /// After a full disk has refused records, the next ones are written where those would have ended. Between them is a hole, which
             /// passes for damage: the partition goes offline, or is cut there.
-            KeepPositionOfRefused: on 1 [Unsynced] missed "?",
+            KeepPositionOfRefused: on 1 [Unsynced],
 
             /// A segment that is rolled does not get its last entry of the time index. After a restart a lookup by time passes over its last
             /// records, and they are deleted as if they were older.
@@ -261,7 +284,7 @@ macro_rules! for_each_mutant {
 
             /// A producer expires by the oldest of its last batches. One that writes seldom is forgotten while it is at work: a retry is
             /// appended again. It is known again with its next batch: only a retry or a snapshot in between shows it.
-            ExpireBusyProducer: on 1 [Derived, Duplicate] missed "?",
+            ExpireBusyProducer: on 1 [Derived, Duplicate],
 
             /// Recovery that cuts a log leaves the files of the segments behind the cut. The log runs into them: the directory fails where a
             /// new segment has the name of one, or the next start finds records in a place that is taken.
@@ -276,7 +299,8 @@ macro_rules! for_each_mutant {
 
             /// Retention ends its round at a log that was deleted. Partitions behind it keep records that should be gone, for as long as
             /// nobody writes to them.
-            StopRetentionAtDeletedLog: on 1 [Retained] missed "?",
+            StopRetentionAtDeletedLog: on 1 [Retained]
+                missed "a topic with retention must be opened after one that is deleted, and then get no writes",
 
             /// A fetch below the start of a log is served as long as the segment is there. Deleted records can be read.
             ServeDeletedRecords: on 1 [Undeleted],
@@ -296,9 +320,9 @@ macro_rules! for_each_mutant {
             /// what it writes is acknowledged as a duplicate, or refused.
             LeaveProducerIdsOut: on 1 [Replay],
 
-            /// Of the snapshots of the metadata the oldest stay, and the newest go. When the log before the newest is deleted, nothing is
-            /// left that the node could start from.
-            KeepOldestSnapshots: on 1 [NodeInvariant] missed "?",
+            /// Of the snapshots of the metadata the oldest stay, and the newest go. The metadata log is never trimmed again.
+            KeepOldestSnapshots: on 1 [NodeInvariant]
+                missed "the metadata log is trimmed only up to the oldest snapshot, so the node still starts",
 
             /// When a snapshot of the metadata is there, the log is deleted up to what is committed by then, and not up to the end of the
             /// snapshot. Topics that came in between are gone after a restart, or the node does not start.
@@ -345,12 +369,14 @@ macro_rules! for_each_mutant {
             SleepThroughQuietPartition: on 1 [Late],
 
             /// When several clients wait for the deletion of records of a partition, one is answered. The others are told after their time
-            /// that it has failed. The simulator has one admin, and that waits for each answer.
-            WakeOneDeletion: on 1 [] missed "?",
+            /// that it has failed.
+            WakeOneDeletion: on 1 []
+                missed "the one simulated admin waits for each response before it asks again",
 
             /// Whoever waits for a single record that a full disk refused is not told. It is acknowledged when another record has taken the
             /// place.
-            KeepWaiterOfLostAppend: on 1 [Late] missed "?",
+            KeepWaiterOfLostAppend: on 1 [Late]
+                missed "a full disk must refuse a batch of exactly one record, and have room for another before that request times out",
 
             /// A retry of a batch is acknowledged at once, although the batch is not durable yet. It is gone after a power cut.
             AcknowledgeDuplicateAtOnce: on 1 [Unsynced],
@@ -360,22 +386,24 @@ macro_rules! for_each_mutant {
             AnswerOneAtATime: on 1 [Progress],
 
             /// A coordinator forgets which topics were deleted while it was loading. The offsets of a group outlive the topic, and its
-            /// members begin in the middle of a new one of the same name. No group of the simulator reads a topic that is deleted.
-            ForgetDeletionWhileLoading: on 1 [] missed "?",
+            /// members begin in the middle of a new one of the same name.
+            ForgetDeletionWhileLoading: on 1 []
+                missed "no simulated group reads a topic that is deleted",
 
             /// A truncation cuts the files of a log before it is noted that it does. After a power cut less is there than was promised, and
             /// the partition is offline.
-            CutBeforeNoted: on 3 [] missed "?",
+            CutBeforeNoted: on 3 [Progress],
 
             /// What the durable frontier proved of a log before it was truncated still counts. After a crash the log seems to have lost what
             /// was taken back, and is offline.
-            BelieveProofOfCut: on 3 [] missed "?",
+            BelieveProofOfCut: on 3 [Progress],
 
             /// A sync that began before a log was truncated vouches for what was appended since. That is gone after a power cut.
-            VouchForLaterAppends: on 3 [] missed "?",
+            VouchForLaterAppends: on 3 []
+                missed "one sync must outlast a whole truncation, which has several syncs of its own",
 
             /// A truncation leaves the producers as they are. What was taken back is refused as a duplicate when it comes again.
-            KeepProducersOfCut: on 3 [] missed "?",
+            KeepProducersOfCut: on 3 [Derived],
 
             /// The retention of the offsets of a group without members runs from their commit, and not from when the last member left.
             /// (KIP-211.) Who comes back after a short while finds no offset.
@@ -383,7 +411,7 @@ macro_rules! for_each_mutant {
 
             /// A controller votes for every candidate whose log is long enough, also for a second one in the same epoch. (Redpanda 9ff1818afd.)
             /// Two controllers are active, and each writes its own history: if both hear of their votes before they hear of each other.
-            VoteTwice: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay] missed "?",
+            VoteTwice: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Fencing],
 
             /// A controller votes for candidates that lack what it has. What was committed is gone with the next leader.
             VoteForShorterLog: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
@@ -401,16 +429,16 @@ macro_rules! for_each_mutant {
 
             /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader may still
             /// replace them, if it is elected before the first record of the new epoch is with a majority, too.
-            CommitEarlierEpoch: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant] missed "?",
+            CommitEarlierEpoch: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
 
             /// A controller decides as soon as it is elected, before it has replayed what others wrote. (KAFKA-17333.) It creates a topic that is
             /// there, or does not know one.
             DecideBeforeReplay: on 3 [Replay, NodeInvariant, Protocol],
 
             /// A controller refuses without asking whether it is still the active one. One that was cut off does not know of a topic that is there,
-            /// or knows one that is not. Apache Kafka's does so, too. Whoever asks must find it in the second between its successor's election and
-            /// its own end; a test does.
-            AnswerUnconfirmed: on 3 [Replay, Protocol] missed "?",
+            /// or knows one that is not. Apache Kafka's does so, too.
+            AnswerUnconfirmed: on 3 [Replay, Protocol]
+                missed "the admin must ask both controllers in the second between the new one's election and the old one's resignation",
 
             /// A controller that leads no more keeps what it decided and nobody committed. When it leads again, it rests on it.
             KeepUncommittedDecisions: on 3 [Replay, NodeInvariant, Protocol],
@@ -427,11 +455,11 @@ macro_rules! for_each_mutant {
 
             /// A replica joins the ISR although its broker has begun another life since the leader heard of it. (KIP-903, KAFKA-14139.) It comes
             /// back empty from a wiped disk, counts as in sync, and is elected without the records.
-            AdmitFormerLife: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            AdmitFormerLife: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
             /// A replica joins the ISR although its broker is fenced, or shuts down. (KIP-841, KAFKA-13916.) Writes wait for it until the leader
             /// takes it out again.
-            AdmitFenced: on 3 [Progress] missed "?",
+            AdmitFenced: on 3 [Progress, Fencing],
 
             /// A follower asks for more before what came is synced. Its leader counts it, and a power cut takes what was acknowledged.
             CopyBeforeSync: on 3 [Lost, Damaged, InconsistentOffset],
@@ -452,34 +480,36 @@ macro_rules! for_each_mutant {
             CutToHighWatermark: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// A follower takes the end that a new leader tells for where the logs part, whatever epoch that is of. (KIP-279.)
-            CutWithoutEpoch: on 3 [Lost, InconsistentOffset, Progress] missed "?",
+            CutWithoutEpoch: on 3 [Lost, InconsistentOffset, Progress],
 
             /// A follower does not tell the leader's epoch that it knows: one that was deposed answers it. (KIP-320, KAFKA-9338.)
-            FetchWithoutEpoch: on 3 [Lost, InconsistentOffset, Damaged] missed "?",
+            FetchWithoutEpoch: on 3 [Lost, InconsistentOffset, Damaged, Fencing],
 
             /// A new leader writes down its epoch with the first record only. (KAFKA-7415.) Who asks where an epoch without records ended is misled.
-            ForgetEmptyEpochs: on 3 [Lost, InconsistentOffset, Progress] missed "?",
+            ForgetEmptyEpochs: on 3 [Lost, InconsistentOffset, Progress, LeaderEpoch],
 
             /// A leader does not wait for a replica that may be in sync by now. (KIP-497.) It may lead next, without what was acknowledged.
             CommitWithoutJoining: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// A follower takes over the leader's high watermark before it has cut what the leader does not have. (KAFKA-14704.)
-            BelieveBeforeCut: on 3 [Lost, InconsistentOffset, AboveHighWatermark] missed "?",
+            BelieveBeforeCut: on 3 [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
 
             /// A follower does not tell the epoch of its last record: the leader cannot see that the logs have parted. (KAFKA-15510.)
             ForgetLastEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
             /// A follower takes records of a later epoch than the one that it asked in. (KAFKA-18723.)
-            TakeLaterEpoch: on 3 [InconsistentOffset, Lost] missed "?",
+            TakeLaterEpoch: on 3 [InconsistentOffset, Lost]
+                missed "only Apache Kafka's leaders send such a response: ours check the epoch and then read whole batches into memory",
 
             /// A broker keeps a replica that was moved to others, and goes on leading it.
             LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced],
 
             /// A leader takes any refusal of an in-sync set for a definite one, also that of a request whose first copy was taken.
-            SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged] missed "?",
+            SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// A former leader asks the new one from behind records that it has not synced: they pass for safe.
-            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged] missed "?",
+            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
+                missed "a deposed leader's sync must outlast the election and its first fetch, and the new leader have the same records",
 
             /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
             /// meanwhile is back in it, and may be elected without what was acknowledged since.
@@ -487,26 +517,29 @@ macro_rules! for_each_mutant {
 
             /// A replica whose broker may have lost records in a crash stays eligible to lead. (KIP-966, KAFKA-15586.) It is elected without what
             /// was acknowledged.
-            TrustUncleanStart: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            TrustUncleanStart: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
             /// A broker registers with the epoch of its former life though a log was damaged, or lost what was flushed loosely. (KIP-966.) It stays
             /// eligible, and is elected without what was acknowledged.
-            ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "a damaged log stays offline in any case, and no simulated topic sets flush.ms or flush.messages",
 
             /// A broker whose logs are whole says that it has lost nothing, without asking its list of incarnations: an earlier start may have
             /// lost something, and died before it registered. (KIP-966.)
-            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "no fault leaves a broker with the same directories and with logs that look whole but are shorter",
 
             /// Where nobody of the ISR can lead, any replica does, though unclean.leader.election.enable is false. What it lacks is lost.
-            ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
             /// Replicas stay eligible to lead when `min.insync.replicas` changes. (KIP-966.) With a lower one the leader goes on alone, and they are
             /// elected without what it has acknowledged.
-            KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed] missed "?",
+            KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "the admin must lower the minimum while an ELR exists, and the leader commit before any other change clears it",
 
             /// An active controller goes on though a majority has not asked it for long. (KAFKA-15489.) Who is cut off with it waits for answers
             /// that never come.
-            LeadWithoutMajority: on 3 [Progress] missed "?",
+            LeadWithoutMajority: on 3 [Progress],
 
             /// A broker without the controller role keeps fetching the metadata from a leader that has died, and asks no other voter. The new
             /// controller fences it.

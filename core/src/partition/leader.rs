@@ -259,7 +259,8 @@ impl Partition {
     /// # Errors
     /// The same.
     pub fn readable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
-        self.check_use(epoch, true)
+        // Without a leader, the high watermark may be that of an old checkpoint.
+        self.check_use(epoch, self.assignment.leader != NodeId::NONE)
     }
 
     fn check_use(&self, epoch: Option<LeaderEpoch>, is_right: bool) -> Result<(), ErrorCode> {

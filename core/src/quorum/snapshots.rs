@@ -213,13 +213,20 @@ impl Quorum {
         }
         ids.sort_unstable();
         let newest = ids.last().copied();
+        // The log that a fetched snapshot replaces may be the longer one, if its tail had diverged.
+        let last = store.last_epoch(log);
+        let has_diverged = |id: SnapshotId| {
+            last != LeaderEpoch::NONE
+                && start < id.end
+                && (last < id.epoch || id.end == end && last != id.epoch)
+        };
         let taken = ids.into_iter().map(|id| Taken {
             id,
             last_timestamp: i64::MAX,
         });
         self.snapshots.taken = taken.collect();
         match newest {
-            Some(id) if id.end > end && !self.is_alone() => {
+            Some(id) if (id.end > end || has_diverged(id)) && !self.is_alone() => {
                 self.begin_behind(cx, store, log, id);
                 Ok(())
             }

@@ -8,7 +8,6 @@ use crate::check::{About, Checks, Invariant, derived, replicas};
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::faults::{Fault, Swarm};
-use crate::machine::Machine;
 use crate::net::{MachineId, Outcome};
 use crate::report::OPERATIONS_MIN;
 use crate::workload::last_reader;
@@ -83,6 +82,10 @@ impl World {
             Some(Fault::PowerCut),
         ];
         let last = self.choices.pick(&last, Subsystem::Swarm, 99);
+        self.gone = self.spare_controller();
+        if let Some(gone) = self.gone {
+            self.end_process(gone, Fault::PowerCut, 3600 * SECOND);
+        }
         for machine in 0..self.machines.len() {
             self.heal_machine(machine, last);
         }
@@ -120,6 +123,42 @@ impl World {
         }
     }
 
+    /// The bound on progress. Followers that may fetch only one batch at a time need longer to catch up.
+    fn progress_within(&self) -> u64 {
+        let limits = [
+            "replica.fetch.max.bytes",
+            "replica.fetch.response.max.bytes",
+        ];
+        match self.is_cluster
+            && limits
+                .iter()
+                .any(|name| self.machines[0].property(name) <= 1000)
+        {
+            true => 4 * PROGRESS_WITHIN,
+            false => PROGRESS_WITHIN,
+        }
+    }
+
+    /// The active controller, if the cluster can do without it for good: it is no broker, and two other voters are up to date.
+    fn spare_controller(&self) -> Option<MachineId> {
+        let voters = self.machines.iter().filter(|own| own.roles().controller);
+        let all_vote = voters
+            .clone()
+            .all(|own| own.serves() && !own.has_new_disks());
+        let leads = |at: &MachineId| {
+            self.machines[*at]
+                .node()
+                .is_some_and(|node| node.quorum().is_leading())
+        };
+        let active = (self.brokers..self.machines.len()).find(leads);
+        active.filter(|_| all_vote && voters.count() >= 3)
+    }
+
+    /// A machine that should serve by the end, and does not.
+    fn down(&self) -> Option<MachineId> {
+        (0..self.machines.len()).find(|at| !self.machines[*at].serves() && Some(*at) != self.gone)
+    }
+
     fn wind_down(&mut self) {
         self.note(|| "clients finish what they began".to_owned());
         for client in 0..self.clients.len() {
@@ -127,7 +166,7 @@ impl World {
             self.wake_client(client, MILLISECOND);
         }
         self.stage = Stage::Drain {
-            deadline: self.now + PROGRESS_WITHIN,
+            deadline: self.now + self.progress_within(),
         };
         self.schedule(self.now + 20 * MILLISECOND, Event::Look);
     }
@@ -149,7 +188,7 @@ impl World {
         }
         // A cluster serves clients while one of its nodes does not.
         let resting = self.clients.iter().all(|client| client.rests(&self.judge))
-            && (!self.is_cluster || self.machines.iter().all(Machine::serves))
+            && (!self.is_cluster || self.down().is_none())
             && self.under_replicated().is_none();
         match self.stage {
             Stage::Safety | Stage::Calm { .. } | Stage::Over => {}
@@ -168,7 +207,7 @@ impl World {
                     let who = late
                         .map(|client| &self.clients[client])
                         .map(|client| format!("{} ({})", client.name(), client.waits_for()));
-                    let down = self.machines.iter().position(|machine| !machine.serves());
+                    let down = self.down();
                     let who = who.or(down.map(|machine| format!("node {}", machine + 1)));
                     let who = who.or(self
                         .under_replicated()
@@ -177,7 +216,8 @@ impl World {
                         late.map_or(About::Node, About::Client),
                         Invariant::Progress,
                         format!(
-                            "in 60 seconds without faults {} has not finished{}",
+                            "in {} seconds without faults {} has not finished{}",
+                            self.progress_within() / SECOND,
                             who.unwrap_or_default(),
                             self.unwell()
                         ),
@@ -223,7 +263,7 @@ impl World {
     pub(super) fn read_everything(&mut self) {
         self.note(|| "a fresh consumer reads everything".to_owned());
         self.stage = Stage::LastRead {
-            deadline: self.now + PROGRESS_WITHIN,
+            deadline: self.now + self.progress_within(),
         };
         let partitions = self.judge.final_partitions();
         let client = self.clients.len();

@@ -1,14 +1,13 @@
 //! Faults between machines: links that carry nothing, or late, and power cuts that strike several machines at once.
 
 use trialog_core::ids::ConnId;
-use trialog_core::wire::{AlterPartitionRequest, ApiKey, Message, Parts, Reader, RequestHeader};
 
-use super::{Event, Stage, World};
+use super::{Event, World};
 use crate::check::About;
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::faults::Fault;
-use crate::machine::{Target, machine_of};
+use crate::machine::Target;
 use crate::net::{MachineId, Outcome, Party, Way};
 
 /// What is between two nodes has forgotten a connection of theirs until this time: for as long as faults strike.
@@ -136,50 +135,6 @@ impl World {
         self.schedule(at, Event::Death(late, Fault::PowerCut));
         self.schedule(at, Event::Fault(other, Fault::Isolation));
         self.count(Fault::WorstMajority.name());
-    }
-
-    /// A node sends a request. If it expands an ISR and the plan waits for that, the link to the controller clogs and the joining broker restarts.
-    pub(super) fn delay_expansion(&mut self, leader: MachineId, request: &Parts) {
-        if !self.delays_expansion || self.stage != Stage::Safety {
-            return;
-        }
-        let Some([controller, joiner]) = self.expansion(leader, request) else {
-            return;
-        };
-        self.delays_expansion = false;
-        let lasting = self
-            .choices
-            .between(SECOND, 5 * SECOND, Subsystem::FaultShape, 408);
-        self.fault_of(leader, About::Node, || {
-            let (joiner, ms) = (joiner + 1, lasting / MILLISECOND);
-            format!("its request to add node {joiner} to an ISR is {ms} ms late")
-        });
-        self.clog(&[(leader, controller)], lasting);
-        let restart = match self.choices.below(2, Subsystem::FaultShape, 409) {
-            0 => Event::Fault(joiner, Fault::CleanRestart),
-            _ => Event::Death(joiner, Fault::ProcessCrash),
-        };
-        self.schedule(self.now, restart);
-        self.count(Fault::LateExpansion.name());
-    }
-
-    /// The machines of the active controller and of a joining broker, if `request` expands an ISR.
-    fn expansion(&self, leader: MachineId, request: &Parts) -> Option<[MachineId; 2]> {
-        let mut reader = Reader::new(request.to_bytes().slice(size_of::<u32>()..));
-        let header = RequestHeader::decode(&mut reader).ok();
-        let header = header.filter(|header| header.api == ApiKey::AlterPartition)?;
-        let request = AlterPartitionRequest::decode(&mut reader, header.version).ok()?;
-        let node = self.machines[leader].node()?;
-        let controller = node.quorum().leader()?.0;
-        let topic = request.topics.first()?;
-        let asked = topic.partitions.first()?;
-        let known = node
-            .image()
-            .topics
-            .partition(topic.topic_id, asked.partition_index)?;
-        let mut members = asked.new_isr_with_epochs.iter().map(|own| own.broker_id);
-        let joiner = members.find(|id| !known.isr.contains(id) && *id != controller)?;
-        Some([machine_of(controller)?, machine_of(joiner)?])
     }
 
     fn cuts_off(&mut self, machines: [MachineId; 2], until: u64) {

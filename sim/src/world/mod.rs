@@ -6,6 +6,7 @@
 mod ambush;
 mod clients;
 mod ending;
+mod failover;
 mod leadership;
 mod links;
 mod node;
@@ -18,7 +19,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 
-use trialog_core::ids::{ConnId, Offset};
+use trialog_core::ids::{ConnId, Offset, PartitionIndex, Uuid};
 use trialog_core::io::{DiskError, Effects, Input, Token};
 use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
@@ -175,6 +176,10 @@ pub(crate) struct World {
     undermines: bool,
     /// The next request to expand an ISR will reach the controller late.
     delays_expansion: bool,
+    /// A machine that will be cut off as soon as it leads this partition.
+    heir: Option<(MachineId, Uuid, PartitionIndex)>,
+    /// A controller that stays down when the faults are over.
+    gone: Option<MachineId>,
     /// Kinds of change that the disk was asked for, each with the kind of file.
     operations: BTreeMap<u64, (&'static str, String)>,
 }
@@ -313,6 +318,8 @@ impl World {
             ambush: None,
             undermines: false,
             delays_expansion: false,
+            heir: None,
+            gone: None,
             operations: BTreeMap::new(),
         };
         for machine in 0..world.machines.len() {

@@ -100,6 +100,7 @@ impl World {
                 }
                 self.schedule_wakeup(machine);
                 self.spring(machine);
+                self.cut_off_heir(machine);
             }
             Err(panic) => self.judge.violate(
                 Invariant::NodeInvariant,

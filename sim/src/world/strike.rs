@@ -140,6 +140,7 @@ impl World {
             Fault::PowerCuts => self.cut_powers(machine),
             Fault::WorstMajority => self.undermines = true,
             Fault::LateExpansion => self.delays_expansion = true,
+            Fault::TwoElections => self.begin_two_elections(),
             Fault::DisksReplaced => {
                 struck.new_disks = NEW_DISKS_WITHIN;
                 self.die(machine, Fault::PowerCut);

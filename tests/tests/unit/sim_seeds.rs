@@ -48,12 +48,15 @@ fn seeds_hold_every_promise() {
     let clusters = format!("1..{}", trialog_tests::broker::full_or_smoke(2_000, 40));
     let of_three = trialog(&["sim", "run", "--nodes", "3", "--seeds", &clusters, "--json"]);
     objects.extend(self::objects(&of_three));
+    let apart = format!("1..{}", trialog_tests::broker::full_or_smoke(1_000, 12));
+    let of_five = trialog(&["sim", "run", "--nodes", "5", "--seeds", &apart, "--json"]);
+    objects.extend(self::objects(&of_five));
     let said = |wanted: &str| {
         let one = objects.iter().find(|object| object["verdict"] == wanted);
         one.map(Value::to_string).unwrap_or_default()
     };
     assert_eq!(said("violated"), "");
-    for ran in [&ran, &of_three] {
+    for ran in [&ran, &of_three, &of_five] {
         assert_eq!(ran.status.code(), Some(0), "{}", said("inconclusive"));
     }
     assert_eq!(alone, trialog_tests::broker::full_or_smoke(10_000, 200));
@@ -96,6 +99,7 @@ fn a_seed_has_one_hash_however_it_is_run() {
         let options = Options {
             duration_ms: 2000,
             keep_log: seed % 2 == 0,
+            probes: seed % 3 == 0,
             ..Options::default()
         };
         let here = format!("{:016x}", trialog_sim::run(*seed, &options).hash);

@@ -92,7 +92,6 @@ impl GroupConsumer {
         self.joining = false;
         // Who has asked before, and missed the answer, may hear it once more: that it asks again does not count as a sign of life.
         self.joined_from = self.join_asked.take().unwrap_or(0);
-        let asked = self.joined_from;
         let answer = Session::<Asked>::decode::<JoinGroupRequest>(cx, version, frame);
         let Some(answer) = answer else { return };
         match answer.error_code {
@@ -109,9 +108,9 @@ impl GroupConsumer {
             let message = format!("{} is to assign by {name:?}", self.name());
             return cx.judge.violate(Invariant::Protocol, message);
         }
+        // The judge takes no JoinGroup for proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
+        // admits a member that it had removed.
         self.has_loaded = true;
-        let (member, until) = (self.member(cx), self.lives_until(cx, asked));
-        cx.judge.member_lives(member, asked, until);
         self.member_id = answer.member_id.detached();
         self.epoch = answer.generation_id;
         self.is_leader = answer.leader == answer.member_id;

@@ -487,6 +487,10 @@ impl GroupConsumer {
                         self.out_of_range(cx, *tp, *from, *bounds);
                         continue;
                     }
+                    // In the end a partition that has rotted must not slow down the reading of the others.
+                    ErrorCode::KAFKA_STORAGE_ERROR if self.stopped && cx.judge.is_rotten(*tp) => {
+                        continue;
+                    }
                     error => {
                         self.refused(cx, error);
                         continue;
