@@ -3,6 +3,7 @@
 //! A mutant replaces one rule by a faulty one, at exactly the line whose rule it breaks, through [`Mutants`].
 //! Only the simulator's constructor of a node can set one; the deployed constructor always passes [`Mutants::NONE`].
 
+#[macro_use]
 mod bank;
 
 macro_rules! define {
@@ -28,7 +29,7 @@ macro_rules! define {
     };
 }
 
-crate::for_each_mutant!(define);
+for_each_mutant!(define);
 
 /// The mutant of this node, if any, and how often it mattered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -193,6 +193,11 @@ impl Cluster {
         topics.collect()
     }
 
+    /// The log directory of a node.
+    pub fn data(&self, at: usize) -> &Path {
+        self.setups[at].data()
+    }
+
     /// Files of a node's metadata log.
     pub fn metadata_files(&self, at: usize, extension: &str) -> Vec<PathBuf> {
         let log = self.setups[at].data().join("__cluster_metadata-0");

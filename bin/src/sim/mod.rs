@@ -163,7 +163,8 @@ mod tests {
             mutant: Some(Mutant::AcceptCommitOfFormerMember),
             ..Options::default()
         };
-        let told = (1..200).find_map(|seed| {
+        // A seed takes seconds without optimization, so the search begins at one that is known to show it.
+        let told = (17..200).find_map(|seed| {
             let report = trialog_sim::run(seed, &options);
             let lines = story(&report, &options);
             let has = |words: &str| lines.iter().any(|line| line.contains(words));

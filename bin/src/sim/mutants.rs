@@ -45,7 +45,7 @@ fn bank() -> String {
         }
     }
     format!(
-        "Of {} mutants {} are hunted by default:\n  {}\nA default search misses the others, which --only hunts all the same:{others}",
+        "Of {} mutants {} are hunted by default:\n  {}\nThe others are hunted with --only. Why a default search misses each:{others}",
         Mutant::ALL.len(),
         hunted.len(),
         hunted.join(", "),

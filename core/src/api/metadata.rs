@@ -768,4 +768,12 @@ mod tests {
         let request = auto_creation(&config, &["__consumer_offsets".into()], false);
         assert_eq!(request.topics[0].replication_factor, 3);
     }
+
+    #[test]
+    fn an_auto_created_topic_goes_by_what_the_broker_sets() {
+        let set = [("num.partitions", "7"), ("default.replication.factor", "2")];
+        let config = Config::single(1, &["/a"], &set).expect("valid");
+        let topic = &auto_creation(&config, &["t".into()], false).topics[0];
+        assert_eq!((topic.num_partitions, topic.replication_factor), (7, 2));
+    }
 }

@@ -84,7 +84,7 @@ fn what_may_not_be_is_named() {
         ),
         (
             &[("controller.quorum.voters", "2@h:1,3@h:2")],
-            "does not name node 1",
+            "the node id 1 must be included",
         ),
         (
             &[("controller.quorum.voters", "1h:1")],

@@ -417,7 +417,7 @@ macro_rules! for_each_mutant {
             VoteForShorterLog: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
 
             /// A controller that stands for election takes the epoch that it is in. (KAFKA-10527.) Two lead in one epoch.
-            StandInSameEpoch: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress],
+            StandInSameEpoch: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress, Fencing],
 
             /// A controller that copies the metadata log fetches on before it has synced, and so counts for what a power cut takes back.
             /// (KAFKA-10533.)

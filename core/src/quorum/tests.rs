@@ -204,6 +204,7 @@ struct Fake {
     reads: Vec<(ReadId, Read)>,
     high_watermark: Offset,
     full: bool,
+    emptied: Option<Offset>,
     next_id: u64,
 }
 
@@ -322,7 +323,7 @@ impl MetadataLog for Fake {
         panic!("a lone voter never truncates: to {to}");
     }
     fn truncate_fully(&mut self, _: &mut Cx, _: LogId, start: Offset) {
-        panic!("a lone voter never empties its log: up to {start}");
+        self.emptied = Some(start);
     }
     fn cluster_id(&self) -> Option<Str> {
         None
@@ -771,6 +772,26 @@ fn an_emptied_log_still_tells_its_last_epoch() {
     let epoch = world.quorum.epoch();
     world.store.epoch = 0;
     assert_eq!(world.quorum.last_written_epoch(&world.store), epoch);
+}
+
+/// The power failed after a follower had stored its leader's snapshot, and before it had emptied its log.
+#[test]
+fn a_start_empties_a_log_that_diverges_from_the_snapshot() {
+    for (epoch, emptied) in [(1, None), (2, Some(Offset(5)))] {
+        let mut world = World::new(&[1, 2, 3]);
+        (world.store.ends, world.store.epoch) = (vec![9], 1);
+        let id = SnapshotId {
+            end: Offset(5),
+            epoch: LeaderEpoch(epoch),
+        };
+        world.store.files.insert(id.file_name(), Bytes::new());
+        world.quorum.log = Some(LOG_ID);
+        assert_eq!(
+            world.with(|quorum, cx, store| quorum.find_snapshot(cx, store)),
+            Ok(())
+        );
+        assert_eq!(world.store.emptied, emptied);
+    }
 }
 
 /// Where the log begins, only the snapshot tells the epoch of the record before.

@@ -8,6 +8,7 @@ mod full;
 mod held;
 mod incarnations;
 mod limits;
+mod moved;
 mod old_formats;
 mod recovery;
 mod rolling;
