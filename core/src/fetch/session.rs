@@ -102,9 +102,21 @@ struct Cached {
     log_start: Offset,
 }
 
+/// The high watermark that the fetcher takes from `result`. It takes none with an error or a diverging epoch, so the next response repeats it.
+fn learnt_high_watermark(result: &FetchResult) -> Offset {
+    match result.error == ErrorCode::NONE && result.diverging.is_none() {
+        true => result.high_watermark,
+        false => Offset(-1),
+    }
+}
+
 impl Session {
     fn put(&mut self, key: FetchKey, ask: FetchAsk, high_watermark: Offset, log_start: Offset) {
         if let Some(cached) = self.partitions.get_mut(&key) {
+            // A follower drops a response to its former epoch, so it is told again.
+            if cached.ask.current_leader_epoch != ask.current_leader_epoch {
+                cached.high_watermark = Offset(-1);
+            }
             cached.ask = ask;
             self.due.insert(cached.place);
             return;
@@ -166,12 +178,7 @@ impl Session {
             || cached.high_watermark != result.high_watermark
             || cached.log_start != result.log_start
             || result.diverging.is_some();
-        // After an error the partition is told again as soon as the error is gone.
-        cached.high_watermark = if failed {
-            Offset(-1)
-        } else {
-            result.high_watermark
-        };
+        cached.high_watermark = learnt_high_watermark(result);
         cached.log_start = result.log_start;
         // Those that keep failing do not keep the others from their turn.
         let yields = failed && !self.due.is_empty();
@@ -440,7 +447,7 @@ impl Sessions {
             session.put(
                 detached.key(&result.key),
                 result.ask,
-                result.high_watermark,
+                learnt_high_watermark(result),
                 result.log_start,
             );
             session.learn_name(&result.key, topics);
@@ -694,6 +701,26 @@ mod tests {
             .unwrap();
         assert_eq!(results.len(), 1);
         sessions.check();
+    }
+
+    #[test]
+    fn a_follower_that_diverged_is_told_the_offsets_again() {
+        let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+        let id = full(&mut sessions, &rng, now, 1);
+        let diverged = Some((crate::ids::LeaderEpoch(0), Offset(5)));
+        for (epoch, diverging, told) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
+            let (context, _) = sessions
+                .open(now, request(id, epoch, &[(0, 5)], &[]))
+                .unwrap();
+            let mut results = vec![FetchResult {
+                diverging,
+                ..result(0, 5, b"")
+            }];
+            sessions
+                .answer(now, &rng, context, &Topics::default(), &mut results)
+                .unwrap();
+            assert_eq!(results.len(), told);
+        }
     }
 
     #[test]

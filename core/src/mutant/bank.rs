@@ -392,7 +392,8 @@ macro_rules! for_each_mutant {
 
             /// A truncation cuts the files of a log before it is noted that it does. After a power cut less is there than was promised, and
             /// the partition is offline.
-            CutBeforeNoted: on 3 [Progress],
+            CutBeforeNoted: on 3 [Progress]
+                missed "the node must die between two operations of a truncation, which happens in one seed of some hundreds",
 
             /// What the durable frontier proved of a log before it was truncated still counts. After a crash the log seems to have lost what
             /// was taken back, and is offline.
@@ -502,7 +503,7 @@ macro_rules! for_each_mutant {
                 missed "only Apache Kafka's leaders send such a response: ours check the epoch and then read whole batches into memory",
 
             /// A broker keeps a replica that was moved to others, and goes on leading it.
-            LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced],
+            LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay],
 
             /// A leader takes any refusal of an in-sync set for a definite one, also that of a request whose first copy was taken.
             SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
@@ -513,7 +514,7 @@ macro_rules! for_each_mutant {
 
             /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
             /// meanwhile is back in it, and may be elected without what was acknowledged since.
-            AlterOlderState: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+            AlterOlderState: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
             /// A replica whose broker may have lost records in a crash stays eligible to lead. (KIP-966, KAFKA-15586.) It is elected without what
             /// was acknowledged.

@@ -51,6 +51,10 @@ impl Node {
             places.note(log);
             let own = rooms.partitions.of_mut(log);
             if let Some(own) = own.filter(|own| own.follows().is_some() && !own.is_truncating())
+                && rooms
+                    .store
+                    .view(log)
+                    .is_some_and(|view| view.end > own.high_watermark())
                 && cx.mutants.has(Mutant::CutToHighWatermark)
             {
                 let to = own.high_watermark();

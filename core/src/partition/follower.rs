@@ -335,7 +335,7 @@ impl Followers {
         let behind = changed.into_iter().flatten();
         let behind = behind.filter(|log| is_ready(log) && is_behind(log));
         for log in behind.copied().collect::<Vec<LogId>>() {
-            if cx.mutants.has(Mutant::FollowBeforeSync) {
+            if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
                 continue;
             }
             self.set(cx, log, Phase::Writing);

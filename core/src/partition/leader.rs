@@ -311,6 +311,10 @@ impl Partition {
     /// Moves the high watermark as far as the in-sync set allows: while that has as many members as `min.insync.replicas` asks for, to the least that
     /// any of them, or of those who may just be joining, has synced. A follower's goes as far as its leader's, if it has that much.
     fn advance(&mut self) -> bool {
+        // A replica can be elected while it truncates: what it has synced is about to go.
+        if self.truncating {
+            return false;
+        }
         let to = if self.leads() {
             let isr = &self.assignment.isr;
             if !isr.contains(&self.node) || !self.has_enough_replicas() {
@@ -357,6 +361,7 @@ impl Partition {
         self.epoch_start = end;
         self.told = self.told.min(end);
         self.high_watermark = self.high_watermark.min(end).max(start);
+        self.advance();
     }
 
     /// The follower `from` fetched. True if the high watermark moved.

@@ -405,6 +405,7 @@ impl Replicas {
             return;
         };
         partition.truncated(view.start, end);
+        store.note_high_watermark(log, partition.high_watermark());
         if partition.leads() {
             store.begin_epoch(cx, log, partition.assignment().leader_epoch);
         }

@@ -99,7 +99,7 @@ impl Fencing {
             }
             ApiKey::AlterPartition => {
                 let request = AlterPartitionRequest::decode(body, version).ok()?;
-                Some(Watched::AlterPartition(outdated_members(
+                Some(Watched::AlterPartition(outdated_isrs(
                     node.image(),
                     &request,
                 )))
@@ -305,7 +305,7 @@ fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
     outdated
 }
 
-fn outdated_members(image: &Image, request: &AlterPartitionRequest) -> Outdated {
+fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {
     let is_over = |member: &&BrokerState| {
         image.brokers.get(&member.broker_id).is_some_and(|known| {
             (0..known.broker_epoch).contains(&member.broker_epoch)
@@ -315,6 +315,13 @@ fn outdated_members(image: &Image, request: &AlterPartitionRequest) -> Outdated 
     let mut outdated = Outdated::new();
     for topic in &request.topics {
         for asked in &topic.partitions {
+            let known = image
+                .topics
+                .partition(topic.topic_id, asked.partition_index);
+            if known.is_some_and(|known| asked.partition_epoch < known.partition_epoch) {
+                let why = "an ISR that rests on an outdated partition epoch".to_owned();
+                outdated.insert((topic.topic_id, asked.partition_index), why);
+            }
             if let Some(member) = asked.new_isr_with_epochs.iter().find(is_over) {
                 let why = format!(
                     "an ISR with broker {}, which had restarted or was shutting down",

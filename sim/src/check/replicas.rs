@@ -13,8 +13,12 @@ use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
 use super::{Invariant, Judge};
+use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
+
+/// A broker gives up a replica within so many nanoseconds after its image has moved it away.
+const GIVES_UP_WITHIN: u64 = 15 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
 
@@ -24,6 +28,7 @@ struct Seen {
     life: u64,
     high_watermark: Offset,
     epoch: LeaderEpoch,
+    is_truncating: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,6 +45,8 @@ pub struct Replicas {
     histories: BTreeMap<Key, History>,
     /// By machine and log.
     seen: BTreeMap<MachineId, Vec<Option<Seen>>>,
+    /// Since when each machine holds replicas that its own image gives to other brokers.
+    moved: BTreeMap<(MachineId, Key), u64>,
 }
 
 fn violate(judge: &mut Judge, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
@@ -101,6 +108,37 @@ impl Replicas {
         }
     }
 
+    /// Does a broker hold on to a replica that was reassigned?
+    pub fn audit(&mut self, machines: &[Machine], judge: &mut Judge) {
+        let before = std::mem::take(&mut self.moved);
+        for (at, machine) in machines.iter().enumerate() {
+            let Some(node) = machine.node() else { continue };
+            for replica in node.partitions().iter() {
+                let known = node
+                    .image()
+                    .topics
+                    .partition(replica.topic_id, replica.index.0);
+                if known.is_none_or(|own| own.replicas.iter().any(|id| machine_of(*id) == Some(at)))
+                {
+                    continue;
+                }
+                let key = (at, (replica.topic_id, replica.index));
+                let since = before.get(&key).copied().unwrap_or(judge.now);
+                self.moved.insert(key, since);
+                if since + GIVES_UP_WITHIN <= judge.now {
+                    let what = format!("node {} keeps a replica that was reassigned", at + 1);
+                    violate(
+                        judge,
+                        replica,
+                        replica.high_watermark(),
+                        Invariant::Replay,
+                        &what,
+                    );
+                }
+            }
+        }
+    }
+
     /// The node of `machine` has made a step.
     pub fn stepped(&mut self, machine: MachineId, machines: &[Machine], judge: &mut Judge) {
         let Some(node) = machines[machine].node() else {
@@ -112,6 +150,7 @@ impl Replicas {
             let (high_watermark, epoch) =
                 (replica.high_watermark(), replica.assignment().leader_epoch);
             let now = Seen {
+                is_truncating: replica.is_truncating(),
                 life,
                 high_watermark,
                 epoch,

@@ -296,6 +296,10 @@ impl Admin {
                     return;
                 }
                 None => {
+                    // A partition that has rotted may never have a leader again.
+                    if cx.judge.is_rotten(tp) {
+                        self.tasks.pop_front();
+                    }
                     task = Task::List;
                     self.tasks.push_front(Task::List);
                 }

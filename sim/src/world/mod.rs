@@ -536,6 +536,7 @@ impl World {
             let disks = self.machines.iter().map(|machine| &machine.disk);
             let disks: Vec<_> = disks.collect();
             self.quorum.audit(&disks, &mut self.judge);
+            self.replicas.audit(&self.machines, &mut self.judge);
             self.fencing.audit(&self.machines, &mut self.judge);
         }
     }

@@ -176,6 +176,7 @@ impl Groups {
     }
 
     /// The members of a group that was a consumer group until now are to join anew: what they were assigned is out of date.
+    #[cfg(test)]
     pub(super) fn rebalance_classic(&mut self, turn: &mut Turn, group: &str) {
         if let Some(mut group) = self.classic(turn, group) {
             group.prepare_rebalance();

@@ -265,8 +265,12 @@ impl GroupTurn<'_, '_> {
                 self.restart_session(&id);
             }
         }
-        if self.group.members.len() > self.size_max() {
-            // `group.max.size` is smaller than it was: who joins last stays outside.
+        // A record with members and no leader comes from a consumer group whose partitions were not all assigned yet.
+        let written = self.group.written.as_ref();
+        let is_unfinished =
+            written.is_some_and(|own| own.leader.is_none() && !own.members.is_empty());
+        // Where `group.max.size` is smaller than it was, who joins last stays outside.
+        if is_unfinished || self.group.members.len() > self.size_max() {
             self.prepare_rebalance();
         }
     }

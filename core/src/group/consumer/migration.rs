@@ -182,9 +182,6 @@ impl Groups {
             }
         }
         self.resume_classic(turn, name);
-        if leader.is_none() {
-            self.rebalance_classic(turn, name);
-        }
         true
     }
 }
@@ -231,7 +228,7 @@ impl ConsumerGroup {
             protocol_type: Str::from_static("consumer"),
             generation: self.epoch,
             protocol: protocol.clone(),
-            leader: leader.or_else(|| self.members.keys().next()).cloned(),
+            leader: leader.cloned(),
             current_state_timestamp: turn.now.wall.0,
             members: members.collect(),
             ..Default::default()

@@ -310,3 +310,19 @@ fn a_classic_member_that_does_not_join_when_it_is_called_is_fenced() {
     }
     assert_eq!(silent.beat_once(&mut fleet), ErrorCode::UNKNOWN_MEMBER_ID);
 }
+
+#[test]
+fn the_rebalance_after_a_downgrade_survives_the_coordinator() {
+    let mut fleet = fleet("bidirectional");
+    fleet.start_classic("a", None, false, &["t"]);
+    fleet.settle_all();
+    fleet.join("x", &["t"]);
+    fleet.settle_all();
+    fleet.leave("x", -1);
+    fleet.restart();
+    let member = fleet.classics.remove("a").expect("there");
+    assert_eq!(
+        member.beat_once(&mut fleet),
+        ErrorCode::REBALANCE_IN_PROGRESS
+    );
+}
