@@ -132,7 +132,12 @@ impl Controller {
         if !is_whole || !is_state || recovers && (members.len() > 1 || !was_recovering) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        match new_isr(asked).all(|member| self.can_join(&member, mutants)) {
+        // The log directory of a follower can fail while the request to add it is under way.
+        let is_online =
+            |id: &i32| partition.isr.contains(id) || self.has_online_replica(*id, partition);
+        match members.iter().all(is_online)
+            && new_isr(asked).all(|member| self.can_join(&member, mutants))
+        {
             true => Ok(()),
             false => Err(ErrorCode::INELIGIBLE_REPLICA),
         }

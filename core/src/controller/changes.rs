@@ -227,8 +227,12 @@ impl Controller {
     /// Is broker `id` able to lead, with the replica that metadata means? One whose log directory was lost or wiped comes back empty:
     /// it must not lead as if nothing had been there (KIP-858).
     fn can_lead(&self, id: i32, partition: &Partition) -> bool {
+        self.image.is_active(id) && self.has_online_replica(id, partition)
+    }
+
+    /// Does the replica of broker `id` lie in a log directory that works?
+    pub(super) fn has_online_replica(&self, id: i32, partition: &Partition) -> bool {
         let broker = self.image.brokers.get(&id);
-        let broker = broker.filter(|_| self.image.is_active(id));
         let directory = partition.directory(NodeId(id));
         let (Some(broker), Some(directory)) = (broker, directory) else {
             return false;

@@ -86,6 +86,8 @@ pub(super) struct GroupModel {
     members: BTreeMap<(ClientId, u32), (u64, u64)>,
     /// What a member was told so late that it proves nothing, until the next answer does.
     late: BTreeMap<ClientId, (i32, BTreeSet<Tp>)>,
+    /// Partitions that a member was given so late, until it gives them up: it commits them once more after a smaller assignment.
+    unsure: BTreeSet<(ClientId, Tp)>,
     progress: BTreeMap<Tp, Progress>,
     rules: GroupRules,
 }
@@ -183,10 +185,12 @@ impl Judge {
         // The member may have been given up meanwhile.
         if until <= now {
             model.late.insert(who, (epoch, partitions.clone()));
+            model.unsure.extend(partitions.iter().map(|tp| (who, *tp)));
             return;
         }
         let mut wrong = None;
         for tp in partitions {
+            model.unsure.remove(&(who, *tp));
             let same = model.assigned.insert((epoch, *tp), who);
             if let Some(other) = same.filter(|other| *other != who && counts_on) {
                 let message = format!(
@@ -225,6 +229,7 @@ impl Judge {
         let model = self.group(member.group);
         let owners = &mut model.owners;
         for tp in partitions {
+            model.unsure.remove(&(member.who, tp));
             if let Some((_, late)) = model.late.get_mut(&member.who) {
                 late.remove(&tp);
             }
@@ -265,8 +270,7 @@ impl Judge {
         commit.acked = Some(now);
         let (offset, sent) = (commit.offset, commit.sent);
         // Who was told late that the partition is its own may have it all the same.
-        let late = model.late.get(&who);
-        let is_sure = late.is_none_or(|(_, partitions)| !partitions.contains(&tp));
+        let is_sure = !model.unsure.contains(&(who, tp));
         if let Some(owner) = owner.filter(|own| is_sure && own.who != who && own.since < sent) {
             let message = format!(
                 "group {group}: client {who} has committed {offset} in {tp}, which was client {}'s own by then",

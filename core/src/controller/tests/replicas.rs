@@ -353,6 +353,23 @@ fn who_is_fenced_or_was_born_again_does_not_join_the_isr() {
 }
 
 #[test]
+fn a_replica_whose_directory_is_gone_does_not_join_the_isr() {
+    let mut world = World::of_three(&[]);
+    let (gone, left) = (world.partition().directories[1], Uuid([200; 16]));
+    for (incarnation, log_dirs) in [(8, vec![gone, left]), (9, vec![left])] {
+        let broker = Registration {
+            node_id: NodeId(2),
+            log_dirs,
+            ..me(incarnation)
+        };
+        world.controller.register(broker, true);
+        world.controller.unfence(NodeId(2));
+        world.settle();
+    }
+    assert_eq!(world.alter_isr(&[1, 2, 3]), ErrorCode::INELIGIBLE_REPLICA);
+}
+
+#[test]
 fn a_controller_that_creates_many_partitions_alters_nothing_meanwhile() {
     let mut world = World::of_three(&[]);
     world.batches_of(4);
