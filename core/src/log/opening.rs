@@ -445,8 +445,12 @@ impl LogStore {
             // As good as a damaged one.
             (Err(FileError::TooLarge(_)), Some(Phase::Snapshot(_) | Phase::Aborted(_))) => None,
             (Err(error), _) => {
+                let remedy = match &error {
+                    FileError::Disk(error) => error.remedy(),
+                    FileError::TooLarge(_) => "Check the disk",
+                };
                 let message = format!(
-                    "{}/{which}: {error}. Check the disk and restart the node",
+                    "{}/{which}: {error}. {remedy} and restart the node",
                     self.log_path(id)
                 );
                 return self.take_offline(cx, id, message);

@@ -833,7 +833,7 @@ impl LogStore {
                 self.on_not_closed(cx, dir, then);
             }
             // One directory that the node may not write is no failing device.
-            (then, DiskError::Denied) if self.is_online(then.log()) => {
+            (then, DiskError::Denied) if self.fails_alone(then.log()) => {
                 if let Some(log) = then.log() {
                     self.take_denied_offline(cx, log);
                 }
@@ -846,9 +846,15 @@ impl LogStore {
         }
     }
 
-    fn is_online(&self, log: Option<LogId>) -> bool {
+    /// Does this log work only inside its own directory? One that is created or deleted needs the log directory, too.
+    fn fails_alone(&self, log: Option<LogId>) -> bool {
         let log = log.and_then(|log| self.log(log));
-        log.is_some_and(|log| log.is_online())
+        log.is_some_and(|log| {
+            matches!(
+                log.state,
+                State::Online | State::Opening(_) | State::Offline(_)
+            )
+        })
     }
 
     /// The node may not read or write the files of a log.
