@@ -375,6 +375,11 @@ impl Followers {
                 _ => forgotten.extend(fetcher.known.remove(&log)),
             }
         }
+        // A replica that moved away and back has a new log. A leader forgets a partition that one request both asks for and forgets.
+        forgotten.retain(|old| {
+            let new = store.find(old.topic_id, old.index);
+            !new.is_some_and(|log| fetcher.known.contains_key(&log))
+        });
         if fetcher.known.is_empty() {
             fetcher.session = (0, 0);
             if fetcher.busy.is_empty() && !self.copies.values().any(|copy| copy.leader == leader) {
