@@ -69,11 +69,15 @@ pub enum Fault {
     LateExpansion,
     /// A leader dies, and its successor, which lags behind a third replica, is cut off as soon as it is elected.
     TwoElections,
+    /// A follower gets a batch of a later leader epoch than it asked in. A leader of Apache Kafka sends one if it truncates while it sends.
+    LaterBatch,
+    /// A bit of the metadata log, of a snapshot of it or of the log of the groups is wrong until an operator puts back a copy.
+    RotOfNode,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 27] = [
+    pub const ALL: [Fault; 29] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -101,6 +105,8 @@ impl Fault {
         Fault::DisksReplaced,
         Fault::LateExpansion,
         Fault::TwoElections,
+        Fault::LaterBatch,
+        Fault::RotOfNode,
     ];
 
     /// Its name in reports.
@@ -134,6 +140,8 @@ impl Fault {
             Fault::DisksReplaced => "disks-replaced",
             Fault::LateExpansion => "late-expansion",
             Fault::TwoElections => "two-elections",
+            Fault::LaterBatch => "later-batch",
+            Fault::RotOfNode => "rot-of-node",
         }
     }
 
@@ -151,6 +159,7 @@ impl Fault {
                 | Fault::DisksReplaced
                 | Fault::LateExpansion
                 | Fault::TwoElections
+                | Fault::LaterBatch
         )
     }
 
@@ -172,7 +181,7 @@ impl Fault {
             Fault::Rot => (8, 25),
             Fault::LatentError | Fault::MisdirectedWrite => (6, 30),
             Fault::LatentErrorBeside | Fault::RotBeside => (8, 25),
-            Fault::LatentErrorOfNode => (12, 20),
+            Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
             Fault::LinkClog => (60, 8),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
@@ -339,7 +348,7 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
             (100 * MILLISECOND, 12 * SECOND)
         }
         Fault::SlowDisk | Fault::SlowWork => (200 * MILLISECOND, 4 * SECOND),
-        Fault::DiskError | Fault::LatentErrorOfNode => (SECOND, 4 * SECOND),
+        Fault::DiskError | Fault::LatentErrorOfNode | Fault::RotOfNode => (SECOND, 4 * SECOND),
         Fault::DiskFull => (300 * MILLISECOND, 4 * SECOND),
         Fault::Reset
         | Fault::ClientVanishes
@@ -354,7 +363,8 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::WorstMajority
         | Fault::DisksReplaced
         | Fault::LateExpansion
-        | Fault::TwoElections => (0, 0),
+        | Fault::TwoElections
+        | Fault::LaterBatch => (0, 0),
     };
     choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }

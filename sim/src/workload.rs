@@ -34,6 +34,10 @@ const CODECS: [Compression; 7] = [
 ];
 /// Topics that live through a run.
 const LASTING: u32 = 3;
+/// The topic with `flush.ms` or `flush.messages`. A power cut may take back its committed records, so only the last reader reads it.
+const LOOSE: TopicNo = LASTING + 1;
+/// Its one producer, which is not idempotent.
+const LOOSE_PRODUCER: u64 = 8;
 /// The shorter `delivery.timeout.ms` of producers, in nanoseconds.
 const DELIVERY_TIMEOUT: u64 = 20 * SECOND;
 /// How far back timestamps reach, in nanoseconds, where no clock is wrong.
@@ -71,7 +75,7 @@ impl Workload {
     #[must_use]
     pub fn draw(choices: &mut Choices, judge: &mut Judge, swarm: &Swarm, nodes: usize) -> Workload {
         let mut draw = Draw { choices };
-        let topics: Vec<NewTopic> = (0..=LASTING)
+        let mut topics: Vec<NewTopic> = (0..=LASTING)
             .map(|topic| new_topic(&mut draw, topic, nodes))
             .collect();
         let doomed = LASTING;
@@ -84,6 +88,8 @@ impl Workload {
                 })
             })
             .collect();
+        let has_loose = draw.below(4, 8) == 0;
+        topics.extend(has_loose.then(|| loose_topic(&mut draw, nodes)));
         let mut clients = vec![Client::Admin(Admin::new(
             admin::Settings {
                 topics,
@@ -91,6 +97,7 @@ impl Workload {
                 trims: all.iter().filter(|tp| tp.topic == 1).copied().collect(),
                 doomed: vec![doomed],
                 creates_from: (draw.below(2, 2) == 0).then_some(100),
+                shrinks_offsets: draw.below(4, 9) == 0,
             },
             profile(&mut draw, 0),
         ))];
@@ -130,6 +137,13 @@ impl Workload {
         if draw.below(3, 5) == 0 {
             let interval = draw.pick(&[100, 700, 3000], 5) * MILLISECOND;
             clients.push(Client::Stranger(Stranger::new(interval)));
+        }
+        if has_loose {
+            let only = [Tp {
+                topic: LOOSE,
+                index: 0,
+            }];
+            clients.push(producer(&mut draw, judge, LOOSE_PRODUCER, &only, false));
         }
         Workload {
             clients,
@@ -241,6 +255,20 @@ fn new_topic(draw: &mut Draw<'_>, topic: u32, nodes: usize) -> NewTopic {
     }
 }
 
+fn loose_topic(draw: &mut Draw<'_>, nodes: usize) -> NewTopic {
+    let mut topic = new_topic(draw, LOOSE, nodes);
+    let flushes = [
+        ("flush.ms", "100"),
+        ("flush.ms", "2000"),
+        ("flush.messages", "5"),
+        ("flush.messages", "1000"),
+    ];
+    let (name, value) = draw.pick(&flushes, 8);
+    topic.configs.push((name.to_owned(), value.to_owned()));
+    topic.partitions = 1;
+    topic
+}
+
 fn some(draw: &mut Draw<'_>, all: &[Tp], what: u64) -> Vec<Tp> {
     let mut some: Vec<Tp> = all
         .iter()
@@ -256,7 +284,7 @@ fn some(draw: &mut Draw<'_>, all: &[Tp], what: u64) -> Vec<Tp> {
 fn producer(draw: &mut Draw<'_>, judge: &mut Judge, nth: u64, all: &[Tp], expires: bool) -> Client {
     let what = 60 + nth;
     // The first is always idempotent, so that every seed judges the strongest promise.
-    let idempotent = nth == 0 || draw.below(3, what) == 0;
+    let idempotent = nth == 0 || (nth != LOOSE_PRODUCER && draw.below(3, what) == 0);
     let acks = match idempotent {
         true => -1,
         false => draw.pick(&[-1, -1, 1, 1, 0], what),

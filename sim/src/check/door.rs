@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, Offset, Uuid};
-use trialog_core::metadata::{Image, Resource};
+use trialog_core::metadata::Image;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::wire::{
     ApiKey, DeleteRecordsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, Message, Parts,
@@ -19,6 +19,7 @@ use trialog_core::wire::{
 };
 
 use super::medium::{self, Place};
+use super::replicas::is_loose;
 use super::{About, Invariant, Judge, TopicNo, Tp, name_of};
 use crate::client::{MILLISECOND, SECOND, number_in};
 use crate::disk::Disk;
@@ -184,15 +185,6 @@ impl Sight<'_> {
         };
         let root = (0..self.disk.roots()).find(holds)?;
         Some((root, dir))
-    }
-
-    /// May records of a log be committed before they are synced?
-    fn syncs_late(&self, log: Log) -> bool {
-        let topic = self.image.topics.by_id(log.topic);
-        topic.is_some_and(|topic| {
-            let own = self.image.config(&Resource::topic(topic.name.clone()));
-            own.contains_key("flush.messages") || own.contains_key("flush.ms")
-        })
     }
 }
 
@@ -470,9 +462,11 @@ impl Judge {
         if known.ends.last().is_some_and(|(_, last)| *last >= end) {
             return;
         }
+        if is_loose(sight.image, log.topic) {
+            return;
+        }
         known.ends.push((now, end));
-        let place = sight.place(log).filter(|_| !sight.syncs_late(log));
-        let Some((root, dir)) = place else {
+        let Some((root, dir)) = sight.place(log) else {
             return;
         };
         let place = known.places.entry(sight.machine).or_default();

@@ -11,6 +11,7 @@ mod configured;
 pub mod derived;
 mod door;
 pub(crate) mod fencing;
+mod flushed;
 mod groups;
 pub mod image;
 mod invariant;
@@ -137,6 +138,7 @@ pub struct Judge {
     door: door::Door,
     due: retained::Due,
     limits: configured::Limits,
+    unflushed: flushed::Unflushed,
     /// When the broker's wall clock was set: what expires may be old at once.
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
@@ -257,6 +259,7 @@ impl Judge {
     /// A batch was acknowledged. `base` is where it stands, `None` if the answer did not tell.
     pub fn acked(&mut self, ids: &[RecordId], tp: Tp, base: Option<i64>, acks: i16) {
         self.operations += 1;
+        let acks = if self.rules(tp.topic).loose { 1 } else { acks };
         // The next leader need not have what only one node has written.
         if self.is_gone(tp.topic) || (acks != -1 && self.is_copied(tp)) {
             return self.gave_up(ids);

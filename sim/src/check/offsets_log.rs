@@ -9,6 +9,7 @@ use bytes::Bytes;
 use trialog_core::coordinator::Record;
 use trialog_core::group::Groups;
 use trialog_core::ids::{Offset, PartitionIndex};
+use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::node::Node;
 use trialog_core::wire::{GroupRecordKey, Reader, batch};
 use trialog_core::work::{self, Facts, Job};
@@ -24,7 +25,11 @@ use crate::disk::Disk;
 pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (About, String)> {
     for (partition, end, groups) in node.groups().machines() {
         let log = log(disk, partition, end);
-        if let Some(replayed) = replay(log, end).map_err(|why| (About::Node, why))? {
+        let topic = node.image().topics.id(OFFSETS_TOPIC);
+        let replica = topic.and_then(|topic| node.partitions().find(topic, partition));
+        let view = replica.and_then(|own| node.store().view(own.log));
+        let start = view.map_or(Offset(0), |view| view.start);
+        if let Some(replayed) = replay(log, start, end).map_err(|why| (About::Node, why))? {
             compare(partition, &persistent(&replayed), &persistent(groups))?;
         }
     }
@@ -58,7 +63,7 @@ fn log(disk: &Disk, partition: PartitionIndex, end: Offset) -> Vec<Bytes> {
 }
 
 /// What the next coordinator will load; `None` if the log does not reach to `end` yet.
-fn replay(log: Vec<Bytes>, end: Offset) -> Result<Option<Groups>, String> {
+fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>, String> {
     let mut groups = Groups::default();
     let mut reached = Offset(0);
     for block in log {
@@ -67,6 +72,9 @@ fn replay(log: Vec<Bytes>, end: Offset) -> Result<Option<Groups>, String> {
         };
         for batch in unpacked.map_err(|fault| fault.message)? {
             reached = batch.last.next();
+            if reached <= start {
+                continue;
+            }
             for record in batch.records {
                 let Some(key) = record.key else { continue };
                 let value = record.value;

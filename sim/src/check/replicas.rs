@@ -4,11 +4,11 @@
 //! and ELR has synced all committed records, the logs agree below the high watermark, and no replica truncates below its own high watermark.
 //! Two logs agree at an offset if the leader epoch there is the same. Reads the nodes' state; [`stored`](super::stored) reads their disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
-use trialog_core::metadata::Image;
+use trialog_core::metadata::{Image, Resource};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
@@ -37,6 +37,12 @@ struct History {
     epochs: Vec<LeaderEpoch>,
     /// ISR and ELR by the newest metadata.
     electable: Vec<i32>,
+    /// Its topic sets `flush.ms` or `flush.messages`.
+    is_loose: bool,
+    /// Machines whose replica of a loose topic has not caught up since a power cut.
+    unflushed: BTreeSet<MachineId>,
+    /// All electable replicas were among these. Committed records may be lost, as in Kafka, and the replicas are not compared any more.
+    is_forfeited: bool,
 }
 
 /// What is committed in each partition.
@@ -61,6 +67,14 @@ fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
     view.filter(|view| view.online && replica.is_open() && !replica.is_truncating())
 }
 
+/// May the topic commit records before they are synced?
+pub(super) fn is_loose(image: &Image, topic: Uuid) -> bool {
+    image.topics.by_id(topic).is_some_and(|topic| {
+        let own = image.config(&Resource::topic(topic.name.clone()));
+        own.contains_key("flush.messages") || own.contains_key("flush.ms")
+    })
+}
+
 impl History {
     fn end(&self) -> Offset {
         Offset(self.epochs.len() as i64)
@@ -76,7 +90,12 @@ impl History {
         committed.is_none_or(|epoch| own == *epoch || [own, *epoch].contains(&LeaderEpoch::NONE))
     }
 
-    fn check_electable(&self, key: Key, machines: &[Machine], judge: &mut Judge) {
+    fn check_electable(&mut self, key: Key, machines: &[Machine], judge: &mut Judge) {
+        let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
+        self.is_forfeited |= self.is_loose && electable.all(|at| self.unflushed.contains(&at));
+        if self.is_forfeited {
+            return;
+        }
         let end = self.end();
         for id in &self.electable {
             // A broker opens its replicas only after its registration, which ends a membership that it cannot vouch for.
@@ -102,9 +121,20 @@ impl Replicas {
             .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
-            let history = self.histories.entry(key).or_default();
+            let history = self.histories.entry(key).or_insert_with(|| History {
+                is_loose: is_loose(image, topic),
+                ..History::default()
+            });
             history.electable = [partition.isr.as_slice(), &partition.elr].concat();
             history.check_electable(key, machines, judge);
+        }
+    }
+
+    /// The power of `machine` has failed.
+    pub fn power_failed(&mut self, machine: MachineId, machines: &[Machine], judge: &mut Judge) {
+        for (key, history) in self.histories.iter_mut().filter(|(_, own)| own.is_loose) {
+            history.unflushed.insert(machine);
+            history.check_electable(*key, machines, judge);
         }
     }
 
@@ -166,6 +196,12 @@ impl Replicas {
             else {
                 continue;
             };
+            if history.is_forfeited {
+                continue;
+            }
+            if high_watermark >= history.end() {
+                history.unflushed.remove(&machine);
+            }
             let mut fail =
                 |invariant, what: String| violate(judge, replica, high_watermark, invariant, &what);
             // An empty replica steps back to the start of the batch in which its leader's log begins.

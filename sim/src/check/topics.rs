@@ -42,6 +42,8 @@ pub struct TopicRules {
     pub retention_bytes: Option<u64>,
     /// Its partitions have several replicas: who leads may change at any time.
     pub copied: bool,
+    /// `flush.ms` or `flush.messages` is set: a power cut may take committed records.
+    pub loose: bool,
 }
 
 impl TopicRules {
@@ -66,6 +68,7 @@ impl TopicRules {
             retention_ms: value("retention.ms").and_then(|ms| ms.parse().ok()),
             retention_bytes: value("retention.bytes").and_then(|bytes| bytes.parse().ok()),
             copied: false,
+            loose: value("flush.ms").or(value("flush.messages")).is_some(),
         }
     }
 

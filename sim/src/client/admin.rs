@@ -52,6 +52,8 @@ enum Task {
     DeleteRecords(Tp, i64),
     /// Sets a property of a topic that no promise depends on, or (`None`) takes it back.
     Configure(TopicNo, &'static str, Option<&'static str>),
+    /// Gives the offsets topic segments so small that coordinators rewrite their state during the run.
+    ShrinkOffsets,
     /// Gives a partition other replicas.
     Move(&'static str, TopicNo, i32, Vec<i32>),
     /// What must be refused, and leave nothing behind.
@@ -91,6 +93,28 @@ fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task
 /// The type of a resource, as requests about configurations have it.
 const A_TOPIC: i8 = 2;
 
+fn alteration(
+    topic: String,
+    name: &'static str,
+    value: Option<&'static str>,
+) -> IncrementalAlterConfigsRequest {
+    let config = AlterableConfig {
+        name: name.into(),
+        config_operation: i8::from(value.is_none()),
+        value: value.map(Into::into),
+        ..Default::default()
+    };
+    IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: A_TOPIC,
+            resource_name: topic.into(),
+            configs: vec![config],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
 /// A topic that nobody can have: without partitions, with an impossible property, or with the name of one that lasts.
 fn wrong(cx: &mut Cx<'_>) -> Task {
     let (topic, partitions, config) = match cx.below(4, 13) {
@@ -124,6 +148,8 @@ pub struct Settings {
     pub doomed: Vec<TopicNo>,
     /// Does it create further topics, from this number on?
     pub creates_from: Option<TopicNo>,
+    /// Is it yet to give the offsets topic small segments?
+    pub shrinks_offsets: bool,
 }
 
 impl Settings {
@@ -315,6 +341,9 @@ impl Admin {
     }
 
     fn choose(&mut self, cx: &mut Cx<'_>) -> Task {
+        if std::mem::take(&mut self.settings.shrinks_offsets) {
+            return Task::ShrinkOffsets;
+        }
         if cx.nodes > 1
             && cx.below(4, 16) == 0
             && let Some(task) = move_one(cx, &self.partitions)
@@ -414,21 +443,15 @@ impl Admin {
         };
         self.busy = match task {
             Task::Configure(topic, name, value) => {
-                let config = AlterableConfig {
-                    name: name.into(),
-                    config_operation: i8::from(value.is_none()),
-                    value: value.map(Into::into),
-                    ..Default::default()
-                };
-                let body = IncrementalAlterConfigsRequest {
-                    resources: vec![AlterConfigsResource {
-                        resource_type: A_TOPIC,
-                        resource_name: topic_name(topic).into(),
-                        configs: vec![config],
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                };
+                let body = alteration(topic_name(topic), name, value);
+                self.session.request(cx, &body, asked)
+            }
+            Task::ShrinkOffsets => {
+                let body = alteration(
+                    OFFSETS_TOPIC.to_owned(),
+                    "internal.segment.bytes",
+                    Some("5000"),
+                );
                 self.session.request(cx, &body, asked)
             }
             Task::Move(name, topic, index, replicas) => {
@@ -571,12 +594,19 @@ impl Admin {
                     None => self.left_out(cx, &asked.task),
                 }
             }
-            Task::Configure(..) => {
+            Task::Configure(..) | Task::ShrinkOffsets => {
                 type Asks = IncrementalAlterConfigsRequest;
                 let answer = Session::<Asked>::decode::<Asks>(cx, version, frame);
                 let error = answer.and_then(|answer| Some(answer.responses.first()?.error_code));
                 match error {
                     Some(ErrorCode::NONE) => self.done(cx),
+                    // No group has looked for its coordinator yet.
+                    Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                        if matches!(asked.task, Task::ShrinkOffsets) =>
+                    {
+                        self.settings.shrinks_offsets = true;
+                        self.done(cx);
+                    }
                     Some(error) => self.refused(cx, &asked.task, error),
                     None => self.left_out(cx, &asked.task),
                 }

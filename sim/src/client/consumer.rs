@@ -412,13 +412,18 @@ impl Consumer {
             return;
         }
         let asked = epochs[cx.below(epochs.len() as u64, 9) as usize];
+        // Having read that epoch, a consumer knows that the leader's is no older. So a deposed leader refuses.
+        let current_leader_epoch = match cx.nodes {
+            1 => -1,
+            _ => self.leaders.epoch_of(cx, tp).max(asked.0),
+        };
         let body = OffsetForLeaderEpochRequest {
             replica_id: -1,
             topics: vec![OffsetForLeaderTopic {
                 topic: topic_name(tp.topic).into(),
                 partitions: vec![OffsetForLeaderPartition {
                     partition: tp.index,
-                    current_leader_epoch: -1,
+                    current_leader_epoch,
                     leader_epoch: asked.0,
                     ..Default::default()
                 }],

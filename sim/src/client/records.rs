@@ -28,14 +28,27 @@ pub fn value(id: RecordId, len: usize) -> Bytes {
     out.put_u32(id.producer);
     out.put_u32(id.nth);
     while out.len() < len {
-        out.put_u8(filling(id, out.len()));
+        let filling = filling(id, out.len());
+        out.put_slice(&filling[..filling.len().min(len - out.len())]);
     }
     out.freeze()
 }
 
-fn filling(id: RecordId, at: usize) -> u8 {
-    let mixed = u64::from(id.nth) * 31 + u64::from(id.producer) * 17 + at as u64;
-    (mixed % 251) as u8
+/// The filling repeats after so many bytes.
+const PERIOD: usize = 251;
+
+/// One period of a value's filling, from byte `at` on.
+fn filling(id: RecordId, at: usize) -> &'static [u8] {
+    static TWICE: [u8; 2 * PERIOD] = {
+        let (mut bytes, mut at) = ([0; 2 * PERIOD], 0);
+        while at < bytes.len() {
+            bytes[at] = (at % PERIOD) as u8;
+            at += 1;
+        }
+        bytes
+    };
+    let first = (id.nth as usize * 31 + id.producer as usize * 17 + at) % PERIOD;
+    &TWICE[first..first + PERIOD]
 }
 
 /// Which record a value is; `None` if it is none, or not whole.
@@ -49,8 +62,9 @@ pub fn identify(value: &[u8]) -> Option<RecordId> {
         producer: word(4)?,
         nth: word(8)?,
     };
-    (VALUE_HEAD..value.len())
-        .all(|at| value[at] == filling(id, at))
+    value[VALUE_HEAD..]
+        .chunks(PERIOD)
+        .all(|chunk| filling(id, VALUE_HEAD).starts_with(chunk))
         .then_some(id)
 }
 

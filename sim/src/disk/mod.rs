@@ -7,6 +7,7 @@
 
 pub mod conformance;
 mod contract;
+mod decay;
 mod loss;
 mod misdirected;
 
@@ -127,6 +128,10 @@ struct File {
     hollow: bool,
     /// Sectors that the medium cannot read any more.
     unreadable: BTreeSet<u64>,
+    /// The process reads this byte with a flipped bit. The judge sees the copy that an operator will put back.
+    flipped: Option<u64>,
+    /// The length of `durable` before each of its last two changes, the older first.
+    former_lens: [usize; 2],
 }
 
 #[derive(Clone, Debug)]
@@ -183,6 +188,9 @@ impl File {
     }
 
     fn settle(&mut self, upto: u64) {
+        if self.settled < upto {
+            self.former_lens = [self.former_lens[1], self.durable.len()];
+        }
         while self.settled < upto {
             let Some(change) = self.dirty.pop_front() else {
                 break;
@@ -212,10 +220,14 @@ impl File {
         let from = at.min(self.cache.len() as u64);
         let to = at.saturating_add(len).min(self.cache.len() as u64);
         let mut bad = self.unreadable.range(from / SECTOR..to.div_ceil(SECTOR));
-        match from < to && bad.next().is_some() {
-            true => Err(DiskError::Failed),
-            false => Ok(Bytes::copy_from_slice(&self.cache[index(from)..index(to)])),
+        if from < to && bad.next().is_some() {
+            return Err(DiskError::Failed);
         }
+        let mut read = self.cache[index(from)..index(to)].to_vec();
+        if let Some(at) = self.flipped.filter(|at| (from..to).contains(at)) {
+            read[index(at - from)] ^= 0x10;
+        }
+        Ok(read.into())
     }
 }
 
@@ -413,57 +425,6 @@ impl Disk {
         let top = self.dir(*self.roots.get(root)?)?;
         let inode = top.durable.get(&Name::new(name)?)?;
         self.file(*inode).map(|file| file.durable.as_slice())
-    }
-
-    /// Is all of a file durable, and is there anything in it?
-    #[must_use]
-    pub fn is_settled(&self, root: usize, path: &[&str], name: &str) -> bool {
-        let Some(inode) = self.inode(root, path, name) else {
-            return false;
-        };
-        let file = self.file(inode);
-        file.is_some_and(|file| file.dirty.is_empty() && !file.durable.is_empty())
-    }
-
-    /// A bit of the byte at `at` of a settled file turns over: whoever reads it from now on reads something else.
-    pub fn rot(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        let inode = self.inode(root, path, name);
-        if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
-            for content in [&mut file.cache, &mut file.durable] {
-                if let Some(byte) = content.get_mut(at) {
-                    *byte ^= 0x10;
-                }
-            }
-        }
-    }
-
-    /// The sector with the byte at `at` cannot be read from now on.
-    pub fn spoil(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        let inode = self.inode(root, path, name);
-        if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
-            file.unreadable.insert(at as u64 / SECTOR);
-        }
-    }
-
-    /// As [`spoil`](Disk::spoil), until [`mend`](Disk::mend).
-    pub fn spoil_for_a_while(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        self.spoil(root, path, name, at);
-        self.to_mend.extend(self.inode(root, path, name));
-    }
-
-    /// What could not be read for a while is there again, as from a copy.
-    pub fn mend(&mut self) {
-        for inode in std::mem::take(&mut self.to_mend) {
-            if let Some(Inode::File(file)) = self.inodes.get_mut(&inode) {
-                file.unreadable.clear();
-            }
-        }
-    }
-
-    /// Is there something to [`mend`](Disk::mend)?
-    #[must_use]
-    pub fn is_spoiled(&self) -> bool {
-        !self.to_mend.is_empty()
     }
 
     fn inode(&self, root: usize, path: &[&str], name: &str) -> Option<InodeId> {

@@ -7,7 +7,7 @@ use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
 const LEFT_OUT: [&str; 24] = [
-    // What acks=all promises of a topic that is flushed loosely the judge does not know.
+    // They weaken what acks=all promises, so only one topic draws them.
     "flush.",
     "log.flush.interval.",
     "log.flush.scheduler.",

@@ -6,7 +6,7 @@ use super::node::{newest, sight};
 use super::{Event, Stage, World};
 use crate::check::{About, Checks, Invariant, derived, replicas};
 use crate::choice::Subsystem;
-use crate::client::{MILLISECOND, SECOND};
+use crate::client::{Client, MILLISECOND, SECOND};
 use crate::faults::{Fault, Swarm};
 use crate::net::{MachineId, Outcome};
 use crate::report::OPERATIONS_MIN;
@@ -71,6 +71,7 @@ impl World {
         open.retain(|(_, dir)| is_open(dir) == Some(true));
         self.judge.audit_retention(&open, checks, &sight);
         self.judge.audit_segments(&dirs, &sight);
+        self.judge.audit_flushes(node, &sight);
     }
 
     pub(super) fn heal(&mut self) {
@@ -165,6 +166,10 @@ impl World {
             self.clients[client].wind_down(self.now);
             self.wake_client(client, MILLISECOND);
         }
+        self.drain();
+    }
+
+    fn drain(&mut self) {
         self.stage = Stage::Drain {
             deadline: self.now + self.progress_within(),
         };
@@ -192,6 +197,7 @@ impl World {
             && self.under_replicated().is_none();
         match self.stage {
             Stage::Safety | Stage::Calm { .. } | Stage::Over => {}
+            Stage::Drain { .. } if resting && self.loses_member => self.lose_member(),
             Stage::Drain { .. } if resting => self.read_everything(),
             Stage::LastRead { .. } if resting => {
                 self.judge.finish();
@@ -226,6 +232,27 @@ impl World {
                 self.schedule(self.now + 20 * MILLISECOND, Event::Look);
             }
         }
+    }
+
+    /// A member dies while its group is stable, so only its session timeout can free its partitions. A lone node may restart meanwhile.
+    fn lose_member(&mut self) {
+        self.loses_member = false;
+        let is_member = |at: &usize| matches!(self.clients[*at], Client::Member(_));
+        let members: Vec<usize> = (0..self.clients.len()).filter(is_member).collect();
+        let client = self.choices.pick(&members, Subsystem::Swarm, 94);
+        let name = self.clients[client].name();
+        self.fault(About::Client(client), || format!("{name} dies for good"));
+        self.count("member-dies");
+        let ((), acts) = self.with_client(client, |client, cx| {
+            if let Client::Member(member) = client {
+                member.die(cx);
+            }
+        });
+        self.act(client, acts, true);
+        if self.machines.len() == 1 && self.choices.below(2, Subsystem::Swarm, 93) == 0 {
+            self.end_process(0, Fault::ProcessCrash, 100 * MILLISECOND);
+        }
+        self.drain();
     }
 
     /// A partition of a cluster with a replica that should be in sync by the end, and is not.

@@ -1,7 +1,12 @@
 //! Faults aimed at the moments in which a partition changes its leader or its ISR.
 
+use bytes::Bytes;
 use trialog_core::ids::PartitionIndex;
-use trialog_core::wire::{AlterPartitionRequest, ApiKey, Message, Parts, Reader, RequestHeader};
+use trialog_core::wire::batch::{HEADER_LEN, PREFIX_LEN};
+use trialog_core::wire::{
+    AlterPartitionRequest, ApiKey, FetchRequest, Message, Parts, Reader, RequestHeader,
+    decode_response,
+};
 
 use super::node::newest;
 use super::{Event, Stage, World};
@@ -91,6 +96,43 @@ impl World {
         };
         self.schedule(self.now, restart);
         self.count(Fault::LateExpansion.name());
+    }
+
+    /// A leader responds to a node. If the plan waits for records, the first batch gets the epoch after the leader's (KAFKA-18723).
+    pub(super) fn swap_batch(&mut self, leader: MachineId, response: &mut Parts) {
+        if self.swaps_batch
+            && self.stage == Stage::Safety
+            && let Some(swapped) = self.with_later_epoch(leader, &response.to_bytes())
+        {
+            *response = swapped.into();
+            self.swaps_batch = false;
+            self.fault_of(leader, About::Node, || {
+                "a follower gets a batch of a later leader epoch from it".to_owned()
+            });
+            self.count(Fault::LaterBatch.name());
+        }
+    }
+
+    fn with_later_epoch(&self, leader: MachineId, frame: &Bytes) -> Option<Bytes> {
+        let (body, version) = (
+            frame.slice(size_of::<u32>()..),
+            ApiKey::Fetch.latest_stable_version(),
+        );
+        let (_, response) = decode_response::<FetchRequest>(body, version).ok()?;
+        let topic = response.responses.first()?;
+        let told = topic.partitions.first()?;
+        let partitions = self.machines[leader].node()?.partitions();
+        let replica = partitions.find(topic.topic_id, PartitionIndex(told.partition_index))?;
+        let later = (replica.assignment().leader_epoch.0 + 1).to_be_bytes();
+        let records = told.records.as_ref()?.to_bytes();
+        let header = records.get(..HEADER_LEN)?;
+        let end = frame.windows(HEADER_LEN).position(|own| own == header)? + PREFIX_LEN;
+        // The epoch ends the prefix of a batch, which the checksum does not cover.
+        Some(
+            [&frame[..end - later.len()], &later, &frame[end..]]
+                .concat()
+                .into(),
+        )
     }
 
     /// The machines of the active controller and of a joining broker, if `request` expands an ISR.

@@ -5,6 +5,7 @@
 
 mod ambush;
 mod clients;
+mod decay;
 mod ending;
 mod failover;
 mod leadership;
@@ -178,6 +179,10 @@ pub(crate) struct World {
     delays_expansion: bool,
     /// A machine that will be cut off as soon as it leads this partition.
     heir: Option<(MachineId, Uuid, PartitionIndex)>,
+    /// The next batch that a leader sends to a follower will be of a later epoch.
+    swaps_batch: bool,
+    /// A member of a group will die when all clients have come to rest.
+    loses_member: bool,
     /// A controller that stays down when the faults are over.
     gone: Option<MachineId>,
     /// Kinds of change that the disk was asked for, each with the kind of file.
@@ -247,6 +252,7 @@ impl World {
         world.is_cluster = options.nodes > 1 && voters(0) == voters(1);
         world.brokers = brokers;
         world.compares_replicas = true;
+        world.loses_member = world.choices.below(6, Subsystem::Swarm, 95) == 0;
         world.quorum.set_observers(voters(0).start);
         if world.is_cluster {
             // Clusters that come from Apache Kafka 3.9 have no eligible leader replicas, those from 3.6 no directory ids either.
@@ -319,6 +325,8 @@ impl World {
             undermines: false,
             delays_expansion: false,
             heir: None,
+            swaps_batch: false,
+            loses_member: false,
             gone: None,
             operations: BTreeMap::new(),
         };

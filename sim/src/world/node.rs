@@ -161,16 +161,16 @@ impl World {
         at
     }
 
-    pub(super) fn carry_out(&mut self, machine: MachineId, effect: Effect) {
+    pub(super) fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
         if self.log.is_some() {
             let line = brief::effect(&effect);
             self.note_of(machine, || format!("-> {line}"));
         }
-        if let Effect::Send { conn, parts } = &effect {
+        if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {
                 Talk::AnswersClient => self.tale_of_answer(machine, *conn, parts),
                 Talk::Asks => self.delay_expansion(machine, parts),
-                Talk::AnswersNode => {}
+                Talk::AnswersNode => self.swap_batch(machine, parts),
             }
         }
         let mut out = Outcome::default();

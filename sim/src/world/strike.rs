@@ -9,7 +9,7 @@ use super::{Event, Stage, World};
 use crate::check::{About, TopicState, Tp};
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND, number_in};
-use crate::disk::{KINDS, Place};
+use crate::disk::KINDS;
 use crate::faults::{Fault, lasts};
 use crate::machine::{Failing, Machine, Target};
 use crate::net::{ClientId, MachineId, Outcome, Party, Way};
@@ -118,7 +118,8 @@ impl World {
             }
             Fault::Rot | Fault::LatentError | Fault::MisdirectedWrite => self.decay(machine, fault),
             Fault::LatentErrorBeside | Fault::RotBeside => self.decay_beside(machine, fault),
-            Fault::LatentErrorOfNode => self.spoil_node(machine, lasting),
+            Fault::LatentErrorOfNode | Fault::RotOfNode => self.spoil_node(machine, fault, lasting),
+            Fault::LaterBatch => self.swaps_batch = true,
             Fault::SlowWork => {
                 self.fault_of(machine, About::Node, || {
                     format!("slow work for {} ms", lasting / MILLISECOND)
@@ -232,147 +233,6 @@ impl World {
         true
     }
 
-    /// The medium loses something that it had: in segments that are sealed, synced, and followed by something that was synced
-    /// later, so that it is below the durable frontier. What is left of the partition may be out of reach, and is never wrong.
-    ///
-    /// Not between a power cut and the end of recovery: what is on the disk then was not all synced, and rot in what the last group
-    /// had written counts as a lost copy.
-    fn decay(&mut self, machine: MachineId, fault: Fault) {
-        let sealed = self.sealed(machine);
-        let mut struck = Vec::new();
-        for _ in 0..2 {
-            let nth = self
-                .choices
-                .below(sealed.len() as u64, Subsystem::FaultShape, 106);
-            let Some((root, dir, name, tp)) = sealed.get(usize::try_from(nth).unwrap_or(0)) else {
-                return;
-            };
-            let content = self.machines[machine].disk.content(*root, &[dir], name);
-            let len = content.map_or(0, <[u8]>::len) as u64;
-            let at = self.choices.below(len, Subsystem::FaultShape, 107);
-            let at = usize::try_from(at).unwrap_or(0);
-            let (root, dir, name) = (*root, dir.as_str(), name.as_str());
-            struck.push((
-                Place {
-                    root,
-                    dir,
-                    name,
-                    at,
-                },
-                *tp,
-            ));
-            if fault != Fault::MisdirectedWrite {
-                break;
-            }
-        }
-        let disk = &mut self.machines[machine].disk;
-        if let [(from, _), (to, _)] = struck.as_slice()
-            && !disk.misdirect(from, to)
-        {
-            return;
-        }
-        match struck.as_slice() {
-            [(place, _)] if fault == Fault::LatentError => {
-                disk.spoil(place.root, &[place.dir], place.name, place.at);
-            }
-            [(place, _)] => disk.rot(place.root, &[place.dir], place.name, place.at),
-            _ => {}
-        }
-        for (Place { dir, name, at, .. }, tp) in &struck {
-            self.fault_of(machine, (*tp).into(), || {
-                format!("{} of {dir}/{name} at byte {at}", fault.name())
-            });
-            self.judge.rots(*tp);
-        }
-        self.count(fault.name());
-    }
-
-    /// Something beside the records of a partition cannot be read any more: an index, a snapshot of its producers, a small file. The node
-    /// makes it anew or lives without it, or the partition may be out of reach. Where a bit turns over, it must notice if the file tells:
-    /// by its checksum, by the log that it leads to, or by the metadata.
-    fn decay_beside(&mut self, machine: MachineId, fault: Fault) {
-        let tells = |name: &str| {
-            let endings = [".index", ".snapshot", "partition.metadata"];
-            endings.iter().any(|ending| name.ends_with(ending))
-        };
-        let disk = &self.machines[machine].disk;
-        let beside: Vec<_> = self
-            .partitions(machine)
-            .flat_map(|(root, dir, tp)| {
-                let mut files = disk.list(root, &[&dir]).unwrap_or_default();
-                files.retain(|name| {
-                    let is_meant = match fault {
-                        Fault::RotBeside => tells(name),
-                        _ => !name.ends_with(".log"),
-                    };
-                    is_meant && disk.is_settled(root, &[&dir], name)
-                });
-                files
-                    .into_iter()
-                    .map(move |name| (root, dir.clone(), name, tp))
-            })
-            .collect();
-        let nth = self
-            .choices
-            .below(beside.len() as u64, Subsystem::FaultShape, 108);
-        let Some((root, dir, name, tp)) = beside.get(usize::try_from(nth).unwrap_or(0)) else {
-            return;
-        };
-        let content = disk.content(*root, &[dir], name);
-        let len = content.map_or(0, <[u8]>::len) as u64;
-        let at = self.choices.below(len, Subsystem::FaultShape, 109);
-        let at = usize::try_from(at).unwrap_or(0);
-        self.fault_of(machine, (*tp).into(), || {
-            format!("{} of {dir}/{name} at byte {at}", fault.name())
-        });
-        self.judge.rots(*tp);
-        match fault {
-            Fault::RotBeside => self.machines[machine].disk.rot(*root, &[dir], name, at),
-            _ => self.machines[machine].disk.spoil(*root, &[dir], name, at),
-        }
-        self.count(fault.name());
-    }
-
-    /// A file that the node lives by cannot be read when it starts again, until an operator puts back a copy. The node may refuse to
-    /// start or go on without the log directory; it may not take the file for one that is not there.
-    fn spoil_node(&mut self, machine: MachineId, lasting: u64) {
-        let disk = &self.machines[machine].disk;
-        let mut files = Vec::new();
-        for root in 0..disk.roots() {
-            let dirs = disk.list(root, &[]).unwrap_or_default();
-            let dirs = dirs.into_iter().filter(|name| name.starts_with("__"));
-            for dir in dirs.map(Some).chain([None]) {
-                let path: Vec<&str> = dir.as_deref().into_iter().collect();
-                let names = disk.list(root, &path).unwrap_or_default();
-                let settled = names
-                    .into_iter()
-                    .filter(|name| disk.is_settled(root, &path, name));
-                files.extend(settled.map(|name| (root, dir.clone(), name)));
-            }
-        }
-        let many = files.len() as u64;
-        let nth = self.choices.below(many, Subsystem::FaultShape, 120);
-        let Some((root, dir, name)) = files.get(usize::try_from(nth).unwrap_or(0)) else {
-            return;
-        };
-        let path: Vec<&str> = dir.as_deref().into_iter().collect();
-        let content = disk.content(*root, &path, name);
-        let len = content.map_or(0, <[u8]>::len) as u64;
-        let at = self.choices.below(len, Subsystem::FaultShape, 121);
-        let at = usize::try_from(at).unwrap_or(0);
-        self.fault_of(machine, About::Node, || {
-            let dir = dir.as_deref().unwrap_or(".");
-            format!("{dir}/{name} in log directory {root} cannot be read at byte {at} for a while")
-        });
-        self.machines[machine]
-            .disk
-            .spoil_for_a_while(*root, &path, name, at);
-        self.machines[machine].hurt = true;
-        self.count(Fault::LatentErrorOfNode.name());
-        self.die(machine, Fault::ProcessCrash);
-        self.operator_in(machine, lasting);
-    }
-
     /// Root and directory of the log of every partition, while the node serves, and when it has just stopped.
     pub(super) fn partitions(
         &self,
@@ -386,23 +246,6 @@ impl World {
                 Some((root, dir, tp))
             })
         })
-    }
-
-    /// Root, directory and name of every segment that is sealed, synced and followed by one that is synced.
-    fn sealed(&self, machine: MachineId) -> Vec<(usize, String, String, Tp)> {
-        let mut sealed: Vec<(usize, String, String, Tp)> = Vec::new();
-        let disk = &self.machines[machine].disk;
-        for (root, dir, tp) in self.partitions(machine) {
-            let mut logs = disk.list(root, &[&dir]).unwrap_or_default();
-            logs.retain(|name| name.ends_with(".log"));
-            let active = logs.pop();
-            if active.is_some_and(|active| disk.is_settled(root, &[&dir], &active)) {
-                logs.retain(|name| disk.is_settled(root, &[&dir], name));
-                let logs = logs.into_iter();
-                sealed.extend(logs.map(|name| (root, dir.clone(), name, tp)));
-            }
-        }
-        sealed
     }
 
     /// The partition whose log a directory is. Where a log directory failed, a deleted topic may have left one of the same name.
@@ -487,6 +330,10 @@ impl World {
         }
         self.tale_of_end(machine);
         self.machines[machine].end_process(power_cut);
+        if power_cut {
+            self.replicas
+                .power_failed(machine, &self.machines, &mut self.judge);
+        }
         let mut out = Outcome::default();
         self.net
             .process_ended(self.now, machine, power_cut, &mut self.choices, &mut out);

@@ -294,6 +294,9 @@ impl GroupConsumer {
         let settled = |(tp, own): (&Tp, &Position)| {
             judge.is_rotten(*tp) || (own.heard && own.is_committed_to(judge.promised_end(*tp)))
         };
+        if self.away_until == u64::MAX {
+            return true;
+        }
         self.stopped
             && self.phase == Phase::Stable
             && self.owned.iter().all(settled)
@@ -309,6 +312,12 @@ impl GroupConsumer {
         self.life += 1;
         self.topics.clear();
         self.ask_metadata_at = 0;
+    }
+
+    /// Its process ends without a word, and never starts again.
+    pub(crate) fn die(&mut self, cx: &mut Cx<'_>) {
+        self.restart(cx);
+        self.away_until = u64::MAX;
     }
 
     fn disconnect(&mut self, cx: &mut Cx<'_>) {

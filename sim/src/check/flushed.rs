@@ -1,0 +1,54 @@
+//! A topic with `flush.ms` or `flush.messages` commits records before it syncs them. The disk may lag behind by no more than these say.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LeaderEpoch, LogId};
+use trialog_core::node::Node;
+
+use super::medium::Place;
+use super::{Invariant, Judge, Sight};
+use crate::client::MILLISECOND;
+use crate::net::MachineId;
+
+/// For each replica in a leader epoch: a time, and its high watermark at that time.
+pub(super) type Unflushed = BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>;
+
+impl Judge {
+    /// Has the broker synced what it had committed at an earlier audit?
+    pub fn audit_flushes(&mut self, node: &Node, sight: &Sight<'_>) {
+        for replica in node.partitions().iter().filter(|own| own.is_open()) {
+            let properties = self.topic_properties(replica.topic_id);
+            let value = |name| properties?.get(name)?.parse::<u32>().ok();
+            let (ms, records) = match (value("flush.ms"), value("flush.messages")) {
+                (Some(ms), _) => (ms, 0),
+                (None, Some(records)) => (0, records),
+                (None, None) => continue,
+            };
+            let key = (
+                sight.machine,
+                replica.log,
+                replica.assignment().leader_epoch,
+            );
+            let now = (self.now, replica.high_watermark().0);
+            let (since, end) = *self.unflushed.entry(key).or_insert(now);
+            let is_calm = since >= sight.calm_since;
+            if is_calm && self.now < since + u64::from(ms) * MILLISECOND + sight.patience {
+                continue;
+            }
+            self.unflushed.insert(key, now);
+            let dir = format!("{}-{}", replica.topic, replica.index);
+            let due = end.min(now.1) - i64::from(records);
+            if let Some(view) = node.store().view(replica.log).filter(|_| is_calm)
+                && !self.is_worn(&dir)
+                && let Err(why) = Place::default().reach(sight.disk, (view.dir, &dir), due)
+            {
+                let ago = (self.now - since) / MILLISECOND;
+                self.violate_of(
+                    self.about_dir(&dir, Some(due - 1)),
+                    Invariant::Unsynced,
+                    format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, and {why}"),
+                );
+            }
+        }
+    }
+}
