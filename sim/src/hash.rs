@@ -187,9 +187,19 @@ impl Roll {
                 self.word(3);
                 self.shown(found);
             }
-            Facts::Unpacked(unpacked) => {
+            Facts::Unpacked(Ok(batches)) => {
                 self.word(4);
-                self.shown(unpacked);
+                for batch in batches {
+                    self.shown(&(batch.last, batch.producer, &batch.marker));
+                    for field in batch.records.iter().flat_map(|own| [&own.key, &own.value]) {
+                        self.word(u64::from(field.is_some()));
+                        self.bytes(field.as_deref().unwrap_or_default());
+                    }
+                }
+            }
+            Facts::Unpacked(Err(fault)) => {
+                self.word(5);
+                self.shown(fault);
             }
         }
     }

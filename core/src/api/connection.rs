@@ -369,7 +369,7 @@ impl Connections {
 
     /// The next request that may begin, of the connections in turn whose listener is `open`.
     pub fn begin(&mut self, open: impl Fn(ListenerId) -> bool, out: &mut Effects) -> Option<Begin> {
-        loop {
+        while !self.ready.is_empty() {
             let after = (Bound::Excluded(self.turn), Bound::Unbounded);
             let may = |conn: &&ConnId| {
                 let connection = self.connections.get(conn);
@@ -377,9 +377,7 @@ impl Connections {
             };
             let next = self.ready.range(after).find(may);
             let Some(conn) = next.or_else(|| self.ready.iter().find(may)).copied() else {
-                // What has begun waits no more, and made room.
-                self.feed(out);
-                return None;
+                break;
             };
             self.turn = conn;
             if let Some(begin) = self.begin_on(conn) {
@@ -388,6 +386,9 @@ impl Connections {
             self.ready.remove(&conn);
             self.forget_if_done(conn);
         }
+        // What has begun waits no more, and made room.
+        self.feed(out);
+        None
     }
 
     fn begin_on(&mut self, conn: ConnId) -> Option<Begin> {

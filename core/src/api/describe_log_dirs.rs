@@ -49,7 +49,7 @@ impl Rooms {
         for log in logs.filter(is_asked) {
             let partition = DescribeLogDirsPartition {
                 partition_index: log.partition.0,
-                partition_size: i64::try_from(log.size_bytes).unwrap_or(i64::MAX),
+                partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),
                 ..Default::default()
             };
             let topics = found.entry(log.dir).or_default();

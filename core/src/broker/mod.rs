@@ -148,6 +148,15 @@ impl Life {
         (broker.incarnation_id == incarnation).then_some(broker)
     }
 
+    /// Is the broker registered, and no heartbeat due? Then [`Life::next`] has nothing to say. Every step asks this.
+    #[must_use]
+    pub fn is_silent(&self, now: Instant, image: &Image, alone: bool) -> bool {
+        self.entry(image).is_some_and(|entry| match alone {
+            true => !entry.fenced,
+            false => self.asked || self.next_at > now,
+        })
+    }
+
     /// What to say to the controller now, if anything. `alone`: it is this node for good, and needs no sign of life.
     pub fn next(&mut self, now: Instant, view: View<'_>, alone: bool) -> Option<Said> {
         if let (Past::Known(_), Some(_)) = (view.past, self.waits_since) {

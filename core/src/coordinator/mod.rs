@@ -404,7 +404,7 @@ impl<M: Machine> Coordinator<M> {
                 continue;
             }
             changed = true;
-            let size = world.store.view(log).map_or(0, |view| view.size_bytes);
+            let size = world.store.view(log).map_or(0, |view| view.size_bytes());
             let shard = Shard {
                 log,
                 epoch,

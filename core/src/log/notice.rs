@@ -9,6 +9,7 @@ use crate::wire::batch::BatchHeader;
 use crate::work::{TimestampTarget, ValidBatch};
 
 use super::config::LogConfig;
+use super::segment::Segment;
 
 /// A log to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -319,8 +320,8 @@ pub struct LogView<'a> {
     pub high_watermark: Offset,
     /// The latest leader epoch of a batch or of [`LogStore::begin_epoch`](super::LogStore::begin_epoch).
     pub last_epoch: LeaderEpoch,
-    /// Bytes in all segments.
-    pub size_bytes: u64,
+    /// For [`LogView::size_bytes`].
+    pub(super) all_segments: &'a [Segment],
     /// Segments.
     pub segments: usize,
     /// Producers with state.
@@ -329,6 +330,17 @@ pub struct LogView<'a> {
     pub online: bool,
     /// Why it is offline, ready for people.
     pub offline: Option<&'a str>,
+}
+
+impl LogView<'_> {
+    /// Bytes in all segments. It adds them up, so Produce and Fetch do not call it.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.all_segments
+            .iter()
+            .map(|own| u64::from(own.size))
+            .sum()
+    }
 }
 
 /// What happened in the store, in order.

@@ -360,10 +360,7 @@ impl Log {
     }
 
     pub(super) fn size_bytes(&self) -> u64 {
-        self.segments
-            .iter()
-            .map(|segment| u64::from(segment.size))
-            .sum()
+        self.view().size_bytes()
     }
 
     /// Begins `epoch` at `start`; true if the checkpoint must be written.
@@ -382,6 +379,7 @@ impl Log {
         self.epochs_pending_from = Some(pending);
     }
 
+    #[inline]
     pub(super) fn view(&self) -> LogView<'_> {
         LogView {
             topic: &self.topic,
@@ -397,7 +395,7 @@ impl Log {
             synced: self.synced,
             high_watermark: self.high_watermark,
             last_epoch: self.epochs.latest().unwrap_or(LeaderEpoch::NONE),
-            size_bytes: self.size_bytes(),
+            all_segments: &self.segments,
             segments: self.segments.len(),
             producers: self.producers.len(),
             online: self.is_online() || self.is_read_back(),

@@ -275,10 +275,10 @@ impl LogStore {
         if self.directory_failure(id).is_some() {
             return;
         }
-        let Some((_, opening)) = self.opening(id) else {
+        let known = self.with_opening(id, |own| (own.scan.clone(), own.floor, own.clean));
+        let Some((Some(scan), floor, clean)) = known else {
             return;
         };
-        let Some(scan) = opening.scan else { return };
         let begin = scan.position;
         let Scanned { batches, mut rest } = scanned;
         let (mut end, mut again) = (0, None);
@@ -295,7 +295,7 @@ impl LogStore {
                 rest = ScanRest::Damage { at: batch.at };
                 break;
             }
-            let promised = batch.header.next_offset() <= opening.floor || opening.clean;
+            let promised = batch.header.next_offset() <= floor || clean;
             if !promised && !cx.mutants.has(Mutant::TrustPageCache) {
                 again.get_or_insert(batch.at as usize);
             }
@@ -323,7 +323,7 @@ impl LogStore {
 
     /// Goes on behind the batches of a block that are taken.
     pub(super) fn scan_on(&mut self, cx: &mut Cx<'_>, id: LogId) {
-        let Some((log, mut opening)) = self.opening(id) else {
+        let Some(State::Opening(opening)) = self.log_mut(id).map(|log| &mut log.state) else {
             return;
         };
         let Some(scan) = &mut opening.scan else {
@@ -333,7 +333,6 @@ impl LogStore {
         let empty = std::mem::take(&mut scan.block).is_empty();
         scan.position = position;
         let (rest, len) = (scan.rest, scan.len);
-        log.state = State::Opening(Box::new(opening));
         match rest {
             ScanRest::Damage { at } => self.damaged(cx, id, begin + u64::from(at)),
             ScanRest::Short { need, .. } => {
@@ -404,9 +403,7 @@ impl LogStore {
             has_producer(&header) && cx.mutants.instead(rule, last >= from, || last > from);
         let interval = log.config.index_interval_bytes;
         if let Some(segment) = log
-            .segments
-            .iter_mut()
-            .find(|segment| segment.base == task.base)
+            .segment_mut(task.base)
             .filter(|segment| segment.index.is_some() && position >= task.indexed)
         {
             let position = u32::try_from(position).unwrap_or(u32::MAX);

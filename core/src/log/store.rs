@@ -207,6 +207,7 @@ impl LogStore {
 
     /// What can be seen of a log; `None` once it is deleted.
     #[must_use]
+    #[inline]
     pub fn view(&self, id: LogId) -> Option<LogView<'_>> {
         let log = self.log(id)?;
         (!matches!(log.state, State::Deleting)).then(|| log.view())

@@ -72,7 +72,7 @@ impl Node {
                 digest.add(offset.0);
             }
             digest.add(i64::from(view.last_epoch.0));
-            digest.add(i64::try_from(view.size_bytes).unwrap_or(i64::MAX));
+            digest.add(i64::try_from(view.size_bytes()).unwrap_or(i64::MAX));
             digest.count(view.producers);
             digest.add(i64::from(view.online));
         }

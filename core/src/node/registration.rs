@@ -35,9 +35,16 @@ impl Node {
             let cluster_id = self.rooms.store.cluster_id().unwrap_or_default();
             self.life.begin(me.request(cluster_id));
         }
+        let alone = self.is_only_node();
+        let image = match here {
+            true => self.rooms.controller.image(),
+            false => &self.rooms.image,
+        };
+        if self.life.is_silent(cx.now.mono, image, alone) {
+            return false;
+        }
         let past = self.past(cx);
         let (online, offline) = (self.online_directories(), self.offline_directories());
-        let alone = self.is_only_node();
         let rooms = &mut self.rooms;
         let view = View {
             image: if here {

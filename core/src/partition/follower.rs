@@ -306,8 +306,9 @@ impl Followers {
         {
             self.set(cx, log, Phase::Ready);
         }
-        let leaders: Vec<NodeId> = self.fetchers.keys().copied().collect();
-        for leader in leaders {
+        let mut next = self.fetchers.keys().next().copied();
+        while let Some(leader) = next {
+            next = self.fetchers.keys().copied().find(|other| *other > leader);
             self.await_syncs(cx, store, leader);
             let changed = self.fetchers.get(&leader).filter(|own| !own.asked);
             for log in changed.into_iter().flat_map(|own| &own.changed) {

@@ -69,7 +69,7 @@ impl MetadataLog for LogStore {
     }
 
     fn size_bytes(&self, log: LogId) -> u64 {
-        self.view(log).map_or(0, |view| view.size_bytes)
+        self.view(log).map_or(0, |view| view.size_bytes())
     }
 
     fn delete_before(&mut self, cx: &mut Cx, log: LogId, offset: Offset) {

@@ -317,14 +317,16 @@ impl Judge {
         self.door.sees(sight.machine, sight.image, self.now);
         // The answer of another node comes in its own slice, behind the length.
         let bytes = parts.slices().iter().flat_map(|slice| slice.iter());
-        let bytes: Vec<u8> = bytes.skip(LENGTH).take(4).copied().collect();
-        let correlation = bytes.try_into().ok().map(i32::from_be_bytes);
+        let correlation = bytes
+            .skip(LENGTH)
+            .take(4)
+            .fold(0, |id, byte| id << 8 | i32::from(*byte));
         let waiting = self
             .door
             .waiting
             .get_mut(&conn)
             .and_then(VecDeque::pop_front);
-        let Some(asked) = waiting.filter(|first| Some(first.correlation) == correlation) else {
+        let Some(asked) = waiting.filter(|first| first.correlation == correlation) else {
             return;
         };
         self.is_in_time(conn, &asked, sight);

@@ -22,7 +22,7 @@ use trialog_core::wire::{
 use super::leaders::Leaders;
 use super::records;
 use super::session::{Happened, Profile, Session};
-use super::{Cx, MILLISECOND, SECOND, named, topic_name};
+use super::{Cx, MILLISECOND, SECOND, idle_pause, named, topic_name};
 use crate::check::{
     Bounds, Invariant, Judge, Lookup, Poll, Target, TopicNo, TopicState, Tp, name_of,
 };
@@ -115,6 +115,8 @@ pub struct Consumer {
     orphans: Vec<Tp>,
     fetch: FetchSession,
     busy: bool,
+    /// Fetches since the last one that brought records.
+    empty_polls: u64,
     not_before: u64,
     ask_metadata_at: Option<u64>,
     next_lookup: u64,
@@ -147,6 +149,7 @@ impl Consumer {
             next_seek: never(settings.seek_interval),
             settings,
             turn: 0,
+            empty_polls: 0,
             reset_last: false,
             stopped: false,
             leaves: false,
@@ -789,8 +792,11 @@ impl Consumer {
         if self.stopped || self.settings.verifies {
             self.leaders.reads_to_end(cx, brought);
         }
-        if !brought {
-            let pause = self.settings.pause;
+        if brought {
+            self.empty_polls = 0;
+        } else {
+            self.empty_polls += 1;
+            let pause = idle_pause(self.empty_polls).max(self.settings.pause);
             self.not_before = self.not_before.max(cx.now + pause);
         }
     }

@@ -113,10 +113,13 @@ impl Leaders {
         session: &mut Session<T>,
         wanted: impl Iterator<Item = Tp>,
     ) -> bool {
+        if cx.nodes == 1 {
+            return false;
+        }
         let mut nodes: Vec<i32> = wanted.filter_map(|tp| self.of(tp)).collect();
         nodes.sort_unstable();
         let here = session.node().filter(|node| nodes.contains(node));
-        if cx.nodes == 1 || (here.is_some() && cx.now < self.stays_until) {
+        if here.is_some() && cx.now < self.stays_until {
             return false;
         }
         let next = nodes.iter().find(|node| **node > self.last);

@@ -76,6 +76,11 @@ impl Cx<'_> {
     }
 }
 
+/// Nanoseconds that a consumer waits after so many fetches in a row without records. More of them cost time and show nothing new.
+fn idle_pause(empty_polls: u64) -> u64 {
+    empty_polls.saturating_sub(2).min(20) * 10 * MILLISECOND
+}
+
 /// Stands in topic names before the number.
 const TOPIC_PREFIX: &str = "topic-";
 

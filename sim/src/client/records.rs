@@ -126,8 +126,12 @@ pub fn compressed(batch: Bytes, codec: Compression) -> Bytes {
     let mut header = BatchHeader::decode(&batch).expect("the batch was just encoded");
     header.attributes |= codec.id();
     let mut records = &batch[HEADER_LEN..];
-    let level = if codec == Compression::Zstd { 3 } else { 6 };
-    let body = codec::compress(codec, level, &mut records, usize::MAX).expect("it fits in memory");
+    let body = match codec {
+        // A stream of unknown length would clear a megabyte of tables for each batch.
+        Compression::Zstd => zstd::bulk::compress(records, 3),
+        _ => codec::compress(codec, 1, &mut records, usize::MAX),
+    };
+    let body = body.expect("it fits in memory");
     header_and_body(&mut header, &body)
 }
 
@@ -140,7 +144,7 @@ pub fn uncompressed(header: &BatchHeader, records: &Bytes) -> Result<Bytes, Stri
     if codec == Compression::None {
         return Ok(records.clone());
     }
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(4 * records.len());
     codec::decoder(codec, records)
         .and_then(|mut decoder| decoder.read_to_end(&mut out))
         .map_err(|error| format!("{codec:?}: {error}"))?;

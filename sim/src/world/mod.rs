@@ -111,7 +111,9 @@ impl PartialOrd for Scheduled {
 }
 impl Ord for Scheduled {
     fn cmp(&self, other: &Scheduled) -> std::cmp::Ordering {
-        (self.at, self.sequence).cmp(&(other.at, other.sequence))
+        // One wide number compares without a branch.
+        let key = |own: &Scheduled| u128::from(own.at) << 64 | u128::from(own.sequence);
+        key(self).cmp(&key(other))
     }
 }
 

@@ -72,7 +72,7 @@ fn a_loosely_flushed_log_is_flushed_up_to_its_active_segment() {
         assert_eq!(open.count(), 1, "seed {seed}");
         world.store.note_high_watermark(id, Offset(200));
         world.sleep(world.config.retention_check_interval_ms + 1);
-        let left = world.store.view(id).expect("there").size_bytes;
+        let left = world.store.view(id).expect("there").size_bytes();
         assert!(left < 6000, "{left} bytes");
     }
 }
@@ -132,7 +132,7 @@ fn retention_comes_back_when_the_oldest_segment_is_read_no_more() {
         world.call(LogStore::on_wakeup);
         assert_eq!(world.store.view(id).expect("there").start, Offset(0));
         world.settle();
-        let size = world.store.view(id).expect("there").size_bytes;
+        let size = world.store.view(id).expect("there").size_bytes();
         assert!(size < 4000, "seed {seed}: {size} bytes");
     }
 }
@@ -184,7 +184,7 @@ fn a_directory_that_hangs_keeps_no_old_segments_of_others() {
         world.store.note_high_watermark(id, Offset(100));
         world.store.configure(id, config);
     }
-    let sizes = |world: &World| logs.map(|id| world.store.view(id).expect("there").size_bytes);
+    let sizes = |world: &World| logs.map(|id| world.store.view(id).expect("there").size_bytes());
     let log = world.store.log_mut(logs[0]).expect("there");
     // As after a restart.
     log.segments[0].max = None;

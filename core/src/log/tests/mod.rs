@@ -412,9 +412,9 @@ fn retention_by_size_and_by_time_removes_old_segments() {
     world.sleep(300_001);
     let view = world.store.view(id).expect("there");
     assert!(
-        view.size_bytes < 5000 + 2000 && view.size_bytes >= 5000,
+        view.size_bytes() < 5000 + 2000 && view.size_bytes() >= 5000,
         "{}",
-        view.size_bytes
+        view.size_bytes()
     );
     let start = view.start;
     assert!(start > Offset(0));
@@ -445,7 +445,7 @@ fn retention_by_size_and_by_time_removes_old_segments() {
         world.sleep(300_001);
         let view = world.store.view(id).expect("there");
         assert_eq!(
-            (view.start, view.end, view.size_bytes),
+            (view.start, view.end, view.size_bytes()),
             (Offset(end), Offset(end), 0)
         );
     }
@@ -743,13 +743,13 @@ fn the_metadata_log_is_shortened_in_every_life() {
         world
             .call(|store, cx| store.delete_records(cx, id, end))
             .expect("taken");
-        let before = world.store.view(id).expect("there").size_bytes;
+        let before = world.store.view(id).expect("there").size_bytes();
         world.sleep(600_001);
         let view = world.store.view(id).expect("there");
         assert!(
-            view.start > start && view.size_bytes < before / 2,
+            view.start > start && view.size_bytes() < before / 2,
             "life {life}: {} of {before} bytes",
-            view.size_bytes
+            view.size_bytes()
         );
         world.crash(true);
     }

@@ -77,7 +77,7 @@ fn log(world: &World) -> LogId {
 fn extent(world: &World) -> (i64, u64) {
     let view = world.node.rooms.store.view(log(world));
     let view = view.expect("a log");
-    (view.start.0, view.size_bytes)
+    (view.start.0, view.size_bytes())
 }
 
 /// A node with the topic `t`, one coordinator, and small segments.

@@ -153,6 +153,8 @@ pub struct GroupConsumer {
     ask_metadata_at: u64,
     next_heartbeat: u64,
     next_poll: u64,
+    /// Fetches since the last one that brought records.
+    empty_polls: u64,
     /// When it asks next where partitions begin: one that is out of service must not keep it from reading the others.
     next_reset: u64,
     next_commit: u64,
@@ -207,6 +209,7 @@ impl GroupConsumer {
             ask_metadata_at: 0,
             next_heartbeat: 0,
             next_poll: 0,
+            empty_polls: 0,
             next_reset: 0,
             next_commit: 0,
             leaves_at: match settings.stay {

@@ -19,7 +19,7 @@ use trialog_core::wire::{
 
 use super::{Asked, Cx, GroupConsumer, Invariant, MILLISECOND, Protocol, SECOND, Session, What};
 use crate::check::{Bounds, CommitEnd, CommitNo, Poll, TopicNo, Tp};
-use crate::client::{number_in, records, topic_name};
+use crate::client::{idle_pause, number_in, records, topic_name};
 
 /// `ListOffsets`: the first offset.
 const EARLIEST: i64 = -2;
@@ -518,6 +518,8 @@ impl GroupConsumer {
         }
         if self.stopped {
             self.leaders.reads_to_end(cx, brought);
+            self.empty_polls = if brought { 0 } else { self.empty_polls + 1 };
+            self.next_poll = self.next_poll.max(cx.now + idle_pause(self.empty_polls));
         }
     }
 
