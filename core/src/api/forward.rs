@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::connection::Answer;
-use super::{Api, Asked, Queued, Rooms, changes_metadata};
+use super::dispatch::changes_metadata;
+use super::{Api, Asked, Queued, Rooms};
 use crate::ids::{NodeId, RequestId};
 use crate::io::{CloseWhy, Cx, Room, Wake};
 use crate::peer::{Failure, Peers};

@@ -24,6 +24,7 @@ pub mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_topic_partitions;
+mod dispatch;
 mod elect_leaders;
 mod fetch;
 mod find_coordinator;
@@ -42,42 +43,40 @@ mod produce;
 mod quorum;
 mod reassignments;
 mod replica_fetch;
+mod rooms;
 mod sasl;
 pub mod served;
 mod unregister_broker;
 pub mod update_features;
+mod waking;
 mod write_txn_markers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use connection::{Answer, Begin, Connections, Limits};
+use connection::{Answer, Connections, Limits};
 use connection_quotas::ConnectionQuotas;
 
 use crate::config::Config;
-use crate::controller::{Controller, VersionedRecord};
-use crate::coordinator::{Coordinator, World};
+use crate::controller::Controller;
+use crate::coordinator::Coordinator;
 use crate::event::{Event, Level};
 use crate::fetch::session::Sessions;
 use crate::group::Groups;
-use crate::ids::{
-    ConnId, LeaderEpoch, ListenerId, LogId, NodeId, Offset, PartitionIndex, RequestId, Uuid,
-};
-use crate::io::{CloseWhy, Cx, Room, Wake};
-use crate::log::{LogStore, LogView, ReadId, Sizes};
+use crate::ids::{ConnId, LeaderEpoch, ListenerId, LogId, NodeId, Offset, RequestId};
+use crate::io::{CloseWhy, Cx, Room};
+use crate::log::{LogStore, ReadId, Sizes};
 use crate::mark::Mark;
 use crate::metadata::Image;
-use crate::mutant::Mutant;
-use crate::partition::{GivenUp, Partitions, Waiter};
+use crate::partition::Partitions;
 use crate::pending::Pending;
 use crate::quorum::Quorum;
 use crate::situation::Situation;
 use crate::time::Instant;
 use crate::wire::{
-    ApiKey, CreateTopicsRequest, DecodeError, EncodeError, ErrorCode, FetchSnapshotRequest,
-    Message, Reader, Request, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest, Str,
-    response_frame,
+    ApiKey, CreateTopicsRequest, DecodeError, EncodeError, FetchSnapshotRequest, Message, Reader,
+    Request, RequestHeader, Str, response_frame,
 };
 
 /// At most so many requests begin in one step; the others go on in the next.
@@ -345,289 +344,6 @@ impl Api {
         self.append_in_order(rooms, cx, conn);
     }
 
-    /// Begins what may begin, up to a share. Returns how many.
-    pub fn run(&mut self, rooms: &mut Rooms, cx: &mut Cx) -> usize {
-        let mut begun = 0;
-        while self.serving != Serving::Nobody && begun < BEGUN_AT_ONCE {
-            if !rooms.controller.is_busy()
-                && let Some(queued) = self.queue.pop_front()
-            {
-                self.dispatch(rooms, cx, queued);
-            } else if let Some(begin) = {
-                let all = self.serving == Serving::All;
-                let open = |listener| all || rooms.is_controller_listener(listener);
-                self.connections.begin(open, cx.out)
-            } {
-                self.begin(rooms, cx, begin);
-            } else {
-                break;
-            }
-            begun += 1;
-        }
-        if let Some(request) = rooms.wanted.take() {
-            self.forward_creation(rooms, cx, request);
-        }
-        begun + self.answer_groups(rooms, cx) + self.retire_sessions(rooms)
-    }
-
-    fn begin(&mut self, rooms: &mut Rooms, cx: &mut Cx, begin: Begin) {
-        let mut reader = Reader::new(begin.frame.clone());
-        let header = match RequestHeader::decode(&mut reader) {
-            Ok(header) => header,
-            Err(error) => return self.malformed(cx, begin.id, error),
-        };
-        let listener = self.connections.listener_of(begin.id);
-        let asked = Asked {
-            id: begin.id,
-            conn: begin.conn,
-            listener: listener.unwrap_or_default(),
-            api: header.api,
-            version: header.version,
-            correlation_id: header.correlation_id,
-            envelope: None,
-        };
-        let request = Queued {
-            asked,
-            header,
-            body: reader,
-            frame: begin.frame,
-        };
-        self.dispatch_in_turn(rooms, cx, request);
-    }
-
-    /// What changes the metadata waits while the controller is busy.
-    fn dispatch_in_turn(&mut self, rooms: &mut Rooms, cx: &mut Cx, request: Queued) {
-        if rooms.controller.is_busy() && changes_metadata(request.asked.api) {
-            return self.queue.push_back(request);
-        }
-        self.dispatch(rooms, cx, request);
-    }
-
-    fn dispatch(&mut self, rooms: &mut Rooms, cx: &mut Cx, request: Queued) {
-        let asked = request.asked;
-        if !rooms.controller.is_active() && asked.envelope.is_some() {
-            return self.refuse_envelope(cx, asked, ErrorCode::NOT_CONTROLLER);
-        }
-        if !rooms.controller.is_active() && rooms.serves(asked) {
-            if forward::is_forwarded(asked.api) {
-                let reader = request.body.clone();
-                return match self.refuses_to_alter(rooms, cx, asked, reader) {
-                    Ok(true) => {}
-                    Ok(false) => self.forward(rooms, cx, request),
-                    Err(error) => self.malformed(cx, asked.id, error),
-                };
-            }
-            if asked.api == ApiKey::InitProducerId && self.producer_ids.is_used_up() {
-                return self.wait_for_ids(rooms, cx, request);
-            }
-        }
-        let Queued { header, body, .. } = request;
-        if let Err(error) = self.handle(rooms, cx, asked, &header, body) {
-            match asked.envelope {
-                Some(_) => self.refuse_envelope(cx, asked, ErrorCode::INVALID_REQUEST),
-                None => self.malformed(cx, asked.id, error),
-            }
-        }
-    }
-
-    fn handle(
-        &mut self,
-        rooms: &mut Rooms,
-        cx: &mut Cx,
-        asked: Asked,
-        header: &RequestHeader,
-        mut reader: Reader,
-    ) -> Result<(), DecodeError> {
-        if !rooms.serves(asked) {
-            self.unsupported(cx, asked);
-            return Ok(());
-        }
-        match asked.api {
-            ApiKey::Fetch if rooms.is_controller_listener(asked.listener) => {
-                let request = body(&mut reader, asked)?;
-                self.begin_quorum_fetch(rooms, cx, asked, request);
-            }
-            ApiKey::Produce => {
-                let request = body(&mut reader, asked)?;
-                self.begin_produce(rooms, cx, asked, header.client_id.as_ref(), request);
-            }
-            ApiKey::Fetch => {
-                let request = body(&mut reader, asked)?;
-                self.begin_fetch(rooms, cx, asked, request);
-            }
-            ApiKey::ListOffsets => {
-                let request = body(&mut reader, asked)?;
-                self.begin_list_offsets(rooms, cx, asked, request);
-            }
-            ApiKey::OffsetForLeaderEpoch => {
-                let request = body(&mut reader, asked)?;
-                self.offset_for_leader_epoch(rooms, cx, asked, request);
-            }
-            ApiKey::DeleteRecords => {
-                let request = body(&mut reader, asked)?;
-                self.begin_delete_records(rooms, cx, asked, request);
-            }
-            ApiKey::WriteTxnMarkers => {
-                let request = body(&mut reader, asked)?;
-                self.begin_write_txn_markers(rooms, cx, asked, request);
-            }
-            ApiKey::DescribeProducers => {
-                let request = body(&mut reader, asked)?;
-                self.describe_producers(rooms, cx, asked, &request);
-            }
-            ApiKey::ListTransactions => {
-                let request = body(&mut reader, asked)?;
-                self.list_transactions(cx, asked, request);
-            }
-            ApiKey::ApiVersions => {
-                let request = body(&mut reader, asked)?;
-                self.api_versions(rooms, cx, asked, &request);
-            }
-            ApiKey::Metadata => {
-                let request = body(&mut reader, asked)?;
-                self.metadata(rooms, cx, asked, request);
-            }
-            ApiKey::DescribeCluster => {
-                let request = body(&mut reader, asked)?;
-                self.describe_cluster(rooms, cx, asked, &request);
-            }
-            ApiKey::DescribeConfigs => {
-                let request = body(&mut reader, asked)?;
-                self.describe_configs(asked, request);
-            }
-            ApiKey::ListConfigResources => {
-                let request = body(&mut reader, asked)?;
-                let response = list_config_resources::handle(&request, asked.version, &rooms.image);
-                self.reply(cx, asked, &response);
-            }
-            ApiKey::CreateTopics => {
-                let request = body(&mut reader, asked)?;
-                self.create_topics(rooms, cx, asked, &request);
-            }
-            ApiKey::DeleteTopics => {
-                let request = body(&mut reader, asked)?;
-                self.delete_topics(rooms, cx, asked, &request);
-            }
-            ApiKey::CreatePartitions => {
-                let request = body(&mut reader, asked)?;
-                self.create_partitions(rooms, cx, asked, &request);
-            }
-            ApiKey::InitProducerId => {
-                let request = body(&mut reader, asked)?;
-                self.init_producer_id(rooms, cx, asked, &request);
-            }
-            ApiKey::SaslHandshake => {
-                let _: SaslHandshakeRequest = body(&mut reader, asked)?;
-                self.sasl_handshake(cx, asked);
-            }
-            ApiKey::SaslAuthenticate => {
-                let _: SaslAuthenticateRequest = body(&mut reader, asked)?;
-                self.sasl_authenticate(cx, asked);
-            }
-            ApiKey::FindCoordinator => {
-                let request = body(&mut reader, asked)?;
-                self.find_coordinator(rooms, cx, asked, &request);
-            }
-            ApiKey::JoinGroup
-            | ApiKey::SyncGroup
-            | ApiKey::Heartbeat
-            | ApiKey::LeaveGroup
-            | ApiKey::OffsetCommit
-            | ApiKey::OffsetFetch
-            | ApiKey::OffsetDelete
-            | ApiKey::DescribeGroups
-            | ApiKey::ListGroups
-            | ApiKey::DeleteGroups
-            | ApiKey::ConsumerGroupHeartbeat
-            | ApiKey::ConsumerGroupDescribe => {
-                let client_id = header.client_id.as_ref();
-                self.begin_groups(rooms, cx, asked, client_id, &mut reader)?;
-            }
-            ApiKey::AlterConfigs => {
-                let request = body(&mut reader, asked)?;
-                self.alter_configs(rooms, cx, asked, &request);
-            }
-            ApiKey::IncrementalAlterConfigs => {
-                let request = body(&mut reader, asked)?;
-                self.incremental_alter_configs(rooms, cx, asked, &request);
-            }
-            ApiKey::UpdateFeatures => {
-                let request = body(&mut reader, asked)?;
-                self.update_features(rooms, cx, asked, &request);
-            }
-            ApiKey::Vote => {
-                let request = body(&mut reader, asked)?;
-                self.vote(rooms, cx, asked, &request);
-            }
-            ApiKey::BeginQuorumEpoch => {
-                let request = body(&mut reader, asked)?;
-                self.begin_quorum_epoch(rooms, cx, asked, &request);
-            }
-            ApiKey::EndQuorumEpoch => {
-                let request = body(&mut reader, asked)?;
-                self.end_quorum_epoch(rooms, cx, asked, &request);
-            }
-            ApiKey::FetchSnapshot => {
-                let request = body(&mut reader, asked)?;
-                self.begin_fetch_snapshot(rooms, cx, asked, request);
-            }
-            ApiKey::DescribeQuorum => {
-                let request = body(&mut reader, asked)?;
-                self.describe_quorum(rooms, cx, asked, &request);
-            }
-            ApiKey::BrokerRegistration => {
-                let request = body(&mut reader, asked)?;
-                self.register_broker(rooms, cx, asked, &request);
-            }
-            ApiKey::BrokerHeartbeat => {
-                let request = body(&mut reader, asked)?;
-                self.broker_heartbeat(rooms, cx, asked, &request);
-            }
-            ApiKey::AllocateProducerIds => {
-                let request = body(&mut reader, asked)?;
-                self.allocate_producer_ids(rooms, cx, asked, &request);
-            }
-            ApiKey::UnregisterBroker => {
-                let request = body(&mut reader, asked)?;
-                self.unregister_broker(rooms, cx, asked, &request);
-            }
-            ApiKey::DescribeTopicPartitions => {
-                let request = body(&mut reader, asked)?;
-                self.describe_topic_partitions(rooms, cx, asked, &request);
-            }
-            ApiKey::DescribeLogDirs => {
-                let request = body(&mut reader, asked)?;
-                self.describe_log_dirs(rooms, cx, asked, &request);
-            }
-            ApiKey::ElectLeaders => {
-                let request = body(&mut reader, asked)?;
-                self.elect_leaders(rooms, cx, asked, &request);
-            }
-            ApiKey::AlterPartitionReassignments => {
-                let request = body(&mut reader, asked)?;
-                self.alter_partition_reassignments(rooms, cx, asked, &request);
-            }
-            ApiKey::ListPartitionReassignments => {
-                let request = body(&mut reader, asked)?;
-                self.list_partition_reassignments(rooms, cx, asked, &request);
-            }
-            ApiKey::AlterPartition => {
-                let request = body(&mut reader, asked)?;
-                self.alter_partition(rooms, cx, asked, &request);
-            }
-            ApiKey::AssignReplicasToDirs => {
-                let request = body(&mut reader, asked)?;
-                self.assign_directories(rooms, cx, asked, &request);
-            }
-            ApiKey::Envelope => {
-                let request = body(&mut reader, asked)?;
-                self.open_envelope(rooms, cx, asked, request);
-            }
-            _ => self.unsupported(cx, asked),
-        }
-        Ok(())
-    }
-
     fn malformed(&mut self, cx: &mut Cx, id: RequestId, error: DecodeError) {
         cx.out.mark(Mark::FrameRejected);
         let why = CloseWhy::Malformed(error.to_string());
@@ -677,204 +393,6 @@ impl Api {
             message: message.clone(),
         });
         Answer::Close(CloseWhy::Malformed(message))
-    }
-
-    /// The metadata log is committed up to `offset`, and the image has it.
-    pub fn on_committed(&mut self, cx: &mut Cx, offset: Offset) {
-        while let Some(&(last, id)) = self.commits.first() {
-            if last > offset {
-                return;
-            }
-            self.commits.pop_first();
-            match self.requests.remove(&id) {
-                Some(Waiting::Commit { answer, topics }) if !topics.is_empty() => {
-                    self.await_logs(cx, id, answer, topics);
-                }
-                Some(Waiting::Commit { answer, .. }) => {
-                    self.connections.finish(id, answer, cx.out);
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// A log is written up to `end`.
-    pub fn on_written(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId, end: Offset) {
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        let waiting = partition.on_written(end);
-        let fetches: Vec<RequestId> = partition.watchers(true).collect();
-        for waiter in waiting {
-            self.let_go(rooms, cx, waiter, log);
-        }
-        for request in fetches {
-            self.wake_fetch(rooms, cx, request, log);
-        }
-        self.wake_sessions(rooms, cx, log, true);
-    }
-
-    /// A log is durable up to `end`.
-    pub fn on_durable(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId, end: Offset) {
-        self.on_written(rooms, cx, log, end);
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        if partition.on_durable(end) {
-            self.on_high_watermark(rooms, cx, log);
-        }
-    }
-
-    /// The high watermark of a partition has moved: whoever waited for it goes on.
-    pub fn on_high_watermark(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId) {
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        rooms
-            .store
-            .note_high_watermark(log, partition.high_watermark());
-        let committed = partition.committed();
-        let fetches: Vec<RequestId> = partition.watchers(false).collect();
-        for waiter in committed {
-            self.let_go(rooms, cx, waiter, log);
-        }
-        for request in fetches {
-            self.wake_fetch(rooms, cx, request, log);
-        }
-        self.wake_sessions(rooms, cx, log, false);
-        // Followers learn it with their next answer.
-        self.mark_sessions(rooms, log, true);
-    }
-
-    /// What `waiter` has appended to `log` may be acknowledged.
-    fn let_go(&mut self, rooms: &mut Rooms, cx: &mut Cx, waiter: Waiter, log: LogId) {
-        match waiter {
-            Waiter::Request(request) => {
-                self.acknowledge(rooms, cx, request, log);
-                self.markers_committed(rooms, cx, request, log);
-            }
-            Waiter::Coordinator => {
-                if let Some(partition) = rooms.partitions.of(log) {
-                    rooms.groups.on_committed(cx, partition);
-                }
-            }
-        }
-    }
-
-    /// Appends to a log from offset `from` on are lost, and why.
-    pub fn on_lost(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId, from: Offset, why: &str) {
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        let rule = Mutant::KeepWaiterOfLostAppend;
-        let lost = cx.mutants.instead(rule, from, || from.next());
-        for waiter in partition.lost(lost) {
-            match waiter {
-                Waiter::Request(request) => {
-                    self.fail_appends(rooms, cx, request, log, from, why);
-                    self.markers_lost(cx, request, log, from);
-                }
-                Waiter::Coordinator => {
-                    let (groups, mut world) = rooms.coordinate();
-                    groups.on_lost(cx, &mut world, log, from);
-                }
-            }
-        }
-    }
-
-    /// A partition has failed, is gone or has another leader: nobody needs to wait for it.
-    pub fn on_lost_partition(
-        &mut self,
-        rooms: &mut Rooms,
-        cx: &mut Cx,
-        log: LogId,
-        given_up: GivenUp,
-    ) {
-        for waiter in given_up.waiting {
-            self.let_go(rooms, cx, waiter, log);
-            if let Waiter::Request(request) = waiter {
-                self.start_moved(rooms, cx, request, log);
-            }
-        }
-        for request in given_up.fetches {
-            self.wake_fetch(rooms, cx, request, log);
-        }
-        if let Some((topic, topic_id, index)) = given_up.place {
-            for session in given_up.sessions {
-                let key = self.sessions.mark_due(session, topic_id, &topic, index);
-                if let Some(key) = key {
-                    self.wake_in_session(rooms, cx, session, log, key);
-                }
-            }
-        }
-        self.on_opened(rooms, cx, log);
-        self.on_high_watermark(rooms, cx, log);
-    }
-
-    /// A log starts at `start` for good.
-    pub fn on_start_moved(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId, start: Offset) {
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        partition.on_start_moved(start);
-        self.mark_sessions(rooms, log, false);
-        self.hurry_followers(rooms, cx, log);
-        self.on_deleted(rooms, cx, log);
-    }
-
-    /// Whoever waited until records were deleted for good may go on.
-    pub(super) fn on_deleted(&mut self, rooms: &mut Rooms, cx: &mut Cx, log: LogId) {
-        let Some(partition) = rooms.partitions.of_mut(log) else {
-            return;
-        };
-        let mut waiting = partition.deleted();
-        if waiting.len() > 1 && cx.mutants.has(Mutant::WakeOneDeletion) {
-            waiting.truncate(1);
-        }
-        for request in waiting {
-            self.start_moved(rooms, cx, request, log);
-        }
-    }
-
-    /// Ends waits that have lasted long enough, and idle connections.
-    pub fn on_wakeup(&mut self, rooms: &mut Rooms, cx: &mut Cx) {
-        while let Some(&(due, id)) = self.timers.first() {
-            if due > cx.now.mono {
-                break;
-            }
-            self.timers.pop_first();
-            match self.requests.remove(&id) {
-                Some(Waiting::Produce(wait)) => self.expire_produce(rooms, cx, wait),
-                Some(Waiting::Fetch(wait)) => self.expire_fetch(rooms, cx, wait),
-                Some(Waiting::DeleteRecords(wait)) => self.expire_delete_records(rooms, cx, wait),
-                Some(Waiting::Markers(wait)) => self.expire_markers(rooms, cx, wait),
-                Some(Waiting::Quorum(wait)) => self.expire_quorum_fetch(rooms, cx, wait),
-                Some(Waiting::Logs(wait)) => self.answer_creation(cx, id, wait),
-                Some(other) => {
-                    self.requests.insert(id, other);
-                }
-                None => {}
-            }
-        }
-        let now = cx.now.mono;
-        self.connections.check_idle(now, IDLE_AT_ONCE, cx.out);
-        self.forwards_wake(rooms, cx);
-    }
-
-    /// When and why this room wants to be woken.
-    #[must_use]
-    pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        let timer = self.timers.first().map(|(due, id)| {
-            let wake = match self.requests.get(id) {
-                Some(Waiting::Fetch(_)) => Wake::DelayedFetch,
-                Some(_) | None => Wake::DelayedProduce,
-            };
-            (*due, wake)
-        });
-        let idle = self.connections.next_check();
-        let idle = idle.map(|due| (due, Wake::IdleConnections));
-        let wakes = [timer, idle, self.forwards.next_wakeup()];
-        wakes.into_iter().flatten().min()
     }
 
     /// Tells what clients have asked for and wait for.
@@ -933,128 +451,6 @@ impl Api {
         });
         assert_eq!(listed.sum::<u64>(), self.listed, "bytes of answers in work");
     }
-}
-
-impl Rooms {
-    /// Appends what the controller decided to the metadata log. Returns the offset that must be committed before it is told: a decision
-    /// without records, too, may rest on earlier ones that are not committed yet.
-    pub fn append_metadata(&mut self, cx: &mut Cx, records: &[VersionedRecord]) -> Option<Offset> {
-        if records.is_empty() {
-            let (committed, next) = (self.quorum.high_watermark(), self.quorum.next_offset());
-            return (committed < next).then(|| Offset(next.0 - 1));
-        }
-        let last = self.quorum.append(cx, &mut self.store, records);
-        self.controller.appended(last, self.quorum.epoch());
-        Some(last)
-    }
-
-    /// The coordinators of groups, and the rooms that they work with.
-    pub fn coordinate(&mut self) -> (&mut Coordinator<Groups>, World<'_>) {
-        let world = World {
-            store: &mut self.store,
-            partitions: &mut self.partitions,
-            image: &self.image,
-            config: &self.config,
-        };
-        (&mut self.groups, world)
-    }
-
-    /// What can be seen of a log; a partition whose log is gone cannot be used.
-    fn view(&self, log: LogId) -> Result<LogView<'_>, ErrorCode> {
-        self.store.view(log).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
-    }
-
-    /// The log of a partition that is named by its topic's name.
-    fn log_of(&self, topic: &Str, index: PartitionIndex) -> Result<LogId, ErrorCode> {
-        let id = self.image.topics.id(topic);
-        let id = id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let partition = self.partitions.find(id, index);
-        partition
-            .map(|partition| partition.log)
-            .ok_or_else(|| self.missing_partition(id, index))
-    }
-
-    /// Why this node has no partition of that number.
-    fn missing_partition(&self, topic: Uuid, index: PartitionIndex) -> ErrorCode {
-        match self.image.topics.partition(topic, index.0) {
-            Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        }
-    }
-
-    fn listener_name(&self, listener: ListenerId) -> Option<&str> {
-        let own = self.config.listeners().get(usize::from(listener.0));
-        own.map(|own| own.name.as_str())
-    }
-
-    /// Do controllers speak on this listener?
-    fn is_controller_listener(&self, listener: ListenerId) -> bool {
-        let name = self.listener_name(listener);
-        name.is_some_and(|name| self.config.is_controller_listener(name))
-    }
-
-    /// Is there an answer to such a request at its listener?
-    fn serves(&self, asked: Asked) -> bool {
-        let forwarded = asked.envelope.is_some() && forward::is_forwarded(asked.api);
-        let controller = self.is_controller_listener(asked.listener) && !forwarded;
-        served::is_served(controller, asked.api, asked.version)
-    }
-
-    /// The epoch under which this broker is registered; -1 if it is not.
-    #[must_use]
-    pub fn broker_epoch(&self) -> i64 {
-        let broker = self.image.brokers.get(&self.node.0);
-        broker.map_or(-1, |broker| broker.broker_epoch)
-    }
-
-    /// Who leads a partition, for a client that came in at `listener`.
-    fn leader_of(
-        &self,
-        topic: Uuid,
-        index: PartitionIndex,
-        listener: ListenerId,
-    ) -> Option<Leader> {
-        let partition = self.image.topics.partition(topic, index.0)?;
-        let name = self.listener_name(listener);
-        let broker = self.image.brokers.get(&partition.leader.0);
-        let broker = broker.filter(|broker| !broker.fenced);
-        let endpoint = broker.and_then(|broker| {
-            let end_point = broker
-                .end_points
-                .iter()
-                .find(|e| name.is_some_and(|name| e.name == name))?;
-            Some(Endpoint {
-                host: end_point.host.clone(),
-                port: i32::from(end_point.port),
-                rack: broker.rack.clone(),
-            })
-        });
-        Some(Leader {
-            id: partition.leader,
-            epoch: partition.leader_epoch,
-            endpoint,
-        })
-    }
-}
-
-/// Is it the controller that decides on such a request?
-fn changes_metadata(api: ApiKey) -> bool {
-    matches!(
-        api,
-        ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::InitProducerId
-            | ApiKey::AllocateProducerIds
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::UpdateFeatures
-            | ApiKey::ElectLeaders
-            | ApiKey::UnregisterBroker
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::AlterPartition
-            | ApiKey::AssignReplicasToDirs
-    )
 }
 
 /// Reads a request's body, all of it.

@@ -349,6 +349,7 @@ fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
         trims: Vec::new(),
         doomed: Vec::new(),
         creates_from: None,
+        shrinks_offsets: false,
     };
     let profile = Profile {
         age: 0,

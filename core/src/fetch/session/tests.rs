@@ -1,0 +1,319 @@
+//! Fetch sessions: incremental responses, epochs, eviction.
+
+use super::*;
+use crate::wire::Parts;
+
+fn key(partition: i32) -> FetchKey {
+    FetchKey {
+        topic: TopicRef::Id(Uuid([7; 16])),
+        partition: PartitionIndex(partition),
+    }
+}
+
+fn ask(offset: i64) -> FetchAsk {
+    FetchAsk {
+        offset: Offset(offset),
+        max_bytes: 1000,
+        current_leader_epoch: None,
+        last_fetched_epoch: None,
+        log_start: Offset(-1),
+    }
+}
+
+fn request(id: i32, epoch: i32, asks: &[(i32, i64)], forgotten: &[i32]) -> SessionRequest {
+    SessionRequest {
+        id,
+        epoch,
+        uses_topic_ids: true,
+        asks: asks.iter().map(|(p, o)| (key(*p), ask(*o))).collect(),
+        forgotten: forgotten.iter().map(|p| key(*p)).collect(),
+    }
+}
+
+fn result(partition: i32, high_watermark: i64, records: &'static [u8]) -> FetchResult {
+    FetchResult {
+        high_watermark: Offset(high_watermark),
+        last_stable_offset: Offset(high_watermark),
+        log_start: Offset(0),
+        error: ErrorCode::NONE,
+        records: Parts::from(bytes::Bytes::from_static(records)),
+        ..FetchResult::failed(key(partition), ask(0), ErrorCode::NONE)
+    }
+}
+
+fn full(sessions: &mut Sessions, rng: &Rng, now: Instant, partitions: i32) -> i32 {
+    let asks: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
+    let (context, _) = sessions.open(now, request(0, 0, &asks, &[])).unwrap();
+    let mut results = (0..partitions).map(|p| result(p, 5, b"")).collect();
+    sessions
+        .answer(now, rng, context, &Topics::default(), &mut results)
+        .unwrap()
+}
+
+#[test]
+fn an_incremental_answer_tells_only_news() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 3);
+    assert_ne!(id, NO_SESSION);
+    let (context, asks) = sessions.open(now, request(id, 1, &[(1, 5)], &[2])).unwrap();
+    assert_eq!(asks, vec![(key(0), ask(0)), (key(1), ask(5))]);
+    let mut results = vec![result(0, 5, b"x"), result(1, 5, b"")];
+    assert_eq!(
+        sessions.answer(now, &rng, context, &Topics::default(), &mut results),
+        Ok(id)
+    );
+    assert_eq!(results.len(), 1, "partition 1 has no news");
+    // Who got records is served last.
+    let moved = sessions.mark_due(id, Uuid([7; 16]), &"t".into(), PartitionIndex(1));
+    assert_eq!(moved, Some(key(1)));
+    let (context, asks) = sessions.open(now, request(id, 2, &[], &[])).unwrap();
+    assert_eq!(asks, vec![(key(1), ask(5)), (key(0), ask(0))]);
+    // An error is news, and so is its end.
+    let mut results = vec![FetchResult::failed(
+        key(0),
+        ask(0),
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    )];
+    sessions
+        .answer(now, &rng, context, &Topics::default(), &mut results)
+        .unwrap();
+    assert_eq!(results.len(), 1);
+    let (context, _) = sessions.open(now, request(id, 3, &[], &[])).unwrap();
+    let mut results = vec![result(0, 5, b"")];
+    sessions
+        .answer(now, &rng, context, &Topics::default(), &mut results)
+        .unwrap();
+    assert_eq!(results.len(), 1);
+    sessions.check();
+}
+
+#[test]
+fn a_follower_that_diverged_is_told_the_offsets_again() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 1);
+    let diverged = Some((crate::ids::LeaderEpoch(0), Offset(5)));
+    for (epoch, diverging, told) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
+        let (context, _) = sessions
+            .open(now, request(id, epoch, &[(0, 5)], &[]))
+            .unwrap();
+        let mut results = vec![FetchResult {
+            diverging,
+            ..result(0, 5, b"")
+        }];
+        sessions
+            .answer(now, &rng, context, &Topics::default(), &mut results)
+            .unwrap();
+        assert_eq!(results.len(), told);
+    }
+}
+
+#[test]
+fn a_request_looks_at_what_is_due_and_at_no_more_than_its_share() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 1500);
+    let mut looked_at = Vec::new();
+    for epoch in 1..=3 {
+        let (context, asks) = sessions.open(now, request(id, epoch, &[], &[])).unwrap();
+        looked_at.push(asks.len());
+        let quiet = |(key, _): &(FetchKey, FetchAsk)| result(key.partition.0, 5, b"");
+        let mut results = asks.iter().map(quiet).collect();
+        let topics = Topics::default();
+        sessions
+            .answer(now, &rng, context, &topics, &mut results)
+            .unwrap();
+        assert_eq!(results, []);
+    }
+    assert_eq!(looked_at, [LOOKED_AT, 500, 0]);
+    // Asked for anew, moved, or taken for an answer that never left: due again.
+    let topic = Uuid([7; 16]);
+    sessions
+        .mark_due(id, topic, &"t".into(), PartitionIndex(7))
+        .unwrap();
+    assert_eq!(
+        sessions.mark_due(id, topic, &"t".into(), PartitionIndex(1500)),
+        None
+    );
+    let (context, asks) = sessions.open(now, request(id, 4, &[(3, 9)], &[])).unwrap();
+    assert_eq!(asks, vec![(key(3), ask(9)), (key(7), ask(0))]);
+    sessions.give_back(context, asks.iter().map(|(key, _)| key));
+    assert_eq!(sessions.partitions_of(id), (1500, 2));
+    assert_eq!(sessions.take(id, &key(3)), Some(ask(9)));
+    sessions.check();
+    // A session that ends leaves its partitions, each once.
+    sessions.open(now, request(id, -1, &[], &[])).unwrap();
+    let left = std::iter::from_fn(|| sessions.next_left()).count();
+    assert_eq!(left, 1500);
+}
+
+#[test]
+fn an_epoch_is_good_once() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 1);
+    assert_eq!(
+        sessions.open(now, request(id + 1, 1, &[], &[])),
+        Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
+    );
+    let (first, _) = sessions.open(now, request(id, 1, &[], &[])).unwrap();
+    assert_eq!(
+        sessions.open(now, request(id, 1, &[], &[])),
+        Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
+    );
+    let by_name = SessionRequest {
+        uses_topic_ids: false,
+        ..request(id, 2, &[], &[])
+    };
+    assert_eq!(
+        sessions.open(now, by_name),
+        Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR)
+    );
+    sessions.open(now, request(id, 2, &[], &[])).unwrap();
+    assert_eq!(
+        sessions.answer(now, &rng, first, &Topics::default(), &mut Vec::new()),
+        Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
+    );
+}
+
+#[test]
+fn a_session_without_partitions_ends() {
+    let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 1);
+    let (context, asks) = sessions.open(now, request(id, 1, &[], &[0])).unwrap();
+    assert_eq!((context, asks.len()), (FetchContext::Sessionless, 0));
+    assert!(sessions.sessions.is_empty());
+    let id = full(&mut sessions, &rng, now, 1);
+    sessions.open(now, request(id, -1, &[], &[])).unwrap();
+    assert!(sessions.sessions.is_empty());
+}
+
+#[test]
+fn room_is_made_by_the_stale_and_by_the_smaller() {
+    let (mut sessions, rng) = (Sessions::new(2), Rng::new([1; 32]));
+    let small = full(&mut sessions, &rng, Instant(0), 1);
+    let large = full(&mut sessions, &rng, Instant(1), 3);
+    assert_eq!(
+        full(&mut sessions, &rng, Instant(2), 9),
+        NO_SESSION,
+        "both are young"
+    );
+    // Used again after two minutes, the small one gives way to a larger one, the large one does not to a smaller.
+    let later = Instant(0) + Duration::from_secs(121);
+    sessions.open(later, request(small, 1, &[], &[])).unwrap();
+    sessions.open(later, request(large, 1, &[], &[])).unwrap();
+    let third = full(&mut sessions, &rng, later, 2);
+    assert_ne!(third, NO_SESSION);
+    assert!(sessions.open(later, request(small, 2, &[], &[])).is_err());
+    // Unused for two minutes, any gives way.
+    let much_later = later + Duration::from_secs(121);
+    assert_ne!(full(&mut sessions, &rng, much_later, 1), NO_SESSION);
+    sessions.check();
+}
+
+#[test]
+fn sessions_have_a_bound_of_partitions_together() {
+    let (mut sessions, rng, now) = (Sessions::new(100), Rng::new([1; 32]), Instant(0));
+    sessions.most = 10;
+    assert_eq!(full(&mut sessions, &rng, now, 11), NO_SESSION);
+    let first = full(&mut sessions, &rng, now, 6);
+    assert_ne!(first, NO_SESSION);
+    assert_eq!(full(&mut sessions, &rng, now, 5), NO_SESSION);
+    let second = full(&mut sessions, &rng, now, 4);
+    assert_ne!(second, NO_SESSION);
+    sessions.check();
+    // One that grows beyond it ends: its fetcher begins anew, without one.
+    let grown = sessions.open(now, request(second, 1, &[(4, 0)], &[]));
+    assert_eq!(grown, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    sessions.check();
+    let more = request(first, 1, &[(6, 0), (7, 0)], &[]);
+    assert!(sessions.open(now, more).is_ok());
+    sessions.check();
+    assert_eq!(full(&mut sessions, &rng, now, 3), NO_SESSION);
+    // What nobody uses gives way.
+    let later = now + Duration::from_secs(121);
+    assert_ne!(full(&mut sessions, &rng, later, 3), NO_SESSION);
+    assert!(!sessions.sessions.contains_key(&first));
+    sessions.check();
+}
+
+/// What a request of version 12 or older asks of `partitions` of a topic, and forgets of it, all behind one name.
+fn by_name(id: i32, epoch: i32, asks: i32, forgotten: i32) -> SessionRequest {
+    let topic = TopicRef::Name("n".repeat(32_767).into());
+    let key = |partition| FetchKey {
+        topic: topic.clone(),
+        partition: PartitionIndex(partition),
+    };
+    SessionRequest {
+        uses_topic_ids: false,
+        asks: (0..asks).map(|p| (key(p), ask(0))).collect(),
+        forgotten: (0..forgotten).map(key).collect(),
+        ..request(id, epoch, &[], &[])
+    }
+}
+
+#[test]
+fn partitions_share_the_name_of_their_topic() {
+    let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
+    let asked = by_name(0, 0, 1000, 0);
+    let asked_name = name(&asked.asks[0].0);
+    let (context, asks) = sessions.open(now, asked).unwrap();
+    let failed = |(key, ask)| FetchResult::failed(key, ask, ErrorCode::NONE);
+    let mut results = asks.into_iter().map(failed).collect();
+    let id = sessions.answer(now, &rng, context, &Topics::default(), &mut results);
+    let id = id.unwrap();
+    // Neither do those that come later have a name each.
+    sessions.open(now, by_name(id, 1, 2000, 0)).unwrap();
+    let session = &sessions.sessions[&id];
+    assert_eq!(session.order.len(), 2000);
+    let kept: BTreeSet<*const u8> = session.order.values().map(name).collect();
+    let found: BTreeSet<*const u8> = session.partitions.keys().map(name).collect();
+    assert_eq!((kept.len(), &kept), (2, &found));
+    assert!(!kept.contains(&asked_name), "it would hold the frame alive");
+}
+
+fn name(key: &FetchKey) -> *const u8 {
+    match &key.topic {
+        TopicRef::Name(name) => name.as_bytes().as_ptr(),
+        TopicRef::Id(id) => id.0.as_ptr(),
+    }
+}
+
+#[test]
+fn what_a_session_never_had_is_not_dropped() {
+    let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
+    let id = full(&mut sessions, &rng, now, 2);
+    let forgets: Vec<i32> = (1..1000).chain(1..1000).collect();
+    sessions.open(now, request(id, 1, &[], &forgets)).unwrap();
+    assert_eq!(sessions.dropped.len(), 1);
+    assert_eq!(sessions.next_left(), Some((id, key(1))));
+    assert_eq!(sessions.next_left(), None);
+}
+
+#[test]
+fn who_ends_sessions_faster_than_it_is_told_gets_none() {
+    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    sessions.most = 10;
+    for _ in 0..2 {
+        let id = full(&mut sessions, &rng, now, 5);
+        sessions.open(now, request(id, -1, &[], &[])).unwrap();
+    }
+    sessions.check();
+    assert_eq!(full(&mut sessions, &rng, now, 1), NO_SESSION);
+    while sessions.next_left().is_some() {}
+    let id = full(&mut sessions, &rng, now, 10);
+    assert_ne!(id, NO_SESSION);
+    // The same with partitions that a session drops and takes again.
+    let drops: Vec<i32> = (1..10).collect();
+    sessions.open(now, request(id, 1, &[], &drops)).unwrap();
+    let again = request(id, 2, &[(1, 0), (2, 0)], &[]);
+    let refused = sessions.open(now, again);
+    assert_eq!(refused, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    sessions.check();
+}
+
+#[test]
+fn a_partition_named_twice_is_asked_once() {
+    let mut sessions = Sessions::new(1);
+    let (_, asks) = sessions
+        .open(Instant(0), request(0, -1, &[(0, 1), (1, 2), (0, 3)], &[]))
+        .unwrap();
+    assert_eq!(asks, vec![(key(0), ask(3)), (key(1), ask(2))]);
+}
