@@ -73,11 +73,13 @@ pub enum Fault {
     LaterBatch,
     /// A bit of the metadata log, of a snapshot of it or of the log of the groups is wrong until an operator puts back a copy.
     RotOfNode,
+    /// The next node that truncates a segment dies in the middle of that.
+    DeathInTruncation,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 29] = [
+    pub const ALL: [Fault; 30] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -107,6 +109,7 @@ impl Fault {
         Fault::TwoElections,
         Fault::LaterBatch,
         Fault::RotOfNode,
+        Fault::DeathInTruncation,
     ];
 
     /// Its name in reports.
@@ -142,6 +145,7 @@ impl Fault {
             Fault::TwoElections => "two-elections",
             Fault::LaterBatch => "later-batch",
             Fault::RotOfNode => "rot-of-node",
+            Fault::DeathInTruncation => "death-in-truncation",
         }
     }
 
@@ -160,6 +164,7 @@ impl Fault {
                 | Fault::LateExpansion
                 | Fault::TwoElections
                 | Fault::LaterBatch
+                | Fault::DeathInTruncation
         )
     }
 
@@ -180,14 +185,15 @@ impl Fault {
             Fault::SlowWork => (40, 8),
             Fault::Rot => (8, 25),
             Fault::LatentError | Fault::MisdirectedWrite => (6, 30),
-            Fault::LatentErrorBeside | Fault::RotBeside => (8, 25),
+            Fault::LatentErrorBeside => (8, 25),
+            Fault::RotBeside => (12, 10),
             Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
             Fault::LinkClog => (60, 8),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
             Fault::Isolation => (50, 12),
             Fault::PowerCuts => (30, 20),
-            Fault::WorstMajority => (30, 15),
+            Fault::WorstMajority | Fault::DeathInTruncation => (30, 15),
             Fault::DisksReplaced | Fault::LateExpansion | Fault::TwoElections => (30, 10),
         }
     }
@@ -364,7 +370,8 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::DisksReplaced
         | Fault::LateExpansion
         | Fault::TwoElections
-        | Fault::LaterBatch => (0, 0),
+        | Fault::LaterBatch
+        | Fault::DeathInTruncation => (0, 0),
     };
     choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }

@@ -1,13 +1,12 @@
 //! Takes each request to the file of its family, or to the active controller.
 
 use super::connection::Begin;
-
 use super::{
     Api, Asked, BEGUN_AT_ONCE, Queued, Rooms, Serving, body, forward, list_config_resources,
 };
 use crate::io::Cx;
 use crate::wire::{
-    ApiKey, DecodeError, ErrorCode, Message, Reader, RequestHeader, SaslAuthenticateRequest,
+    ApiKey, DecodeError, ErrorCode, Reader, RequestHeader, SaslAuthenticateRequest,
     SaslHandshakeRequest,
 };
 

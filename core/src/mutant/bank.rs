@@ -35,8 +35,7 @@ macro_rules! for_each_mutant {
 
             /// When a coordinator writes its state anew, it leaves a record out. The old one is deleted, and a committed offset or a group is
             /// gone after a restart.
-            RenewWithoutSome: on 1 []
-                missed "no run commits enough offsets for a coordinator to rewrite its state",
+            RenewWithoutSome: on 1 [Replay, CommittedOffset],
 
             /// Replay of the metadata log skips a record.
             DropMetadataRecordAtReplay: on 1 [Replay],
@@ -50,8 +49,7 @@ macro_rules! for_each_mutant {
 
             /// The producer state keeps the sequences of an append that was taken back because the disk was full. A retry of what was refused
             /// is acknowledged as a duplicate of something that is not there.
-            KeepRefusedSequence: on 1 [Lost, InconsistentOffset, Order]
-                missed "a full disk must refuse a batch, and its retry arrive before the producer starts a new epoch or the node restarts",
+            KeepRefusedSequence: on 1 [Lost, InconsistentOffset, Order],
 
             /// The recovery point falls back to the base of a segment that is being sealed. Rot is cut as a torn tail, or taken for the end.
             LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
@@ -63,8 +61,7 @@ macro_rules! for_each_mutant {
                 missed "a crash must fall between two operations of a log's creation, and a later power cut lose that file",
 
             /// A flipped bit in `partition.metadata` makes a log nobody's: it is set aside, and the partition begins again with nothing.
-            TrustPartitionMetadata: on 1 [InconsistentOffset]
-                missed "rot must strike the topic id in that one small file, and a restart follow",
+            TrustPartitionMetadata: on 1 [Lost, InconsistentOffset],
 
             /// A stop gives up where the metadata log finds no room, instead of ending without what was never committed.
             StopFailsWithoutRoom: on 1 [NodeInvariant]
@@ -157,7 +154,7 @@ macro_rules! for_each_mutant {
 
             /// A log takes appends while its file names leader epochs that were cut off.
             OpenOverLostEpochs: on 1 []
-                missed "no simulated topic sets flush.ms or flush.messages",
+                missed "a power cut must take a whole leader epoch of a loosely flushed log, and a second one the checkpoint that the next start writes",
 
             /// Recovery cuts messages of versions 0 and 1 as a torn tail.
             CutOldMessages: on 1 []
@@ -188,12 +185,10 @@ macro_rules! for_each_mutant {
             IgnoreHeartbeat: on 1 [GroupOwner, Progress],
 
             /// Members that are silent stay in their group for ever, and what is theirs is read by nobody.
-            KeepSilentMember: on 1 [Progress]
-                missed "every simulated member comes back, and the rebalance that it starts removes the silent one",
+            KeepSilentMember: on 1 [Progress],
 
             /// The members that the log tells of are not awaited when a coordinator begins to serve.
-            ForgetMembersAtLoad: on 1 [Progress]
-                missed "every simulated member comes back, and the rebalance that it starts removes the silent one",
+            ForgetMembersAtLoad: on 1 [Progress],
 
             /// A generation begins without those who have not joined yet, and who still read what was theirs.
             BeginWithoutOthers: on 1 [GroupOwner],
@@ -255,8 +250,7 @@ macro_rules! for_each_mutant {
 
             /// Of a topic with `flush.ms` only the first flush comes in time: nobody notes that it is over. After a power cut records are
             /// gone that are much older than that.
-            ForgetFlushTimer: on 1 []
-                missed "no simulated topic sets flush.ms",
+            ForgetFlushTimer: on 1 [Unsynced],
 
             /// After a full disk has refused records, the next ones are written where those would have ended. Between them is a hole, which
             /// passes for damage: the partition goes offline, or is cut there.
@@ -375,8 +369,7 @@ macro_rules! for_each_mutant {
 
             /// Whoever waits for a single record that a full disk refused is not told. It is acknowledged when another record has taken the
             /// place.
-            KeepWaiterOfLostAppend: on 1 [Late]
-                missed "a full disk must refuse a batch of exactly one record, and have room for another before that request times out",
+            KeepWaiterOfLostAppend: on 1 [Late],
 
             /// A retry of a batch is acknowledged at once, although the batch is not durable yet. It is gone after a power cut.
             AcknowledgeDuplicateAtOnce: on 1 [Unsynced],
@@ -392,8 +385,7 @@ macro_rules! for_each_mutant {
 
             /// A truncation cuts the files of a log before it is noted that it does. After a power cut less is there than was promised, and
             /// the partition is offline.
-            CutBeforeNoted: on 3 [Progress]
-                missed "the node must die between two operations of a truncation, which happens in one seed of some hundreds",
+            CutBeforeNoted: on 3 [Progress],
 
             /// What the durable frontier proved of a log before it was truncated still counts. After a crash the log seems to have lost what
             /// was taken back, and is offline.
@@ -499,8 +491,7 @@ macro_rules! for_each_mutant {
             ForgetLastEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
             /// A follower takes records of a later epoch than the one that it asked in. (KAFKA-18723.)
-            TakeLaterEpoch: on 3 [InconsistentOffset, Lost]
-                missed "only Apache Kafka's leaders send such a response: ours check the epoch and then read whole batches into memory",
+            TakeLaterEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
             /// A broker keeps a replica that was moved to others, and goes on leading it.
             LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay],
@@ -509,8 +500,7 @@ macro_rules! for_each_mutant {
             SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// A former leader asks the new one from behind records that it has not synced: they pass for safe.
-            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
-                missed "a deposed leader's sync must outlast the election and its first fetch, and the new leader have the same records",
+            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
             /// meanwhile is back in it, and may be elected without what was acknowledged since.
@@ -522,21 +512,18 @@ macro_rules! for_each_mutant {
 
             /// A broker registers with the epoch of its former life though a log was damaged, or lost what was flushed loosely. (KIP-966.) It stays
             /// eligible, and is elected without what was acknowledged.
-            ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
-                missed "a damaged log stays offline in any case, and no simulated topic sets flush.ms or flush.messages",
+            ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
             /// A broker whose logs are whole says that it has lost nothing, without asking its list of incarnations: an earlier start may have
             /// lost something, and died before it registered. (KIP-966.)
-            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
-                missed "no fault leaves a broker with the same directories and with logs that look whole but are shorter",
+            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
             /// Where nobody of the ISR can lead, any replica does, though unclean.leader.election.enable is false. What it lacks is lost.
             ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
             /// Replicas stay eligible to lead when `min.insync.replicas` changes. (KIP-966.) With a lower one the leader goes on alone, and they are
             /// elected without what it has acknowledged.
-            KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
-                missed "the admin must lower the minimum while an ELR exists, and the leader commit before any other change clears it",
+            KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
             /// An active controller goes on though a majority has not asked it for long. (KAFKA-15489.) Who is cut off with it waits for answers
             /// that never come.

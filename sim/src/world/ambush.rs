@@ -108,6 +108,16 @@ impl World {
         }
         let seen = || (about.kind, about.role.clone());
         self.operations.entry(key).or_insert_with(seen);
+        if self.awaits_truncation && (about.kind, about.role.as_str()) == ("truncate", "log") {
+            self.awaits_truncation = false;
+            let deaths = [Fault::ProcessCrash, Fault::PowerCut];
+            self.ambush = Some(Ambush {
+                machine,
+                moment: Moment::Operations(1),
+                death: self.choices.pick(&deaths, Subsystem::FaultShape, 218),
+            });
+            self.count(Fault::DeathInTruncation.name());
+        }
         let ambush = self.ambush.as_mut();
         let Some(ambush) = ambush.filter(|ambush| ambush.machine == machine) else {
             return;

@@ -175,6 +175,8 @@ pub(crate) struct World {
     restarts: bool,
     /// A death that waits for its moment.
     ambush: Option<ambush::Ambush>,
+    /// The next node that truncates a segment will die.
+    awaits_truncation: bool,
     /// The next change of the metadata will be heard of by too few.
     undermines: bool,
     /// The next request to expand an ISR will reach the controller late.
@@ -324,6 +326,7 @@ impl World {
             cut: Cut::Drawn,
             restarts: true,
             ambush: None,
+            awaits_truncation: false,
             undermines: false,
             delays_expansion: false,
             heir: None,

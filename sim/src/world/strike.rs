@@ -119,6 +119,7 @@ impl World {
             Fault::Rot | Fault::LatentError | Fault::MisdirectedWrite => self.decay(machine, fault),
             Fault::LatentErrorBeside | Fault::RotBeside => self.decay_beside(machine, fault),
             Fault::LatentErrorOfNode | Fault::RotOfNode => self.spoil_node(machine, fault, lasting),
+            Fault::DeathInTruncation => self.awaits_truncation = true,
             Fault::LaterBatch => self.swaps_batch = true,
             Fault::SlowWork => {
                 self.fault_of(machine, About::Node, || {
