@@ -366,9 +366,12 @@ impl Node {
 
     fn on_notice(&mut self, cx: &mut Cx, notice: Notice) {
         let Node { rooms, api, .. } = self;
-        // A stop does not wait for room: what the metadata log did not take is never committed, and nobody was promised it.
+        // A stop does not wait for room: nobody was promised the metadata records or the vote that the disk refused.
         let too_late = self.phase == Phase::Stopping
-            && matches!(notice, Notice::AppendsLost(..))
+            && matches!(
+                notice,
+                Notice::AppendsLost(..) | Notice::FileReplaced(_, Err(_))
+            )
             && !cx.mutants.has(Mutant::StopFailsWithoutRoom);
         if !too_late && rooms.quorum.on_notice(cx, &mut rooms.store, &notice) {
             return;

@@ -174,7 +174,15 @@ impl Controller {
         };
         let fewest = directories.iter().min_by_key(|id| self.replicas.get(id));
         for (at, id) in next.replicas.iter().enumerate() {
-            let mut complete = next.isr.iter().chain(&next.elr).peekable();
+            // With an empty ISR and ELR the last known leader leads next.
+            let is_empty = next.isr.is_empty() && next.elr.is_empty();
+            let last_known = next.last_known_elr.iter().filter(|_| is_empty);
+            let mut complete = next
+                .isr
+                .iter()
+                .chain(&next.elr)
+                .chain(last_known)
+                .peekable();
             let is_gone = |own: &Uuid| own.names_directory() && !directories.contains(own);
             if leaving.brokers.contains(id)
                 && complete.peek().is_some()

@@ -63,7 +63,13 @@ impl Quorum {
             self.state.leader = NodeId::NONE;
             self.state.voted = me;
         }
-        self.unattached(cx);
+        // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
+        match self.role {
+            Role::Follower(_) if self.state.leader != NodeId::NONE => {
+                self.follow(cx, store, self.state.epoch, self.state.leader);
+            }
+            _ => self.unattached(cx),
+        }
     }
 
     /// How many votes make a leader.
