@@ -1,12 +1,17 @@
 //! The small text files of a log directory and of a partition, in Kafka's formats.
 //!
 //! Owns their bytes both ways, nothing of when they are written. A file that cannot be read is told apart from an empty one.
+//!
+//! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So those of start offsets and
+//! high watermarks end with the line `#crc32c 0 N`, where N covers the other entries. Kafka takes it for a partition that it does not have,
+//! and leaves it out when it writes the file. A file without the line is believed.
 
 use std::fmt::Write;
 
 use bytes::{Buf, Bytes};
 
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
+use crate::wire::batch::crc32c;
 
 /// Of every log of a directory, where recovery begins.
 pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -25,6 +30,9 @@ pub(super) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 
 /// A log in a checkpoint file: its topic's name and its number.
 pub(super) type Key = (String, PartitionIndex);
+
+/// Stands for the topic in the line with the checksum. No topic can have this name.
+const CHECKSUM: &str = "#crc32c";
 
 /// Room for what stands before the lines of a checkpoint file.
 const HEAD_ROOM: usize = 24;
@@ -50,6 +58,14 @@ impl OffsetsWriter {
     pub(super) fn add(&mut self, topic: &str, partition: PartitionIndex, offset: Offset) {
         let _ = writeln!(self.text, "{topic} {partition} {offset}");
         self.lines += 1;
+    }
+
+    /// Adds the last line: the checksum of the others, if there are any.
+    pub(super) fn add_checksum(&mut self) {
+        if self.lines > 0 {
+            let crc = crc32c(&self.text.as_bytes()[HEAD_ROOM..]);
+            self.add(CHECKSUM, PartitionIndex(0), Offset(crc.into()));
+        }
     }
 
     /// The file.
@@ -86,6 +102,15 @@ impl OffsetsReader {
         Some(reader)
     }
 
+    /// Does the file end with a checksum that its entries contradict? Asked before the first entry is read.
+    pub(super) fn is_contradicted(&self) -> bool {
+        let lines = self.left.trim_ascii_end();
+        let last = lines.iter().rposition(|byte| *byte == b'\n');
+        let (entries, last) = lines.split_at(last.map_or(0, |at| at + 1));
+        let told = text(last).and_then(|last| last.strip_prefix(CHECKSUM));
+        told.is_some_and(|told| told != format!(" 0 {}", crc32c(entries)))
+    }
+
     /// What the next `most` lines say, and whether there are more; `None` if one is damaged or missing.
     pub(super) fn go_on(&mut self, most: usize) -> Option<(Vec<(Key, Offset)>, bool)> {
         let mut offsets = Vec::new();
@@ -99,7 +124,9 @@ impl OffsetsReader {
                 return None;
             }
             self.lines = self.lines.checked_sub(1)?;
-            offsets.push(((topic.to_owned(), partition), offset));
+            if topic != CHECKSUM {
+                offsets.push(((topic.to_owned(), partition), offset));
+            }
         }
         let more = !self.left.is_empty();
         (more || self.lines == 0).then_some((offsets, more))

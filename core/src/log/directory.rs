@@ -603,6 +603,10 @@ impl LogStore {
         }
         let root = directory.root;
         let file = name(checkpoint_name(kind));
+        // A wrong recovery point costs no record: the log is scanned, or goes offline.
+        if kind != CheckpointKind::RecoveryPoints {
+            build.file.add_checksum();
+        }
         let (content, rule) = (build.file.finish(), Mutant::RenameCheckpointBeforeSync);
         let stages = self.replacement_by(cx, dir, root, &file, content, rule);
         self.begin_plan(cx, dir, stages, Then::Checkpointed(kind));

@@ -220,6 +220,7 @@ impl LogStore {
             _ if parked => {}
             Want::Records(_) => self.seek_records(cx, read),
             Want::Time { .. } => self.seek_time(cx, read),
+            Want::Index if self.knows_max(id, segment) => self.verify_index(cx, read),
             Want::Index => self.load_index(cx, read),
             Want::Rebuild => self.read_at(cx, read, segment, 0),
         }
@@ -318,6 +319,7 @@ impl LogStore {
         let Some(index) = decoded else {
             return self.rebuild_index(cx, id);
         };
+        found.max_is_from_index |= found.max.is_none();
         found
             .max
             .get_or_insert_with(|| index.last_time().unwrap_or_default());
@@ -606,6 +608,11 @@ impl LogStore {
             }
             ScanRest::Nothing => self.read_at(cx, id, segment, next_position),
         }
+    }
+
+    fn knows_max(&mut self, id: LogId, segment: Offset) -> bool {
+        let segment = self.log_mut(id).and_then(|log| log.segment_mut(segment));
+        segment.is_some_and(|segment| segment.max.is_some())
     }
 
     fn segment_size(&mut self, id: LogId, segment: Offset) -> u64 {

@@ -15,6 +15,7 @@ use crate::work::{Scanned, ScannedBatch};
 
 use super::index::relative;
 use super::notice::{ReadError, ReadId};
+use super::plan::Then;
 use super::read::Want;
 use super::segment::{Segment, file_name};
 use super::store::LogStore;
@@ -28,29 +29,48 @@ pub(super) struct Rebuild {
     expected: Offset,
     /// Reads that go on when the indexes are there.
     waiting: Vec<ReadId>,
+    /// A read found the index files wrong.
+    is_wrong: bool,
 }
 
 impl LogStore {
     /// Rebuilds the indexes of the segment that a read is in; the read goes on afterwards.
     pub(super) fn rebuild_index(&mut self, cx: &mut Cx<'_>, waiting: ReadId) {
+        self.scan_segment(cx, waiting, true);
+    }
+
+    /// The same for retention, which doubts the segment's greatest timestamp. The files stay if that proves right.
+    pub(super) fn verify_index(&mut self, cx: &mut Cx<'_>, waiting: ReadId) {
+        self.scan_segment(cx, waiting, false);
+    }
+
+    fn warn_of_index(&self, cx: &mut Cx<'_>, log: LogId, segment: Offset) {
+        let message = format!(
+            "{}/{}: its indexes are missing or wrong, and are rebuilt from it",
+            self.log_path(log),
+            file_name(segment, ".log")
+        );
+        self.note(cx, Level::Warn, message);
+        cx.out.mark(Mark::IndexRebuilt);
+    }
+
+    fn scan_segment(&mut self, cx: &mut Cx<'_>, waiting: ReadId, is_wrong: bool) {
         let Some(read) = self.cold.reads.get(&waiting) else {
             return;
         };
         let (log_id, segment) = (read.log, read.segment);
         if let Some(rebuild) = self.cold.rebuilds.get_mut(&(log_id, segment)) {
+            rebuild.is_wrong |= is_wrong;
             return rebuild.waiting.push(waiting);
         }
-        let message = format!(
-            "{}/{}: its indexes are missing or wrong, and are rebuilt from it",
-            self.log_path(log_id),
-            file_name(segment, ".log")
-        );
-        self.note(cx, Level::Warn, message);
-        cx.out.mark(Mark::IndexRebuilt);
+        if is_wrong {
+            self.warn_of_index(cx, log_id, segment);
+        }
         let rebuild = Rebuild {
             made: Segment::new(segment, FileId(0), cx.now.wall),
             expected: segment,
             waiting: vec![waiting],
+            is_wrong,
         };
         self.cold.rebuilds.insert((log_id, segment), rebuild);
         self.begin_cold(cx, log_id, Want::Rebuild, segment);
@@ -108,7 +128,10 @@ impl LogStore {
         };
         let (log_id, base) = (read.log, read.segment);
         let Some(Rebuild {
-            mut made, waiting, ..
+            mut made,
+            waiting,
+            is_wrong,
+            ..
         }) = self.cold.rebuilds.remove(&(log_id, base))
         else {
             return self.end_read(cx, id);
@@ -129,20 +152,23 @@ impl LogStore {
             return;
         };
         let (dir, handle) = (log.dir, log.handle);
+        let mut differs = false;
         if let Some(segment) = log.segment_mut(base) {
+            differs = segment.max.map(|max| max.timestamp) != made.max.map(|max| max.timestamp);
+            segment.max_is_from_index = false;
             segment.max = made.max;
             segment.settled = made.max.unwrap_or_default();
             segment.verified = true;
         }
         let budget = self.config.cold_bytes;
         self.cold.keep_index(log_id, base, index, budget);
-        let stages = self.replacements(cx, dir, handle, files);
-        self.begin_plan(
-            cx,
-            dir,
-            stages,
-            super::plan::Then::IndexRebuilt(log_id, base),
-        );
+        if differs && !is_wrong {
+            self.warn_of_index(cx, log_id, base);
+        }
+        if differs || is_wrong {
+            let stages = self.replacements(cx, dir, handle, files);
+            self.begin_plan(cx, dir, stages, Then::IndexRebuilt(log_id, base));
+        }
         self.end_read(cx, id);
         for waiting in waiting {
             self.go_on_with_index(cx, waiting);

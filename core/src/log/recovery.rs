@@ -153,6 +153,7 @@ impl LogStore {
                     u64::from(index.position(active.base, producers_from))
                 };
                 active.max = Some(index.last_time().unwrap_or_default());
+                active.max_is_from_index = true;
                 active.index = Some(index);
             }
             None => {
@@ -384,7 +385,9 @@ impl LogStore {
             && truncation.takes(header.next_offset())
             && whole
         {
-            truncation.reached = true;
+            // Only compaction leaves a gap below the cut. Otherwise the offset has rotted, and cutting here would drop synced records.
+            let skips = header.base_offset > expected && expected < opening.floor;
+            truncation.reached = !skips || log.config.compact;
             return false;
         }
         if !sound || cut || header.base_offset < expected || gap || leaps || !fits {

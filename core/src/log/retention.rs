@@ -22,7 +22,7 @@ enum Verdict {
     Delete,
     /// It is the active one: it is rolled, and goes when it is sealed.
     Roll,
-    /// Its greatest timestamp must be read from disk first.
+    /// Its greatest timestamp must be read from its time index first, or from its batches if that is doubted.
     Unknown(Offset),
 }
 
@@ -300,9 +300,15 @@ fn judge(log: &Log, now_ms: i64, mutants: &mut Mutants) -> Verdict {
     }
     let largest = first.largest_timestamp();
     let oldest = || largest.and(first.first_timestamp).or(largest);
+    let is_old = |ms: i64| now_ms.saturating_sub(ms) > log.config.retention_ms;
+    // One flipped bit in a time index makes a segment look old. Unless its file is old too, the broker reads its batches first.
+    let is_doubted = first.max_is_from_index && !is_active && !is_old(first.modified.0);
     match mutants.instead(Mutant::ExpireByFirstTimestamp, largest, oldest) {
         None => Verdict::Unknown(first.base),
-        Some(newest) if now_ms.saturating_sub(newest) > log.config.retention_ms => gone,
-        Some(_) => Verdict::Keep,
+        Some(newest) if !is_old(newest) => Verdict::Keep,
+        Some(_) if is_doubted && !mutants.has(Mutant::TrustTimeIndex) => {
+            Verdict::Unknown(first.base)
+        }
+        Some(_) => gone,
     }
 }

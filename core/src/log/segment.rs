@@ -45,7 +45,9 @@ pub(super) struct Segment {
     pub(super) verified: bool,
     /// `None`: not read from disk yet.
     pub(super) max: Option<MaxTimestamp>,
-    /// The same without the recent batches that are in memory.
+    /// `max` rests on the `.timeindex` file, which has no checksum.
+    pub(super) max_is_from_index: bool,
+    /// `max` without the recent batches that are in memory.
     pub(super) settled: MaxTimestamp,
     /// Timestamp of its first batch; `None` without batches or before it is known.
     pub(super) first_timestamp: Option<i64>,
@@ -68,6 +70,7 @@ impl Segment {
             index: Some(SegmentIndex::default()),
             has_aborted: false,
             verified: false,
+            max_is_from_index: false,
             max: Some(MaxTimestamp::default()),
             settled: MaxTimestamp::default(),
             first_timestamp: None,

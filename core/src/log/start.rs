@@ -176,7 +176,9 @@ impl LogStore {
                 }
             }
             (StartFile::Checkpoint(kind), Some(content)) => {
-                let reader = OffsetsReader::new(content);
+                let reader = OffsetsReader::new(content).filter(|reader| {
+                    !reader.is_contradicted() || cx.mutants.has(Mutant::TrustCheckpointDigits)
+                });
                 if reader.is_none() {
                     self.checkpoint_damaged(cx, dir, kind);
                 }
@@ -244,7 +246,14 @@ impl LogStore {
 
     fn checkpoint_damaged(&self, cx: &mut Cx<'_>, dir: usize, kind: CheckpointKind) {
         let (path, file) = (&self.dirs[dir].path, checkpoint_name(kind));
-        let message = format!("{path}/{file} is damaged: the logs are read from their beginning");
+        let effect = match kind {
+            CheckpointKind::RecoveryPoints => "the logs are read from their beginning",
+            CheckpointKind::StartOffsets => {
+                "each log starts at its first segment, so deleted records in that segment can be read again"
+            }
+            CheckpointKind::HighWatermarks => "the broker learns the high watermarks anew",
+        };
+        let message = format!("{path}/{file} is damaged: {effect}");
         self.note(cx, Level::Warn, message);
     }
 

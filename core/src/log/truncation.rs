@@ -285,11 +285,16 @@ impl LogStore {
             let truncation = opening.truncation.as_mut()?;
             truncation.cut = cut;
             let noted = std::mem::replace(&mut truncation.noted, true);
-            (!noted).then_some(opening.floor)
+            Some((noted, opening.floor))
         });
-        let (Some(log), Some(promised)) = (self.log(id), noted.flatten()) else {
+        let (Some(log), Some((was_noted, promised))) = (self.log(id), noted.flatten()) else {
             return stages;
         };
+        if was_noted {
+            // A process that was killed may have renamed the file without syncing its directory.
+            let handle = log.handle;
+            return [vec![self.sync_dir(cx, handle)], stages].concat();
+        }
         let noted = Noted {
             truncations: log.truncations,
             cut: Some(cut),

@@ -316,7 +316,7 @@ macro_rules! for_each_mutant {
 
             /// Of the snapshots of the metadata the oldest stay, and the newest go. The metadata log is never trimmed again.
             KeepOldestSnapshots: on 1 [NodeInvariant]
-                missed "the metadata log is trimmed only up to the oldest snapshot, so the node still starts",
+                missed "no rule of the judge bounds the size of the metadata log",
 
             /// When a snapshot of the metadata is there, the log is deleted up to what is committed by then, and not up to the end of the
             /// snapshot. Topics that came in between are gone after a restart, or the node does not start.
@@ -541,6 +541,10 @@ macro_rules! for_each_mutant {
 
             /// A follower ignores a new leader epoch if the same broker leads in it. (KAFKA-7164.) The leader fences its fetches from then on.
             IgnoreEpochOfSameLeader: on 3 [Progress],
+            /// A start ignores the checksum of `log-start-offset-checkpoint`. A wrong digit deletes records, or takes the partition offline.
+            TrustCheckpointDigits: on 1 [Lost, Progress],
+            /// Retention believes a time index that makes a fresh segment look old, and deletes the segment.
+            TrustTimeIndex: on 1 [Lost],
         }
     };
 }

@@ -107,9 +107,9 @@ fn many_logs_are_put_down_and_found_again() {
     let tree = world.disk.tree();
     let file = String::from_utf8(tree["replication-offset-checkpoint"].clone()).expect("text");
     let lines: Vec<&str> = file.lines().collect();
-    // The metadata log is the one more.
-    assert_eq!(lines[..2], ["0", "1101"]);
-    assert_eq!(lines.len(), 1103);
+    // The metadata log and the checksum are the two more.
+    assert_eq!(lines[..2], ["0", "1102"]);
+    assert_eq!(lines.len(), 1104);
     world.start();
     for nth in 0..MANY {
         let id = world.find(&format!("t{nth}"));

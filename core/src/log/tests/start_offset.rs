@@ -176,3 +176,58 @@ fn a_deletion_during_a_stop_does_not_fail_the_directory() {
     }
     assert!(refused > 10, "{refused}");
 }
+
+#[test]
+fn a_wrong_digit_in_the_checkpoint_deletes_nothing() {
+    const FILE: &str = "log-start-offset-checkpoint";
+    let start_after = |mutants, change: fn(&str) -> String| {
+        let (mut world, id) = world_of_segments(1, mutants);
+        delete_below(&mut world, id, 1);
+        world.stop();
+        world.disk.rot(FILE, |bytes| {
+            *bytes = change(&String::from_utf8_lossy(bytes)).into()
+        });
+        world.start();
+        world.store.view(world.find("t")).expect("there").start.0
+    };
+    let flipped = |text: &str| text.replace("t 0 1", "t 0 9");
+    assert_eq!(start_after(Mutants::NONE, str::to_owned), 1);
+    assert_eq!(start_after(Mutants::NONE, flipped), 0);
+    assert_eq!(
+        start_after(Mutants::only(Mutant::TrustCheckpointDigits), flipped),
+        9
+    );
+    // As Kafka and earlier releases write it.
+    assert_eq!(
+        start_after(Mutants::NONE, |_| "0\n1\nt 0 9\n".to_owned()),
+        9
+    );
+}
+
+#[test]
+fn a_time_index_that_makes_a_fresh_segment_look_old_deletes_nothing() {
+    let keeps_all = |mutants| {
+        let (mut world, _) = world_of_segments(1, mutants);
+        world.stop();
+        world
+            .disk
+            .rot("t-0/00000000000000000000.timeindex", |bytes| {
+                bytes[..7].fill(0)
+            });
+        world.start();
+        let id = world.find("t");
+        // At the next check it keeps everything from the time 800,000 on.
+        let retention_ms = world.call(|_, cx| cx.now.wall.0) - 500_000;
+        world.store.configure(
+            id,
+            LogConfig {
+                retention_ms,
+                ..small_log()
+            },
+        );
+        world.sleep(300_001);
+        assert_eq!(world.values(id), values(0, 40));
+    };
+    keeps_all(Mutants::NONE);
+    assert!(goes_wrong(Mutant::TrustTimeIndex, keeps_all));
+}

@@ -660,3 +660,45 @@ fn what_another_broker_truncated_since_is_not_missed() {
         }
     }
 }
+
+/// The killed process has named the cut in the page cache only. The next one finishes the cut, and then the power fails.
+#[test]
+fn a_cut_that_a_killed_process_noted_survives_a_power_cut() {
+    for seed in 0..30 {
+        let mut world = world_with(seed, 10);
+        let id = world.find("t");
+        let segment = |world: &World| world.disk.tree()[FIRST_SEGMENT].len();
+        let whole = segment(&world);
+        ask(&mut world, id, Ask::To(4));
+        while !world.disk.tree().contains_key("t-0/trialog-truncation") {
+            assert!(world.step());
+        }
+        world.crash(false);
+        world.call(LogStore::start);
+        while segment(&world) == whole {
+            assert!(world.step());
+        }
+        let id = world.restart(true);
+        assert_eq!(bounds(&world, id), (0, 4), "seed {seed}");
+    }
+}
+
+const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
+
+#[test]
+fn a_rotten_offset_is_not_taken_for_the_cut() {
+    let mut world = world_with(1, 10);
+    let id = world.find("t");
+    let second = batch(&values(0, 2), 1000, None).len();
+    world
+        .disk
+        .rot(FIRST_SEGMENT, |bytes| bytes[second + 7] ^= 0x10);
+    ask(&mut world, id, Ask::To(8));
+    world.settle();
+    assert_eq!(told(&world, id), None);
+    let offline = world.store.view(id).expect("there").offline;
+    assert!(
+        offline.is_some_and(|why| why.contains("is damaged")),
+        "{offline:?}"
+    );
+}
