@@ -75,11 +75,13 @@ pub enum Fault {
     RotOfNode,
     /// The next node that truncates a segment dies in the middle of that.
     DeathInTruncation,
+    /// A bit of a log start offset or of a time index turns over, and the file still looks sound.
+    RotOfNumber,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 30] = [
+    pub const ALL: [Fault; 31] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -109,6 +111,7 @@ impl Fault {
         Fault::TwoElections,
         Fault::LaterBatch,
         Fault::RotOfNode,
+        Fault::RotOfNumber,
         Fault::DeathInTruncation,
     ];
 
@@ -145,6 +148,7 @@ impl Fault {
             Fault::TwoElections => "two-elections",
             Fault::LaterBatch => "later-batch",
             Fault::RotOfNode => "rot-of-node",
+            Fault::RotOfNumber => "rot-of-number",
             Fault::DeathInTruncation => "death-in-truncation",
         }
     }
@@ -186,7 +190,7 @@ impl Fault {
             Fault::Rot => (8, 25),
             Fault::LatentError | Fault::MisdirectedWrite => (6, 30),
             Fault::LatentErrorBeside => (8, 25),
-            Fault::RotBeside => (12, 10),
+            Fault::RotBeside | Fault::RotOfNumber => (12, 10),
             Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
             Fault::LinkClog => (60, 8),
             Fault::SlowLink => (40, 10),
@@ -371,7 +375,8 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::LateExpansion
         | Fault::TwoElections
         | Fault::LaterBatch
-        | Fault::DeathInTruncation => (0, 0),
+        | Fault::DeathInTruncation
+        | Fault::RotOfNumber => (0, 0),
     };
     choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }

@@ -67,7 +67,7 @@ impl Judge {
     }
 
     /// The partition whose log has a directory of this name, and an offset of it; the node, if it is none of the run.
-    pub(super) fn about_dir(&self, dir: &str, offset: Option<i64>) -> About {
+    pub(crate) fn about_dir(&self, dir: &str, offset: Option<i64>) -> About {
         let tp = dir.rsplit_once('-').and_then(|(name, index)| {
             let topic = self.newest_of_name(number_in(name)?)?;
             let index = index.parse().ok()?;

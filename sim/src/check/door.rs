@@ -335,7 +335,11 @@ impl Judge {
         match &asked.ask {
             Ask::Fetch(ask) => {
                 if let Some(answer) = answer::<FetchRequest>(parts, version) {
+                    let was_innocent = self.violation.is_none();
                     self.fetch_leaves(&asked, ask, &answer, sight);
+                    if was_innocent {
+                        self.is_about(About::Conn(conn));
+                    }
                 }
             }
             Ask::Produce(batches) => {
@@ -384,7 +388,9 @@ impl Judge {
                 }
             }
             Ask::Topics(changes) => {
-                let done = topics::done(changes, parts, version);
+                let mut done = topics::done(changes, parts, version);
+                // A broker may still forward an abandoned request, which then changes the new topic of that name.
+                done.retain(|name| self.spread.is_none() || !self.is_unclear(name));
                 self.door.topics.change(changes, &done, sight.newest);
             }
             Ask::Group | Ask::Other => {}

@@ -12,6 +12,7 @@ use trialog_core::quorum::{Checkpoint, SnapshotId};
 use trialog_core::wire::{MetadataRecord, batch};
 
 use super::About;
+use super::leadership::Leadership;
 use crate::client::number_in;
 use crate::disk::Disk;
 
@@ -42,6 +43,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
         .ok_or("there is no metadata log on the disk")?;
     let mut replayed = Image::default();
     let mut delta = Delta::default();
+    let mut leadership = Leadership::default();
     let snapshot = newest_snapshot(disk, root, image.offset);
     let newest = newest_snapshot(disk, root, Offset(i64::MAX - 1));
     if newest.is_some_and(|(id, _)| id.end > image.offset.next()) {
@@ -50,6 +52,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
     }
     let begins = snapshot.as_ref().map_or(Offset(0), |(id, _)| id.end);
     if let Some((id, records)) = snapshot {
+        leadership.read(&records);
         replayed
             .replay(
                 Offset(id.end.0 - 1),
@@ -73,6 +76,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
             let Content::Records(records) = batch.content else {
                 continue;
             };
+            leadership.read(&records);
             replayed
                 .replay(
                     batch.last,
@@ -86,6 +90,9 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
     }
     if lags && reached < image.offset {
         return Ok(None);
+    }
+    if let Some(difference) = leadership.difference(image) {
+        return Err(difference);
     }
     // Control records move the image's offset, not its content.
     replayed.offset = image.offset;

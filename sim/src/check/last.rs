@@ -52,7 +52,10 @@ impl Judge {
     }
 
     pub(super) fn judge_lookup(&self, lookup: &Lookup) -> Option<String> {
-        let partition = self.partitions.get(&lookup.tp)?;
+        let partition = self
+            .partitions
+            .get(&lookup.tp)
+            .filter(|_| !self.is_mistimed(lookup.tp))?;
         let known = partition
             .known()
             .filter_map(|(offset, id)| Some((offset, self.timestamp(lookup.tp, id)?)));

@@ -17,6 +17,7 @@ pub mod image;
 mod invariant;
 mod last;
 mod leaders;
+mod leadership;
 mod medium;
 pub mod offsets_log;
 mod partition;
@@ -142,7 +143,9 @@ pub struct Judge {
     /// When the broker's wall clock was set: what expires may be old at once.
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
-    rotten: BTreeSet<Tp>,
+    rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
+    /// Partitions with a rotten time index: a lookup by time may pass over a segment.
+    mistimed: BTreeSet<Tp>,
     leaders: leaders::Leaders,
     /// How far the nodes of a cluster know the metadata.
     spread: Option<topics::Spread>,
@@ -170,14 +173,38 @@ impl Judge {
     }
 
     /// A record of this partition rotted, or a file beside its records: whoever needs it may be told so for ever.
-    pub fn rots(&mut self, tp: Tp) {
-        self.rotten.insert(tp);
+    pub fn rots(&mut self, machine: MachineId, tp: Tp) {
+        self.rotten.entry(tp).or_default().insert(machine);
+    }
+
+    /// A time index of this partition rotted. Its records must stay, but lookups by time believe the index.
+    pub fn time_index_rots(&mut self, tp: Tp) {
+        self.mistimed.insert(tp);
+    }
+
+    /// Did a time index of this partition rot?
+    #[must_use]
+    pub fn is_mistimed(&self, tp: Tp) -> bool {
+        self.mistimed.contains(&tp)
+    }
+
+    /// A checkpoint of log start offsets rotted: deleted records may come back.
+    pub fn start_offsets_rot(&mut self) {
+        for partition in self.partitions.values_mut() {
+            partition.deleted_end = 0;
+        }
+    }
+
+    /// Did a file of the replica on this machine rot?
+    #[must_use]
+    pub fn is_rotten_on(&self, machine: MachineId, tp: Tp) -> bool {
+        self.rotten.get(&tp).is_some_and(|on| on.contains(&machine))
     }
 
     /// Did a record of this partition rot, or a file beside its records?
     #[must_use]
     pub fn is_rotten(&self, tp: Tp) -> bool {
-        self.rotten.contains(&tp)
+        self.rotten.contains_key(&tp)
     }
 
     /// The first broken promise.

@@ -333,10 +333,10 @@ impl Judge {
         let producer = self.producers.get(id.producer as usize)?;
         let send = producer.sends.get(id.nth as usize)?;
         match self.rules(tp.topic).log_append_time {
-            // A plain producer's retry may be there twice, with two times.
-            true => send
-                .stamped
-                .filter(|_| send.to == tp && (send.attempts == 1 || producer.idempotent)),
+            // A retry may be there twice, with two times: that of a plain producer, or of one that a new leader has forgotten.
+            true => send.stamped.filter(|_| {
+                send.to == tp && (send.attempts == 1 || producer.idempotent && !self.is_copied(tp))
+            }),
             false => Some(send.timestamp),
         }
     }

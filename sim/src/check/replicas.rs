@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
-use trialog_core::metadata::{Image, Resource};
+use trialog_core::metadata::{Image, OFFSETS_TOPIC, Resource};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{Invariant, Judge};
+use super::{About, Invariant, Judge};
 use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -244,13 +244,33 @@ impl Replicas {
     }
 }
 
-/// A partition whose ISR lacks a replica, though none of its files has rotted.
+/// A partition whose replication has not recovered; one of the clients' topics if there is any.
+///
+/// Every replica must be in sync. Where some have rotted, it is enough that a leader serves, and that only if a sound replica is in sync.
 #[must_use]
-pub fn under_replicated(image: &Image, judge: &Judge) -> Option<String> {
-    image.topics.iter().find_map(|topic| {
-        let partitions = topic.partitions.iter();
-        let short = partitions.filter(|(_, own)| own.isr.len() < own.replicas.len());
-        let mut dirs = short.map(|(index, _)| format!("{}-{index}", topic.name));
-        dirs.find(|dir| !judge.is_worn(dir))
-    })
+pub fn under_replicated(image: &Image, machines: &[Machine], judge: &Judge) -> Option<String> {
+    let stuck = image
+        .topics
+        .partitions_after(None)
+        .filter_map(|(topic, index, own)| {
+            let leader = machine_of(own.leader.0).and_then(|at| machines.get(at)?.node());
+            let replica =
+                leader.and_then(|node| node.partitions().find(topic, PartitionIndex(index)));
+            let is_served = replica.is_some_and(Partition::is_open);
+            if is_served && own.isr.len() == own.replicas.len() {
+                return None;
+            }
+            let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
+            match judge.about_dir(&dir, None) {
+                About::Partition(tp, _) if judge.is_rotten(tp) => {
+                    let mut isr = own.isr.iter().filter_map(|id| machine_of(*id));
+                    // Without directory ids a broker cannot report a damaged replica.
+                    let can_report = image.brokers.values().all(|own| !own.log_dirs.is_empty());
+                    (!is_served && can_report && isr.any(|at| !judge.is_rotten_on(at, tp)))
+                        .then_some(dir)
+                }
+                _ => Some(dir),
+            }
+        });
+    stuck.min_by_key(|dir| dir.starts_with(OFFSETS_TOPIC))
 }

@@ -670,6 +670,14 @@ impl Admin {
                         self.done(cx);
                     }
                     Some(_) if cx.judge.is_rotten(*tp) => self.done(cx),
+                    // A deposed leader does not know what its successor has committed, as in Kafka.
+                    Some(told)
+                        if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
+                            && cx.judge.bounds_at(*tp, self.session.node()).promised < *offset
+                            && cx.nodes > 1 =>
+                    {
+                        self.refused(cx, &asked.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                    }
                     Some(told) => self.refused(cx, &asked.task, told.error_code),
                     None => self.left_out(cx, &asked.task),
                 }

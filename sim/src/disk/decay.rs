@@ -15,11 +15,16 @@ impl Disk {
 
     /// A bit of the byte at `at` of a settled file turns over: whoever reads it from now on reads something else.
     pub fn rot(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
+        self.flip(root, path, name, at, 0x10);
+    }
+
+    /// The same for a chosen `bit`, given as a mask.
+    pub fn flip(&mut self, root: usize, path: &[&str], name: &str, at: usize, bit: u8) {
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             for content in [&mut file.cache, &mut file.durable] {
                 if let Some(byte) = content.get_mut(at) {
-                    *byte ^= 0x10;
+                    *byte ^= bit;
                 }
             }
         }

@@ -888,6 +888,9 @@ impl Disk {
 fn role(name: &Name) -> String {
     let name = name.as_str();
     match name.rsplit_once('.') {
+        // The directory of a deleted or stray log has a random id there.
+        Some(_) if name.ends_with("-delete") => "delete".to_owned(),
+        Some(_) if name.ends_with("-stray") => "stray".to_owned(),
         Some((stem, extension)) if !stem.is_empty() => extension.to_owned(),
         Some(_) | None => name.chars().filter(|c| !c.is_ascii_digit()).collect(),
     }

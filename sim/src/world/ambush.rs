@@ -8,6 +8,7 @@ use trialog_core::node::Node;
 
 use super::{Event, World};
 use crate::choice::Subsystem;
+use crate::client::SECOND;
 use crate::disk::{Subject, is_change};
 use crate::faults::Fault;
 use crate::net::MachineId;
@@ -31,12 +32,21 @@ pub(super) struct Ambush {
     machine: MachineId,
     moment: Moment,
     death: Fault,
+    /// When it began to wait.
+    since: u64,
 }
+
+/// After so many nanoseconds in vain an ambush gives way to the next.
+const PATIENCE: u64 = 10 * SECOND;
 
 impl World {
     /// Most deaths wait for their moment. Some come now, and once more in the start after that.
     pub(super) fn lies_in_wait(&mut self, machine: MachineId, death: Fault) -> bool {
-        if self.ambush.is_some() {
+        if self
+            .ambush
+            .as_ref()
+            .is_some_and(|own| self.now < own.since + PATIENCE)
+        {
             return false;
         }
         let runs = self.machines[machine].runs() && !self.machines[machine].stopping;
@@ -61,6 +71,7 @@ impl World {
         });
         let counts = matches!(moment, Moment::Operations(_));
         self.ambush = Some(Ambush {
+            since: self.now,
             machine,
             moment,
             death,
@@ -112,6 +123,7 @@ impl World {
             self.awaits_truncation = false;
             let deaths = [Fault::ProcessCrash, Fault::PowerCut];
             self.ambush = Some(Ambush {
+                since: self.now,
                 machine,
                 moment: Moment::Operations(1),
                 death: self.choices.pick(&deaths, Subsystem::FaultShape, 218),

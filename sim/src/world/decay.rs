@@ -58,7 +58,7 @@ impl World {
             self.fault_of(machine, (*tp).into(), || {
                 format!("{} of {dir}/{name} at byte {at}", fault.name())
             });
-            self.judge.rots(*tp);
+            self.judge.rots(machine, *tp);
         }
         self.count(fault.name());
     }
@@ -99,7 +99,7 @@ impl World {
         self.fault_of(machine, (*tp).into(), || {
             format!("{} of {dir}/{name} at byte {at}", fault.name())
         });
-        self.judge.rots(*tp);
+        self.judge.rots(machine, *tp);
         match fault {
             Fault::RotBeside => self.machines[machine].disk.rot(*root, &[dir], name, at),
             _ => self.machines[machine].disk.spoil(*root, &[dir], name, at),
@@ -159,6 +159,46 @@ impl World {
         self.count(fault.name());
         self.die(machine, Fault::ProcessCrash);
         self.operator_in(machine, lasting);
+    }
+
+    /// A bit flips in a number that decides which records are deleted, so that the file still looks sound. The node restarts and reads it.
+    pub(super) fn rot_number(&mut self, machine: MachineId) {
+        let rotted = match self.choices.below(2, Subsystem::FaultShape, 123) {
+            0 => self.rot_start_offset(machine),
+            _ => self.rot_time_index(machine),
+        };
+        if let Some(what) = rotted {
+            self.fault_of(machine, About::Node, || format!("a bit flips in {what}"));
+            self.count(Fault::RotOfNumber.name());
+            self.die(machine, Fault::ProcessCrash);
+        }
+    }
+
+    fn rot_start_offset(&mut self, machine: MachineId) -> Option<String> {
+        const FILE: &str = "log-start-offset-checkpoint";
+        let disk = &mut self.machines[machine].disk;
+        let text = str::from_utf8(disk.content(0, &[], FILE)?).ok()?;
+        let line = text.find("topic-")?;
+        let last_digit = line + text[line..].find('\n')? - 1;
+        let bit = self.choices.pick(&[1, 2, 4], Subsystem::FaultShape, 124);
+        disk.flip(0, &[], FILE, last_digit, bit);
+        self.judge.start_offsets_rot();
+        Some(FILE.to_owned())
+    }
+
+    /// The only entry in the time index of a log's oldest segment becomes 35 years older.
+    fn rot_time_index(&mut self, machine: MachineId) -> Option<String> {
+        let mut sealed = self.sealed(machine);
+        sealed.dedup_by_key(|(.., tp)| *tp);
+        let disk = &mut self.machines[machine].disk;
+        let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
+            let name = name.replace(".log", ".timeindex");
+            let index = disk.content(root, &[&dir], &name)?;
+            (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
+        })?;
+        disk.flip(root, &[&dir], &name, 2, 1);
+        self.judge.time_index_rots(tp);
+        Some(format!("{dir}/{name}"))
     }
 
     /// Root, directory and name of every segment that is sealed, synced and followed by one that is synced.

@@ -25,9 +25,11 @@ impl World {
         let disk = &self.machines[machine].disk;
         let expiration = self.machines[machine].property("producer.id.expiration.ms");
         let expired = self.machines[machine].clock.now(self.now).wall.0 - expiration;
-        let healthy = self
-            .partitions(machine)
-            .filter(|(root, _, tp)| !disk.is_given_up(*root) && !self.judge.is_rotten(*tp));
+        let healthy = self.partitions(machine).filter(|(root, _, tp)| {
+            !disk.is_given_up(*root)
+                && !self.judge.is_rotten_on(machine, *tp)
+                && !self.judge.is_mistimed(*tp)
+        });
         let mut differences = healthy.filter_map(|(root, dir, tp)| {
             let difference = derived::agrees(disk, (root, &dir), stopped, expired).err();
             let (offset, difference) = difference?;
@@ -218,8 +220,10 @@ impl World {
                     let who = who.or(self
                         .under_replicated()
                         .map(|dir| format!("the replication of {dir}")));
+                    let stuck = self.under_replicated().filter(|_| down.is_none());
+                    let about = stuck.map_or(About::Node, |dir| self.judge.about_dir(&dir, None));
                     self.judge.violate_of(
-                        late.map_or(About::Node, About::Client),
+                        late.map_or(about, About::Client),
                         Invariant::Progress,
                         format!(
                             "in {} seconds without faults {} has not finished{}",
@@ -258,7 +262,7 @@ impl World {
     /// A partition of a cluster with a replica that should be in sync by the end, and is not.
     fn under_replicated(&self) -> Option<String> {
         let image = newest(&self.machines).filter(|_| self.is_cluster)?;
-        replicas::under_replicated(image, &self.judge)
+        replicas::under_replicated(image, &self.machines, &self.judge)
     }
 
     /// Partitions that lack a leader or replicas by the newest metadata, for whoever looks for what a client waits for.

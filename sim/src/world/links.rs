@@ -2,7 +2,7 @@
 
 use trialog_core::ids::ConnId;
 
-use super::{Event, World};
+use super::{Event, Stage, World};
 use crate::check::About;
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
@@ -102,7 +102,7 @@ impl World {
     /// The controller is about to change the metadata. If that was waited for, one follower hears nothing of it, and of the two others one syncs
     /// late. Then the power of that one fails, and the third is cut off: those who are left may never have heard of the change.
     pub(super) fn leave_worst_majority(&mut self, leader: MachineId) {
-        if !std::mem::take(&mut self.undermines) {
+        if !std::mem::take(&mut self.undermines) || self.stage != Stage::Safety {
             return;
         }
         let follower = self.another(leader);

@@ -578,7 +578,7 @@ impl World {
     fn audit_disk(&mut self, machine: MachineId) {
         let (disk, judge) = (&self.machines[machine].disk, &self.judge);
         let damage = self.partitions(machine).find_map(|(root, dir, tp)| {
-            if judge.is_rotten(tp) {
+            if judge.is_rotten_on(machine, tp) {
                 return None;
             }
             let deletable = match judge.retains(tp) {

@@ -120,6 +120,7 @@ impl World {
             Fault::LatentErrorBeside | Fault::RotBeside => self.decay_beside(machine, fault),
             Fault::LatentErrorOfNode | Fault::RotOfNode => self.spoil_node(machine, fault, lasting),
             Fault::DeathInTruncation => self.awaits_truncation = true,
+            Fault::RotOfNumber => self.rot_number(machine),
             Fault::LaterBatch => self.swaps_batch = true,
             Fault::SlowWork => {
                 self.fault_of(machine, About::Node, || {
