@@ -457,6 +457,7 @@ impl Node {
                 controller.deactivate(&self.rooms.image, cx.mutants);
                 self.api.on_resigned(cx);
                 self.ask_again_for_in_sync(cx);
+                self.tell_directories_again();
             }
             QuorumEvent::Anew => self.fresh = Some(Image::default()),
             QuorumEvent::Whole => self.take_fresh_image(cx),

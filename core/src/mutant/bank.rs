@@ -545,6 +545,9 @@ macro_rules! for_each_mutant {
             TrustCheckpointDigits: on 1 [Lost, Progress],
             /// Retention believes a time index that makes a fresh segment look old, and deletes the segment.
             TrustTimeIndex: on 1 [Lost],
+            /// A deposed leader applies a lower `min.insync.replicas` to its former ISR, and commits records that the new leader lacks.
+            CommitByNewMinimum: on 3 [Lost, InconsistentOffset]
+                missed "a leader below the minimum must learn of its successor and of a lower minimum in one fetch: one seed of some thousands",
         }
     };
 }

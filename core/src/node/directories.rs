@@ -24,6 +24,8 @@ pub(super) struct Places {
     due: BTreeSet<LogId>,
     /// Those that it is being told of.
     told: BTreeSet<LogId>,
+    /// Those that this node's own controller was told of.
+    decided_here: BTreeSet<LogId>,
     /// Not before.
     next_at: Instant,
 }
@@ -51,6 +53,7 @@ impl Node {
         if rooms.controller.is_active() {
             let outcome = rooms.controller.assign_directories(&request);
             rooms.append_metadata(cx, &outcome.records);
+            self.places.decided_here.extend(&self.places.told);
             self.on_directories(cx, Some(&outcome.response));
             return !outcome.records.is_empty();
         }
@@ -61,6 +64,11 @@ impl Node {
             self.life.tell_directories(cx, leader, request);
         }
         false
+    }
+
+    /// This node has resigned as the active controller. What its broker told it may never be committed, so the next one is told.
+    pub(super) fn tell_directories_again(&mut self) {
+        self.places.due.append(&mut self.places.decided_here);
     }
 
     /// When the controller is to be told something, if it can be: a life that is not registered yet would be refused.

@@ -157,7 +157,16 @@ impl Partition {
     }
 
     /// What the metadata says now; the log ends at `end`. True if this node leads in an epoch that is new to it.
-    pub fn assign(&mut self, assignment: Assignment, end: Offset, now: Instant) -> bool {
+    ///
+    /// `least` is `min.insync.replicas` by the same metadata. Applied to the former assignment, a lower one would let a deposed leader commit.
+    pub fn assign(
+        &mut self,
+        assignment: Assignment,
+        least: u32,
+        end: Offset,
+        now: Instant,
+    ) -> bool {
+        self.min_insync_replicas = least;
         let led = self.leads() && self.assignment.leader_epoch == assignment.leader_epoch;
         if assignment.partition_epoch != self.assignment.partition_epoch {
             self.in_sync.settle();
@@ -670,7 +679,7 @@ mod tests {
             ..partition.assignment().clone()
         };
         assert!(
-            !partition.assign(alone, Offset(5), Instant(0)),
+            !partition.assign(alone, partition.min_insync_replicas, Offset(5), Instant(0)),
             "the epoch is the same"
         );
         assert_eq!(partition.high_watermark(), Offset(5));
@@ -698,7 +707,7 @@ mod tests {
             leader: NodeId(2),
             ..partition.assignment().clone()
         };
-        partition.assign(other, Offset(0), Instant(0));
+        partition.assign(other, partition.min_insync_replicas, Offset(0), Instant(0));
         assert_eq!(
             usable(&partition, 3),
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -716,7 +725,7 @@ mod tests {
             replicas: vec![NodeId(1)],
             ..partition.assignment().clone()
         };
-        partition.assign(single, Offset(0), Instant(0));
+        partition.assign(single, partition.min_insync_replicas, Offset(0), Instant(0));
         assert!(partition.has_enough_replicas());
     }
 }

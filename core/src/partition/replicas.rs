@@ -288,8 +288,11 @@ impl Replicas {
             let known = partition.high_watermark();
             // Who is in sync counts by the number that there must be now.
             let (_, least) = properties.of(&topic.name, cx.mutants);
-            partition.configure(least);
-            if partition.assign(assignment, end, cx.now.mono)
+            if led && !partition.has_enough_replicas() && cx.mutants.has(Mutant::CommitByNewMinimum)
+            {
+                partition.configure(least);
+            }
+            if partition.assign(assignment, least, end, cx.now.mono)
                 && partition.is_open()
                 && !cx.mutants.has(Mutant::ForgetEmptyEpochs)
             {

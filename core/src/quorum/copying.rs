@@ -260,6 +260,13 @@ impl Quorum {
         }
     }
 
+    /// Is a snapshot on its way to the disk? The log is emptied when it gets there, so until then this node neither fetches nor stands.
+    pub(super) fn is_storing_copy(&self) -> bool {
+        self.copying
+            .as_ref()
+            .is_some_and(|own| own.storing.is_some())
+    }
+
     fn is_copying(&self) -> bool {
         matches!(&self.role, Role::Follower(following) if following.fetching == Fetching::Copying)
     }

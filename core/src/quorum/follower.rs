@@ -114,7 +114,8 @@ impl Quorum {
     /// Fetches what comes next, if it is time and everything before is synced.
     pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let synced = self.synced >= self.next || cx.mutants.has(Mutant::FetchBeforeSync);
-        let ready = synced && self.saving.is_none();
+        let takes_part = self.phase == Phase::Voting && !self.is_storing_copy();
+        let ready = takes_part && synced && self.saving.is_none();
         let Role::Follower(following) = &mut self.role else {
             return;
         };

@@ -109,6 +109,7 @@ impl Quorum {
     /// When [`Quorum::role_wakes`] is due.
     pub(super) fn role_due(&self) -> Option<Instant> {
         match &self.role {
+            _ if self.is_storing_copy() => None,
             Role::Unattached { stands_at } => Some(*stands_at),
             Role::Candidate(campaign) => Some(campaign.ends_at),
             Role::Follower(following) => Some(self.follower_due(following)),
@@ -133,7 +134,7 @@ impl Quorum {
     /// Asks for votes: in a new epoch, or only whether there would be enough.
     pub(super) fn stand<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
-        if self.blank && self.next > Offset(0) {
+        if self.is_storing_copy() || self.blank && self.next > Offset(0) {
             // It waits until a leader finds it.
             return self.unattached(cx);
         }
