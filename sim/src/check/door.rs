@@ -152,6 +152,16 @@ impl Door {
         }
     }
 
+    /// Two brokers that forward changes of one topic may answer in another order than the controller decided in.
+    fn note_overlap(&mut self, changes: &[topics::Change], now: u64) {
+        for other in self.waiting.values().flatten().flat_map(Waiting::changes) {
+            if changes.iter().any(|own| own.topic() == other.topic()) {
+                self.unclear
+                    .insert(other.topic().to_owned(), now + FORWARDED);
+            }
+        }
+    }
+
     /// Nobody will know what became of these.
     fn give_up(&mut self, waiting: impl Iterator<Item = Waiting>, now: u64) {
         for waiting in waiting {
@@ -257,6 +267,9 @@ impl Judge {
             ApiKey::JoinGroup | ApiKey::SyncGroup => Some(Ask::Group),
             api => topics::changes(api, &mut reader, version).map(Ask::Topics),
         };
+        if let Some(Ask::Topics(changes)) = &ask {
+            self.door.note_overlap(changes, self.now);
+        }
         self.door
             .waiting
             .entry(conn)
@@ -431,8 +444,8 @@ impl Judge {
             Ask::Group => return,
             // Other nodes take part in it, and may be away.
             _ if self.spread.is_some() => FORWARDED,
-            // A creation waits so long for its logs, which a full disk holds up.
-            Ask::Topics(_) => 5 * SECOND,
+            // These wait so long for new logs or a checkpoint, which a full disk holds up.
+            Ask::Topics(_) | Ask::DeleteRecords => 5 * SECOND,
             _ => 0,
         };
         let free = self.door.free.get(&conn).copied().unwrap_or(0);

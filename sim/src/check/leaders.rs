@@ -50,10 +50,16 @@ impl Judge {
     /// What an answer of `node` must keep to if it is asked now. `None` is the only node.
     #[must_use]
     pub fn bounds_at(&self, tp: Tp, node: Option<i32>) -> Bounds {
-        match self.is_copied(tp) && self.leaders.partitions.get(&tp).copied() != node {
-            true => Bounds::default(),
-            false => self.bounds(tp),
+        match self.leads(tp, node) {
+            true => self.bounds(tp),
+            false => Bounds::default(),
         }
+    }
+
+    /// Is `node`, which answers as the leader of a partition, not deposed?
+    #[must_use]
+    pub fn leads(&self, tp: Tp, node: Option<i32>) -> bool {
+        !self.is_copied(tp) || self.leaders.partitions.get(&tp).copied() == node
     }
 
     /// May a replica lead next that was away when records were deleted? It still has them, as with Kafka.

@@ -666,15 +666,17 @@ impl Admin {
                                 format!("records of {tp} below {offset} were deleted, and the log begins at {}", told.low_watermark),
                             );
                         }
-                        cx.judge.records_deleted(*tp, told.low_watermark);
+                        // A deposed leader deletes only from its own log, as in Kafka.
+                        if cx.judge.leads(*tp, self.session.node()) {
+                            cx.judge.records_deleted(*tp, told.low_watermark);
+                        }
                         self.done(cx);
                     }
                     Some(_) if cx.judge.is_rotten(*tp) => self.done(cx),
                     // A deposed leader does not know what its successor has committed, as in Kafka.
                     Some(told)
                         if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                            && cx.judge.bounds_at(*tp, self.session.node()).promised < *offset
-                            && cx.nodes > 1 =>
+                            && !cx.judge.leads(*tp, self.session.node()) =>
                     {
                         self.refused(cx, &asked.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     }

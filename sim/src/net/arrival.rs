@@ -224,7 +224,15 @@ impl Net {
             Item::Fin => CloseReason::PeerClosed,
             Item::Reset => CloseReason::Failed,
         };
-        connection.ends_at(side, machine, ended, out);
+        match connection.asked.take_if(|_| side == Side::Opener) {
+            // The node still waits for its connect, and knows no connection that could close.
+            Some(token) => {
+                connection.opener.open = false;
+                out.nodes
+                    .push((machine, ToNode::ConnectFailed(token, ConnectError::Other)));
+            }
+            None => connection.ends_at(side, machine, ended, out),
+        }
         let (end, other) = connection.ends(side);
         if other.open {
             end.forgotten = true;

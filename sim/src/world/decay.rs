@@ -189,6 +189,8 @@ impl World {
     /// The only entry in the time index of a log's oldest segment becomes 35 years older.
     fn rot_time_index(&mut self, machine: MachineId) -> Option<String> {
         let mut sealed = self.sealed(machine);
+        // The broker does believe the index of a segment whose file has outlived the retention.
+        sealed.retain(|(.., tp)| self.judge.rules(tp.topic).retention_ms.is_none());
         sealed.dedup_by_key(|(.., tp)| *tp);
         let disk = &mut self.machines[machine].disk;
         let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {

@@ -403,7 +403,7 @@ fn held_up_until(machine: &Machine) -> u64 {
     // So do the jobs that wait for a thread.
     let starved_until = match machine.starved_until {
         0 => 0,
-        until => until + 2 * STARVED,
+        until => until + 2 * STARVED + 1000 * pace.work,
     };
     let held_up = [
         failed,

@@ -211,7 +211,11 @@ impl Producer {
             // In a topic that has the name of a deleted one, a late batch of a former epoch may have been the first that it had.
             let exists = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
             let known = self.lanes.get(&tp).is_some_and(|lane| lane.known);
-            if first && known && exists && self.leaders.are_newest(cx, tp) {
+            // As in Kafka, a replica that began to copy after a batch was deleted cannot recognize its retry.
+            let deletes = cx.judge.retains(tp) || cx.judge.kept_from(tp) > 0;
+            let is_retry = self.batch(tp, serial).is_some_and(|own| own.attempts > 1);
+            let may_be_forgotten = is_retry && deletes && cx.judge.is_copied(tp);
+            if first && known && exists && !may_be_forgotten && self.leaders.are_newest(cx, tp) {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
                 cx.judge.violate(
                     Invariant::Order,
