@@ -164,7 +164,7 @@ mod tests {
             ..Options::default()
         };
         // A seed takes seconds without optimization, so the search begins at one that is known to show it.
-        let told = (17..200).find_map(|seed| {
+        let told = (31..200).find_map(|seed| {
             let report = trialog_sim::run(seed, &options);
             let lines = story(&report, &options);
             let has = |words: &str| lines.iter().any(|line| line.contains(words));

@@ -144,6 +144,8 @@ pub struct Judge {
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
     rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
+    /// Replicas whose `partition.metadata` rotted. The broker cannot tell whose log that is, so it also blocks the next topic of that name.
+    nameless: Vec<(MachineId, Tp)>,
     /// Partitions with a rotten time index: a lookup by time may pass over a segment.
     mistimed: BTreeSet<Tp>,
     leaders: leaders::Leaders,
@@ -175,6 +177,11 @@ impl Judge {
     /// A record of this partition rotted, or a file beside its records: whoever needs it may be told so for ever.
     pub fn rots(&mut self, machine: MachineId, tp: Tp) {
         self.rotten.entry(tp).or_default().insert(machine);
+    }
+
+    /// The `partition.metadata` of a replica rotted.
+    pub fn topic_id_rots(&mut self, machine: MachineId, tp: Tp) {
+        self.nameless.push((machine, tp));
     }
 
     /// A time index of this partition rotted. Its records must stay, but lookups by time believe the index.

@@ -292,7 +292,12 @@ fn log(disk: &Disk) -> Vec<BatchView> {
     let segments = root.map(|root| segments(disk, root)).unwrap_or_default();
     let batches = segments.iter().flat_map(|segment| {
         let batches = batch::batches(segment).map_while(Result::ok);
-        batches.take_while(BatchView::crc_holds)
+        // The checksum does not cover the base offset, which a torn write can leave zero.
+        let mut next = None;
+        batches.take_while(move |view| {
+            let expected = next.replace(view.header.next_offset());
+            view.crc_holds() && expected.is_none_or(|base| base == view.header.base_offset)
+        })
     });
     batches.collect()
 }

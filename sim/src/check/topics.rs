@@ -102,6 +102,8 @@ pub(super) struct TopicModel {
     pub(super) rules: TopicRules,
     /// Who has an image up to there knows what was acknowledged last.
     told_at: Offset,
+    /// It was deleted while a broker could still forward an abandoned request to create it.
+    may_return: bool,
 }
 
 /// How far the nodes of a cluster know the metadata: up to `newest` somebody does, up to `everywhere` all of them.
@@ -135,12 +137,18 @@ impl Judge {
 
     /// The admin asks for a topic.
     pub fn creating(&mut self, topic: TopicNo, partitions: i32, rules: TopicRules) {
+        for (machine, tp) in self.nameless.clone() {
+            if name_of(tp.topic) == name_of(topic) {
+                self.rots(machine, Tp { topic, ..tp });
+            }
+        }
         self.topics.entry(topic).or_insert(TopicModel {
             state: TopicState::Creating,
             partitions: 0,
             asked: BTreeSet::from([partitions]),
             rules,
             told_at: Offset(0),
+            may_return: false,
         });
     }
 
@@ -174,7 +182,9 @@ impl Judge {
 
     /// The deletion was acknowledged.
     pub fn deleted(&mut self, topic: TopicNo) {
+        let may_return = self.spread.is_some() && self.is_unclear(&topic_name(topic));
         if let Some(model) = self.topics.get_mut(&topic) {
+            model.may_return = may_return;
             model.state = TopicState::Gone;
         }
         self.told_of(topic);
@@ -240,7 +250,7 @@ impl Judge {
             .filter(|(topic, model)| self.is_known(**topic, model))
             .filter_map(|(topic, model)| match model.state {
                 TopicState::Exists => Some((*topic, true, model.partitions)),
-                TopicState::Gone => Some((*topic, false, 0)),
+                TopicState::Gone => (!model.may_return).then_some((*topic, false, 0)),
                 TopicState::Creating | TopicState::Deleting => None,
             })
             .collect()

@@ -100,6 +100,9 @@ impl World {
             format!("{} of {dir}/{name} at byte {at}", fault.name())
         });
         self.judge.rots(machine, *tp);
+        if name == "partition.metadata" {
+            self.judge.topic_id_rots(machine, *tp);
+        }
         match fault {
             Fault::RotBeside => self.machines[machine].disk.rot(*root, &[dir], name, at),
             _ => self.machines[machine].disk.spoil(*root, &[dir], name, at),

@@ -67,7 +67,9 @@ impl World {
             let own = node.partitions().find(topic, index)?;
             let leader = usize::try_from(own.assignment().leader.0 - 1).ok()?;
             let leader = self.machines.get(leader)?.node()?;
-            Some(own.is_open() && leader.partitions().find(topic, index)?.is_open())
+            let led = leader.partitions().find(topic, index)?;
+            // Retention stops at the high watermark, which stands still below min.insync.replicas.
+            Some(own.is_open() && led.is_open() && led.has_enough_replicas())
         };
         let mut open = dirs.clone();
         open.retain(|(_, dir)| is_open(dir) == Some(true));

@@ -1,6 +1,6 @@
 //! The faults of the plan, carried out.
 
-use trialog_core::ids::ConnId;
+use trialog_core::ids::{ConnId, PartitionIndex};
 use trialog_core::io::{DiskError, Input};
 use trialog_core::node::Node;
 
@@ -256,13 +256,19 @@ impl World {
         let topic = self.judge.newest_of_name(number_in(name)?)?;
         let exists = self.judge.topic(topic) == Some(TopicState::Exists);
         let is_whole = |node: &&Node| node.is_ready() || self.machines[machine].halted;
-        self.machines[machine].node().filter(is_whole)?;
+        let store = self.machines[machine].node().filter(is_whole)?.store();
         // The directory of a deleted topic may be there until its node hears of that.
-        let id = newest(&self.machines)?.topics.id(name)?.to_string();
+        let id = newest(&self.machines)?.topics.id(name)?;
         let disk = &self.machines[machine].disk;
         let metadata = disk.content(root, &[dir], "partition.metadata")?;
         let index = index.parse().ok()?;
-        (exists && metadata.ends_with(id.as_bytes())).then_some(Tp { topic, index })
+        // A replica that moved away and back while a log directory had failed leaves an old copy there, which the broker takes offline.
+        let used = store
+            .find(id, PartitionIndex(index))
+            .and_then(|log| store.view(log));
+        let is_used = used.is_none_or(|view| view.dir == root);
+        (exists && is_used && metadata.ends_with(id.to_string().as_bytes()))
+            .then_some(Tp { topic, index })
     }
 
     pub(super) fn operator_in(&mut self, machine: MachineId, delay: u64) {

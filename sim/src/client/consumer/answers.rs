@@ -84,7 +84,10 @@ impl Consumer {
             return self.refused(cx, tp, told.error_code);
         }
         let ends = (told.leader_epoch, told.end_offset);
-        cx.judge.epoch_ended(&self.name(), tp, asked, ends);
+        // For a deposed leader its own epoch has not ended.
+        if cx.judge.leads(tp, self.session.node()) {
+            cx.judge.epoch_ended(&self.name(), tp, asked, ends);
+        }
     }
 
     fn offsets_told(

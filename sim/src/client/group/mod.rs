@@ -549,9 +549,13 @@ impl GroupConsumer {
         self.error = Some(error);
         match error {
             ErrorCode::REBALANCE_IN_PROGRESS => self.rejoin(),
-            // Who has not finished joining is known to nobody after a failure of the coordinator.
+            // Who has not finished joining is known to nobody after a failure of the coordinator. A deposed one knows only former ids.
             ErrorCode::FENCED_INSTANCE_ID
-                if self.strays_until < cx.now && self.phase == Phase::Stable =>
+                if self.strays_until < cx.now
+                    && self.phase == Phase::Stable
+                    && cx
+                        .judge
+                        .coordinates(self.settings.group, self.session.node()) =>
             {
                 let message = format!("{} was fenced, and nobody else has its id", self.name());
                 cx.judge.violate(Invariant::GroupFenced, message);
