@@ -256,7 +256,8 @@ impl World {
         world.is_cluster = options.nodes > 1 && voters(0) == voters(1);
         world.brokers = brokers;
         world.compares_replicas = true;
-        world.loses_member = world.choices.below(6, Subsystem::Swarm, 95) == 0;
+        world.loses_member =
+            !swarm.plan.is_empty() && world.choices.below(6, Subsystem::Swarm, 95) == 0;
         world.quorum.set_observers(voters(0).start);
         if world.is_cluster {
             // Clusters that come from Apache Kafka 3.9 have no eligible leader replicas, those from 3.6 no directory ids either.

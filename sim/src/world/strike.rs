@@ -266,7 +266,7 @@ impl World {
         let used = store
             .find(id, PartitionIndex(index))
             .and_then(|log| store.view(log));
-        let is_used = used.is_none_or(|view| view.dir == root);
+        let is_used = !self.is_cluster || used.is_none_or(|view| view.dir == root);
         (exists && is_used && metadata.ends_with(id.to_string().as_bytes()))
             .then_some(Tp { topic, index })
     }

@@ -117,6 +117,10 @@ impl Producer {
     /// Reads what it has told since.
     pub fn listen(&mut self) {
         for event in self.teller.news() {
+            // On SIGTERM the tool closes its producer under its own sending thread. That record never left the client.
+            if event["message"] == "Producer closed while send in progress" {
+                continue;
+            }
             assert_ne!(event["name"], "producer_send_error", "{event}");
             if event["name"] == "producer_send_success" {
                 self.acknowledged.insert(place(&event), value(&event));
