@@ -500,7 +500,8 @@ macro_rules! for_each_mutant {
             SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
 
             /// A former leader asks the new one from behind records that it has not synced: they pass for safe.
-            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged],
+            FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
+                missed "a deposed leader's sync must outlast the election and its first fetch: one seed of some hundreds",
 
             /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
             /// meanwhile is back in it, and may be elected without what was acknowledged since.
@@ -516,7 +517,8 @@ macro_rules! for_each_mutant {
 
             /// A broker whose logs are whole says that it has lost nothing, without asking its list of incarnations: an earlier start may have
             /// lost something, and died before it registered. (KIP-966.)
-            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+            TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
+                missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
 
             /// Where nobody of the ISR can lead, any replica does, though unclean.leader.election.enable is false. What it lacks is lost.
             ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],

@@ -144,7 +144,7 @@ pub struct Judge {
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
     rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
-    /// Replicas whose `partition.metadata` rotted. The broker cannot tell whose log that is, so it also blocks the next topic of that name.
+    /// Replicas that go offline before the broker knows their topic id. Such a log also blocks the next topic of that name.
     nameless: Vec<(MachineId, Tp)>,
     /// Partitions with a rotten time index: a lookup by time may pass over a segment.
     mistimed: BTreeSet<Tp>,
@@ -179,7 +179,7 @@ impl Judge {
         self.rotten.entry(tp).or_default().insert(machine);
     }
 
-    /// The `partition.metadata` of a replica rotted.
+    /// `partition.metadata` of a replica rotted, or a file that the broker reads together with it.
     pub fn topic_id_rots(&mut self, machine: MachineId, tp: Tp) {
         self.nameless.push((machine, tp));
     }

@@ -100,7 +100,13 @@ impl World {
             format!("{} of {dir}/{name} at byte {at}", fault.name())
         });
         self.judge.rots(machine, *tp);
-        if name == "partition.metadata" {
+        if [
+            "partition.metadata",
+            "leader-epoch-checkpoint",
+            "trialog-truncation",
+        ]
+        .contains(&name.as_str())
+        {
             self.judge.topic_id_rots(machine, *tp);
         }
         match fault {
