@@ -85,7 +85,7 @@ fn emit_message_impl(out: &mut String, message: &Message) {
     );
     line!(
         out,
-        "        #[inline]\n        fn decode(reader: &mut Reader, message_version: i16) -> Result<Self, DecodeError> {{"
+        "        fn decode(reader: &mut Reader, message_version: i16) -> Result<Self, DecodeError> {{"
     );
     line!(
         out,
@@ -93,7 +93,7 @@ fn emit_message_impl(out: &mut String, message: &Message) {
     );
     line!(
         out,
-        "        #[inline]\n        fn encode(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{"
+        "        fn encode(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{"
     );
     line!(
         out,
@@ -130,7 +130,7 @@ fn emit_struct(out: &mut String, message: &Message, each: &Struct) {
     if !plain_defaults {
         line!(
             out,
-            "    impl Default for {} {{\n        #[inline]\n        fn default() -> Self {{\n            Self {{",
+            "    impl Default for {} {{\n        fn default() -> Self {{\n            Self {{",
             each.name
         );
         for field in &each.fields {
@@ -189,7 +189,7 @@ fn emit_min_size(out: &mut String, message: &Message, each: &Struct) {
 fn emit_read(out: &mut String, message: &Message, each: &Struct) {
     line!(
         out,
-        "        #[inline]\n        fn read(reader: &mut Reader, message_version: i16) -> Result<Self, DecodeError> {{"
+        "        fn read(reader: &mut Reader, message_version: i16) -> Result<Self, DecodeError> {{"
     );
     let tagged = tagged(each);
     for field in &each.fields {
@@ -267,7 +267,7 @@ fn emit_read(out: &mut String, message: &Message, each: &Struct) {
 fn emit_write(out: &mut String, message: &Message, each: &Struct) {
     line!(
         out,
-        "        #[inline]\n        fn write(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{"
+        "        fn write(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{"
     );
     for field in &each.fields {
         emit_write_field(out, message, each, field);

@@ -163,7 +163,7 @@ fn emit_family(out: &mut String, family: &str, name: &str, suffix: &str, members
     }
     line!(
         out,
-        "        }}\n    }}\n    #[inline]\n    fn read(reader: &mut Reader, id: i16, message_version: i16) -> Result<{name}, DecodeError> {{\n        Ok(match id {{"
+        "        }}\n    }}\n    fn read(reader: &mut Reader, id: i16, message_version: i16) -> Result<{name}, DecodeError> {{\n        Ok(match id {{"
     );
     for member in members {
         line!(
@@ -179,7 +179,7 @@ fn emit_family(out: &mut String, family: &str, name: &str, suffix: &str, members
     );
     line!(
         out,
-        "    #[inline]\n    fn write(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{\n        match self {{"
+        "    fn write(&self, writer: &mut Writer, message_version: i16) -> Result<(), EncodeError> {{\n        match self {{"
     );
     for member in members {
         line!(

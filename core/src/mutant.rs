@@ -3,15 +3,12 @@
 //! A mutant replaces one rule by a faulty one, at exactly the line whose rule it breaks, through [`Mutants`].
 //! Only the simulator's constructor of a node can set one; the deployed constructor always passes [`Mutants::NONE`].
 
-#[macro_use]
-mod bank;
-
 macro_rules! define {
-    ($($(#[$doc:meta])+ $name:ident: on $nodes:literal [$($promise:ident),*] $(missed $why:literal)?,)+) => {
+    ($($name:ident,)+) => {
         /// One rule that can be broken.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
-            $($(#[$doc])+ $name,)+
+            $(#[doc = stringify!($name)] $name,)+
         }
 
         impl Mutant {
@@ -29,18 +26,23 @@ macro_rules! define {
     };
 }
 
-for_each_mutant!(define);
+mod names;
+
+pub use names::Mutant;
 
 /// The mutant of this node, if any, and how often it mattered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Mutants {
-    broken: Option<Mutant>,
+    /// The discriminant of the mutant. With the enum itself here, a new variant would recompile all code that holds a `Mutants`.
+    broken: Option<u16>,
     mattered: u64,
     /// In a probe, a bit for each mutant that would have mattered.
     reached: Option<[u64; WORDS]>,
 }
 
-const WORDS: usize = Mutant::ALL.len().div_ceil(64);
+/// Fixed, so that a new mutant changes no layout and recompiles little.
+const WORDS: usize = 4;
+const _: () = assert!(Mutant::ALL.len() <= WORDS * 64);
 
 impl Mutants {
     /// Every rule holds: what every deployed node has.
@@ -60,7 +62,7 @@ impl Mutants {
     #[must_use]
     pub const fn only(mutant: Mutant) -> Mutants {
         Mutants {
-            broken: Some(mutant),
+            broken: Some(mutant as u16),
             ..Mutants::NONE
         }
     }
@@ -69,7 +71,7 @@ impl Mutants {
     #[inline]
     #[must_use]
     pub fn has(&mut self, rule: Mutant) -> bool {
-        let broken = self.broken == Some(rule);
+        let broken = self.broken == Some(rule as u16);
         if broken {
             self.mattered += 1;
         }
@@ -88,7 +90,7 @@ impl Mutants {
         right: T,
         wrong: impl FnOnce() -> T,
     ) -> T {
-        if self.broken != Some(rule) && self.reached.is_none() {
+        if self.broken != Some(rule as u16) && self.reached.is_none() {
             return right;
         }
         let wrong = wrong();

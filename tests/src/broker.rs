@@ -58,13 +58,13 @@ pub fn kafka_jars() -> PathBuf {
     jars
 }
 
-/// The release binary, which `tests/run` builds (`TRIALOG_BINARY` names another).
+/// The binary that `tests/run` builds (`TRIALOG_BINARY` names another).
 pub fn binary() -> PathBuf {
     let binary = std::env::var_os("TRIALOG_BINARY")
-        .map_or_else(|| root().join("target/release/trialog"), PathBuf::from);
+        .map_or_else(|| root().join("target/debug/trialog"), PathBuf::from);
     assert!(
         binary.exists(),
-        "no {}: cargo build --release -p trialog",
+        "no {}: cargo build",
         binary.display()
     );
     binary

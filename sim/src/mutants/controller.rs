@@ -1,0 +1,52 @@
+//! Known bugs of the controller and the metadata image.
+
+bank! {
+    /// Replay of the metadata log skips a record.
+    DropMetadataRecordAtReplay: on 1 [Replay],
+
+    /// An answer of the controller does not wait until the records that it rests on are committed. A topic that was said to be there
+    /// is not, or the other way round; a producer id is given out twice.
+    AnswerUncommittedMetadata: on 1 [Replay],
+
+    /// A start ends the metadata transaction that an earlier life left open, instead of aborting it. (KIP-868.) A topic has a part of
+    /// its partitions, and whoever asks for the others waits for ever.
+    EndOpenTransaction: on 1 [Replay, Progress],
+
+    /// Replay of the metadata log passes over records that give a property its default. The broker goes on by the value that an
+    /// operator has taken back.
+    KeepResetProperty: on 1 [Replay],
+
+    /// New properties of a topic reach its first partition alone. The others keep records longer, or delete them earlier, than the
+    /// topic says.
+    ConfigureFirstPartitionAlone: on 1 [Configured],
+
+    /// Topics whose logs are made or configured together all get the properties of the first. Records of one are deleted by the
+    /// retention of another.
+    KeepPropertiesOfNeighbour: on 1 [Configured, Duplicate],
+
+    /// Groups are not told of partitions that a topic gets later. (KIP-848.) No member is given them before a restart, and their
+    /// records are read by nobody.
+    HideNewPartitions: on 1 [Progress],
+
+    /// A controller that leads no more keeps what it decided and nobody committed. When it leads again, it rests on it.
+    KeepUncommittedDecisions: on 3 [Replay, NodeInvariant, Protocol],
+
+    /// A replica joins the ISR although its broker has begun another life since the leader heard of it. (KIP-903, KAFKA-14139.) It comes
+    /// back empty from a wiped disk, counts as in sync, and is elected without the records.
+    AdmitFormerLife: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
+
+    /// A replica joins the ISR although its broker is fenced, or shuts down. (KIP-841, KAFKA-13916.) Writes wait for it until the leader
+    /// takes it out again.
+    AdmitFenced: on 3 [Progress, Fencing],
+
+    /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
+    /// meanwhile is back in it, and may be elected without what was acknowledged since.
+    AlterOlderState: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
+
+    /// Where nobody of the ISR can lead, any replica does, though unclean.leader.election.enable is false. What it lacks is lost.
+    ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+
+    /// Replicas stay eligible to lead when `min.insync.replicas` changes. (KIP-966.) With a lower one the leader goes on alone, and they are
+    /// elected without what it has acknowledged.
+    KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+}

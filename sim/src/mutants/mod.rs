@@ -1,0 +1,84 @@
+//! The bank of mutants: known bugs that the simulator must find, and the invariants that each one violates.
+//!
+//! An entry describes the bug, says `on` how many nodes the simulator searches for it, and lists the expected invariants. Another
+//! violation counts too, but is reported as unexpected. The default search must find every mutant, unless `missed` gives the reason why it cannot.
+
+use trialog_core::mutant::Mutant;
+
+use crate::check::Invariant;
+
+/// Why the default search cannot find the mutant; `None` if it must.
+#[must_use]
+pub fn why_missed(mutant: Mutant) -> Option<&'static str> {
+    entry(mutant).missed
+}
+
+/// The number of nodes in the runs that search for the mutant.
+#[must_use]
+pub fn nodes(mutant: Mutant) -> usize {
+    entry(mutant).nodes
+}
+
+/// The invariants that the mutant is expected to violate.
+#[must_use]
+pub fn expected(mutant: Mutant) -> &'static [Invariant] {
+    entry(mutant).expected
+}
+
+struct Entry {
+    mutant: Mutant,
+    nodes: usize,
+    expected: &'static [Invariant],
+    missed: Option<&'static str>,
+}
+
+macro_rules! bank {
+    ($($(#[$doc:meta])+ $name:ident: on $nodes:literal [$($invariant:ident),*] $(missed $why:literal)?,)+) => {
+        pub(super) const ENTRIES: &[super::Entry] = &[$(super::Entry {
+            mutant: super::Mutant::$name,
+            nodes: $nodes,
+            expected: &[$(super::Invariant::$invariant),*],
+            missed: [$($why)?].first().copied(),
+        },)+];
+    };
+}
+
+mod controller;
+mod failover;
+mod groups;
+mod log;
+mod quorum;
+mod registration;
+mod replication;
+mod requests;
+
+fn entries() -> impl Iterator<Item = &'static Entry> {
+    let families = [
+        controller::ENTRIES,
+        failover::ENTRIES,
+        groups::ENTRIES,
+        log::ENTRIES,
+        quorum::ENTRIES,
+        registration::ENTRIES,
+        replication::ENTRIES,
+        requests::ENTRIES,
+    ];
+    families.into_iter().flatten()
+}
+
+fn entry(mutant: Mutant) -> &'static Entry {
+    let entry = entries().find(|entry| entry.mutant == mutant);
+    entry.unwrap_or_else(|| panic!("{} has no entry in the bank", mutant.name()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_mutant_has_one_entry() {
+        let mut listed: Vec<Mutant> = entries().map(|entry| entry.mutant).collect();
+        listed.sort_unstable();
+        assert_eq!(listed, Mutant::ALL);
+    }
+}

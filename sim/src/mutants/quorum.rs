@@ -1,0 +1,71 @@
+//! Known bugs of the metadata quorum and its snapshots.
+
+bank! {
+    /// A snapshot of the metadata says that it holds what was written to the log by then, and not what was committed. After a restart
+    /// topics are missing whose creation was answered; or the node finds a snapshot beyond the end of its log, and does not start.
+    NameSnapshotTooFar: on 1 [Replay, NodeInvariant],
+
+    /// A snapshot of the metadata is made in the middle of a metadata transaction. (KIP-868.) It lacks what the transaction had
+    /// brought: the node cannot replay the rest, and does not start any more.
+    SnapshotInTransaction: on 1 [Replay, NodeInvariant],
+
+    /// Snapshots of the metadata do not say which producer ids were given. After a restart a new producer gets the id of another, and
+    /// what it writes is acknowledged as a duplicate, or refused.
+    LeaveProducerIdsOut: on 1 [Replay],
+
+    /// Of the snapshots of the metadata the oldest stay, and the newest go. The metadata log is never trimmed again.
+    KeepOldestSnapshots: on 1 [NodeInvariant]
+        missed "no rule of the judge bounds the size of the metadata log",
+
+    /// When a snapshot of the metadata is there, the log is deleted up to what is committed by then, and not up to the end of the
+    /// snapshot. Topics that came in between are gone after a restart, or the node does not start.
+    DeleteBehindSnapshot: on 1 [NodeInvariant, Replay],
+
+    /// Replay of the metadata log begins one record behind the end of the snapshot. If a batch of one record is there, it is not
+    /// applied: a deleted topic is back, or a property has its former value.
+    SkipRecordBehindSnapshot: on 1 [Replay],
+
+    /// A controller votes for every candidate whose log is long enough, also for a second one in the same epoch. (Redpanda 9ff1818afd.)
+    /// Two controllers are active, and each writes its own history: if both hear of their votes before they hear of each other.
+    VoteTwice: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Fencing],
+
+    /// A controller votes for candidates that lack what it has. What was committed is gone with the next leader.
+    VoteForShorterLog: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+
+    /// A controller that stands for election takes the epoch that it is in. (KAFKA-10527.) Two lead in one epoch.
+    StandInSameEpoch: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress, Fencing],
+
+    /// A controller that copies the metadata log fetches on before it has synced, and so counts for what a power cut takes back.
+    /// (KAFKA-10533.)
+    FetchBeforeSync: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+
+    /// The active controller counts what it has written itself, not what it has synced. A record is lost if a power cut takes it there,
+    /// and the two others elect a leader without the one that has it.
+    CountOwnUnsynced: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
+
+    /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader may still
+    /// replace them, if it is elected before the first record of the new epoch is with a majority, too.
+    CommitEarlierEpoch: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
+
+    /// A controller decides as soon as it is elected, before it has replayed what others wrote. (KAFKA-17333.) It creates a topic that is
+    /// there, or does not know one.
+    DecideBeforeReplay: on 3 [Replay, NodeInvariant, Protocol],
+
+    /// A controller refuses without asking whether it is still the active one. One that was cut off does not know of a topic that is there,
+    /// or knows one that is not. Apache Kafka's does so, too.
+    AnswerUnconfirmed: on 3 [Replay, Protocol]
+        missed "the admin must ask both controllers in the second between the new one's election and the old one's resignation",
+
+    /// A controller that copies the metadata log takes for committed whatever it has copied. Another leader may replace it, if no other
+    /// controller had copied it when the old one died.
+    ReplayUncommitted: on 3 [InconsistentOffset, Replay, NodeInvariant],
+
+    /// A controller whose log differs from the leader's does not cut it, and asks again. It never has another record.
+    KeepDivergingTail: on 3 [Progress],
+
+    /// A controller whose log ends before the leader's begins does not fetch the leader's snapshot. It never has another record.
+    PassOverSnapshot: on 3 [Progress],
+
+    /// A controller sends its vote before `quorum-state` is synced. (TigerBeetle 8df8ffe7a.) After a power cut it can vote again in that epoch.
+    VoteBeforeSaved: on 3 [Unsynced],
+}

@@ -1,0 +1,46 @@
+//! Known bugs of request handling.
+
+bank! {
+    /// Consumers read up to the log end, not to the high watermark.
+    ServeAboveHighWatermark: on 1 [AboveHighWatermark],
+
+    /// Of a client that has gone, nothing more is appended, not even the request in work.
+    DropRequestInWork: on 1 []
+        missed "no client can know what became of a batch without a response",
+
+    /// Of a client that has gone, what stands behind the first answer that cannot be sent is appended, too.
+    AppendBehindLostAnswer: on 1 []
+        missed "no client can know what became of a batch without a response",
+
+    /// A fetch tells the end of the log as high watermark. A consumer sees a lag that it cannot make up for, and after a power cut
+    /// the high watermark is lower than it was.
+    TellLogEnd: on 1 [Unsynced],
+
+    /// ListOffsets tells consumers the end of the log, not the high watermark. One that begins there has skipped what takes the place
+    /// of records that a power cut took.
+    ListLogEnd: on 1 [Unsynced],
+
+    /// What the partitions of a fetch bring does not count towards its limit. Each brings as much as if it were alone: the answer is
+    /// larger than was asked for.
+    ForgetSpentBytes: on 1 [Oversized],
+
+    /// A partition for which an answer had no room is not looked at again in its fetch session before something is written to it. Its
+    /// consumer waits for records that are there.
+    ForgetUnserved: on 1 [Late],
+
+    /// A fetch that waits in a session does not wake up for a partition that had nothing to tell when it came, and later ones do not
+    /// look there either. The consumer misses the record until the next is written.
+    SleepThroughQuietPartition: on 1 [Late],
+
+    /// When several clients wait for the deletion of records of a partition, one is answered. The others are told after their time
+    /// that it has failed.
+    WakeOneDeletion: on 1 []
+        missed "the one simulated admin waits for each response before it asks again",
+
+    /// Whoever waits for a single record that a full disk refused is not told. It is acknowledged when another record has taken the
+    /// place.
+    KeepWaiterOfLostAppend: on 1 [Late],
+
+    /// A retry of a batch is acknowledged at once, although the batch is not durable yet. It is gone after a power cut.
+    AcknowledgeDuplicateAtOnce: on 1 [Unsynced],
+}
