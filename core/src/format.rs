@@ -113,7 +113,7 @@ impl<'a> Format<'a> {
             return Err("the cluster id must be one word of ASCII; `trialog format` makes one, or take `kafka-storage.sh random-uuid`".to_owned());
         }
         match (self.config.voters().is_empty(), self.standalone) {
-            (true, false) => Err("controller.quorum.voters is not set: the quorum is dynamic, and format must be told its first voter with --standalone".to_owned()),
+            (true, false) => Err("controller.quorum.voters is not set: set it, or pass --standalone to format a dynamic quorum with one voter".to_owned()),
             (false, true) => Err("--standalone makes a dynamic quorum, but controller.quorum.voters names a static one: remove the property or the flag".to_owned()),
             _ => Ok(()),
         }
@@ -140,7 +140,9 @@ impl<'a> Format<'a> {
                     Some(features::Supported { min, max, .. }) => {
                         format!("this release implements {name} {min} to {max}, not {level}")
                     }
-                    None => format!("this release does not have the feature {name}: leave it out"),
+                    None => {
+                        format!("this release does not support the feature {name}: leave it out")
+                    }
                 });
             }
         }
@@ -374,7 +376,7 @@ mod tests {
             (
                 &[("share.version", 1)],
                 false,
-                "this release does not have the feature share.version: leave it out",
+                "this release does not support the feature share.version: leave it out",
             ),
             (
                 &[("group.version", 2)],

@@ -502,7 +502,7 @@ impl fmt::Display for DiskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             DiskError::NotFound => "no such file or directory",
-            DiskError::Exists => "it exists already",
+            DiskError::Exists => "file exists",
             DiskError::Full => "no space left on the device",
             DiskError::NotEmpty => "the directory is not empty",
             DiskError::TooManyOpen => "too many files are open",
@@ -517,9 +517,9 @@ impl DiskError {
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
-            DiskError::Full => "Free some room on the device",
-            DiskError::TooManyOpen => "Raise the limit of open files of the node (ulimit -n)",
-            DiskError::Denied => "Let the node's user read and write there",
+            DiskError::Full => "Free some disk space",
+            DiskError::TooManyOpen => "Raise the open file limit (ulimit -n)",
+            DiskError::Denied => "Give the node's user read and write access",
             DiskError::NotFound | DiskError::Exists | DiskError::NotEmpty | DiskError::Failed => {
                 "Check the disk"
             }

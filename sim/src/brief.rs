@@ -27,7 +27,7 @@ fn token(token: Token) -> String {
 pub fn input(input: &Input) -> String {
     match input {
         Input::Frame { conn, frame } if talk(*conn) == Talk::Asks => {
-            format!("{conn:?} answers {} bytes", frame.len())
+            format!("{conn:?} response of {} bytes", frame.len())
         }
         Input::Frame { conn, frame } => format!("{conn:?} {}", request(frame)),
         Input::Disk { token: of, result } => match result {
@@ -38,7 +38,7 @@ pub fn input(input: &Input) -> String {
         Input::Worked {
             token: of,
             facts: _,
-        } => format!("{} worked", token(*of)),
+        } => format!("{} job done", token(*of)),
         Input::Start
         | Input::Opened { .. }
         | Input::Connected { .. }
@@ -56,7 +56,7 @@ pub fn effect(effect: &Effect) -> String {
     match effect {
         Effect::Send { conn, parts } if talk(*conn) == Talk::Asks => {
             let frame = parts.to_bytes().slice(LENGTH..);
-            format!("{conn:?} asks {}", request(&frame))
+            format!("{conn:?} request {}", request(&frame))
         }
         Effect::Send { conn, parts } => format!("{conn:?} send {} bytes", parts.len()),
         Effect::Disk { token: of, op } => format!("{} {}", token(*of), Disk::brief(op)),
@@ -74,7 +74,7 @@ pub fn effect(effect: &Effect) -> String {
 fn request(frame: &Bytes) -> String {
     let mut reader = Reader::new(frame.clone());
     let Ok(header) = RequestHeader::decode(&mut reader) else {
-        return format!("{} bytes that are no request", frame.len());
+        return format!("{} bytes that are not a request", frame.len());
     };
     let about = match header.api {
         ApiKey::Produce => produce(&mut reader, header.version),

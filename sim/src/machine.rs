@@ -442,7 +442,7 @@ impl Machine {
                 .downcast_ref::<String>()
                 .cloned()
                 .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-            said.unwrap_or_else(|| "a panic without words".to_owned())
+            said.unwrap_or_else(|| "a panic without a message".to_owned())
         })
     }
 

@@ -62,11 +62,7 @@ pub fn kafka_jars() -> PathBuf {
 pub fn binary() -> PathBuf {
     let binary = std::env::var_os("TRIALOG_BINARY")
         .map_or_else(|| root().join("target/debug/trialog"), PathBuf::from);
-    assert!(
-        binary.exists(),
-        "no {}: cargo build",
-        binary.display()
-    );
+    assert!(binary.exists(), "no {}: cargo build", binary.display());
     binary
 }
 

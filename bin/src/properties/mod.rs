@@ -381,10 +381,10 @@ mod tests {
         let told = all.check().expect_err("refused").message;
         for want in [
             "\nserver.properties: Missing required configuration \"process.roles\"",
-            "\nserver.properties, line 2: proces.roles is no property of this release and is not used: did you mean process.roles?\n",
+            "\nserver.properties, line 2: unknown property proces.roles is ignored: did you mean process.roles?\n",
             "\nserver.properties, line 3: Invalid value \"3\" for configuration num.partitions: Not a number of type INT. Leave out the quotes",
             "\nKAFKA_CFG_NODE_ID in the environment: Invalid value one for configuration node.id",
-            "\nKAFKA_DATA_DIR in the environment: data.dir is no property",
+            "\nKAFKA_DATA_DIR in the environment: unknown property data.dir",
             "\non the command line: Invalid value y for configuration log.segment.bytes",
         ] {
             assert!(told.contains(want), "no {want} in: {told}");

@@ -210,7 +210,8 @@ impl Api {
     fn alters_too_much(&mut self, cx: &mut Cx, asked: Asked, resources: usize) -> bool {
         let too_many = resources > alter_configs::RESOURCES_MAX;
         if too_many {
-            let why = format!("it alters {resources} resources, too many even to refuse");
+            let why =
+                format!("the request alters {resources} resources, too many to fit in a response");
             let answer = Answer::Close(CloseWhy::Malformed(why));
             self.connections.finish(asked.id, answer, cx.out);
         }

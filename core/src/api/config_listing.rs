@@ -21,7 +21,7 @@ const BYTES_FREE: u64 = 1 << 20;
 const BYTES_MAX: u64 = 100_000_000;
 /// What is said instead of an answer that would be too large.
 const TOO_LARGE: &str =
-    "The answer would take more bytes than there is room for: describe fewer resources at a time.";
+    "The response would exceed the broker's memory limit. Describe fewer resources at a time.";
 /// The first version with tagged fields.
 const FLEXIBLE_SINCE: i16 = 4;
 
@@ -88,7 +88,7 @@ impl Configs {
         room: u64,
     ) -> Result<Option<Answer>, EncodeError> {
         if self.has_no_room {
-            let why = "it describes more resources than there is room for".to_owned();
+            let why = "the DescribeConfigs response would exceed the memory limit".to_owned();
             return Ok(Some(Answer::Close(CloseWhy::Malformed(why))));
         }
         let next = self.request.resources.get(self.told..).unwrap_or_default();
@@ -109,7 +109,9 @@ impl Configs {
         if bytes > BYTES_FREE && bytes > room.min(BYTES_MAX) {
             if self.refused.is_some() {
                 let many = self.request.resources.len();
-                let why = format!("it describes {many} resources, too many even to refuse");
+                let why = format!(
+                    "the request describes {many} resources, too many to fit in a response"
+                );
                 return Ok(Some(Answer::Close(CloseWhy::Malformed(why))));
             }
             (self.refused, self.told) = (Some(TOO_LARGE), 0);

@@ -253,7 +253,9 @@ impl Api {
         };
         if !again {
             self.forwards.requests.remove(&id);
-            let why = CloseWhy::Malformed("the controller could not read it".to_owned());
+            let why = CloseWhy::Malformed(
+                "the controller could not decode the forwarded request".to_owned(),
+            );
             return self.connections.finish(id, Answer::Close(why), cx.out);
         }
         if let Some(forwarded) = self.forwards.requests.get_mut(&id) {

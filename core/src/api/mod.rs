@@ -384,7 +384,7 @@ impl Api {
 
     fn unwritable(&self, cx: &mut Cx, asked: Asked, version: i16, error: &EncodeError) -> Answer {
         let message = format!(
-            "an answer to {:?} version {version} cannot be written: {error}",
+            "the response to {:?} version {version} cannot be encoded: {error}",
             asked.api
         );
         debug_assert!(false, "{message}");

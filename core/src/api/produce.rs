@@ -804,7 +804,7 @@ impl Rooms {
                 false => Ok(batch),
                 true => Err(Outcome::because(
                     ErrorCode::NOT_ENOUGH_REPLICAS,
-                    "no transaction coordinator knows of this partition: there is none",
+                    "this release does not support transactional writes",
                 )),
             });
         let (store, partitions) = (&mut self.store, &self.partitions);

@@ -114,7 +114,7 @@ fn check(level: Level, name: &str, text: &str) -> Result<(), Unfit> {
         row.parse(text).map_err(Unfit::Value)?;
     }
     if RATES.contains(&name) && !text.trim().parse::<i64>().is_ok_and(|rate| rate >= 0) {
-        let why = "Not a number of bytes a second";
+        let why = "Not a number of bytes per second";
         return Err(Unfit::Value(ConfigError::invalid(name, text, why)));
     }
     let for_one = match base {

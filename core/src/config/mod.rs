@@ -345,7 +345,7 @@ impl Config {
         }
         let names = connections::names(&self.max_connections_overrides);
         self.notes.extend(names.map(|name| {
-            format!("{OVERRIDES} names the host {name}: this release looks up no names, so that its limit has no effect; give the address")
+            format!("{OVERRIDES}: the limit for {name} has no effect, because this release does not resolve host names here; use the IP address")
         }));
         Ok(())
     }
@@ -415,7 +415,7 @@ impl Config {
         self.require_quorum(&mut require);
         self.require_available(&mut require);
         if self.int("broker.heartbeat.interval.ms") * 2 > self.int("broker.session.timeout.ms") {
-            self.notes.push("broker.heartbeat.interval.ms should be at most half of broker.session.timeout.ms: a broker that is late loses its lease".to_owned());
+            self.notes.push("broker.heartbeat.interval.ms should be at most half of broker.session.timeout.ms: otherwise one late heartbeat fences the broker".to_owned());
         }
         const FACTOR: &str = "offsets.topic.replication.factor";
         if self.is_standalone() && self.set.contains_key(FACTOR) && self.int(FACTOR) > 1 {
@@ -625,7 +625,7 @@ impl Config {
             self.list("config.providers").is_empty(),
             "config.providers",
             &|| {
-                "config.providers: this release resolves no references; write the values themselves"
+                "config.providers is not supported in this release: replace the references with their values"
                     .to_owned()
             },
         );

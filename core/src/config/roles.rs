@@ -65,7 +65,7 @@ impl Config {
             VOTERS,
             &|| {
                 format!(
-                    "process.roles=broker: {VOTERS} names node {node}, which is no controller; give the broker another node.id"
+                    "process.roles=broker: {VOTERS} lists node {node}, which is not a controller; give the broker another node.id"
                 )
             },
         );

@@ -22,10 +22,7 @@ fn a_plain_server_properties_is_accepted() {
     assert_eq!(config.advertised_listeners()[0].host, "kafka.example");
     assert_eq!(config.advertised_listeners().len(), 1);
     assert!(config.is_controller_listener("CONTROLLER"));
-    assert_eq!(
-        config.notes(),
-        ["my.own is no property of this release and is not used"]
-    );
+    assert_eq!(config.notes(), ["unknown property my.own is ignored"]);
     assert_eq!(
         LogConfig::resolve(&config, &BTreeMap::new()).retention_ms,
         3_600_000
@@ -101,7 +98,7 @@ fn what_may_not_be_is_named() {
             &[("advertised.listeners", "PLAINTEXT://0.0.0.0:1")],
             "cannot use the nonroutable meta-address 0.0.0.0",
         ),
-        (&[("process.roles", "broker")], "which is no controller"),
+        (&[("process.roles", "broker")], "which is not a controller"),
         (
             &[("process.roles", "controller")],
             "the node serves no clients",
@@ -320,7 +317,7 @@ fn what_a_broker_cannot_become_is_refused() {
         (
             Level::AllBrokers,
             &[("leader.replication.throttled.rate", "-5")],
-            "Invalid value -5 for configuration leader.replication.throttled.rate: Not a number of bytes a second",
+            "Invalid value -5 for configuration leader.replication.throttled.rate: Not a number of bytes per second",
         ),
         (
             Level::AllBrokers,
@@ -386,7 +383,7 @@ fn what_a_broker_cannot_become_is_refused() {
         (
             Level::AllBrokers,
             &[("config.providers", "file")],
-            "config.providers: this release resolves no references; write the values themselves",
+            "config.providers is not supported in this release: replace the references with their values",
         ),
     ];
     let file = Config::single(1, &["/data"], &[]).expect("valid");

@@ -6,27 +6,27 @@ use super::table;
 
 /// Properties of earlier releases of Kafka, and what they became.
 const FORMER: &[(&str, &str)] = &[
-    ("advertised.host.name", "write advertised.listeners"),
-    ("advertised.port", "write advertised.listeners"),
-    ("broker.id.generation.enable", "write node.id"),
+    ("advertised.host.name", "use advertised.listeners"),
+    ("advertised.port", "use advertised.listeners"),
+    ("broker.id.generation.enable", "use node.id"),
     (
         "control.plane.listener.name",
-        "write controller.listener.names",
+        "use controller.listener.names",
     ),
-    ("host.name", "write listeners"),
+    ("host.name", "use listeners"),
     (
         "inter.broker.protocol.version",
-        "the feature metadata.version has replaced it, which `format` sets",
+        "replaced by the feature metadata.version, which `trialog format` sets",
     ),
     (
         "log.message.format.version",
-        "there is one format of messages left",
+        "new records always use message format v2",
     ),
     (
         "log.message.timestamp.difference.max.ms",
-        "write log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
+        "use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms",
     ),
-    ("port", "write listeners"),
+    ("port", "use listeners"),
 ];
 /// So many letters wrong are a slip where the name is long enough.
 const SLIPS_MAX: usize = 2;
@@ -34,7 +34,7 @@ const SLIPS_MAX: usize = 2;
 /// What to tell of `name`, which is no broker property of this release.
 #[must_use]
 pub fn tell(name: &str) -> String {
-    let told = format!("{name} is no property of this release and is not used");
+    let told = format!("unknown property {name} is ignored");
     match meant(name) {
         Some(meant) => format!("{told}: {meant}"),
         None => told,
@@ -43,7 +43,7 @@ pub fn tell(name: &str) -> String {
 
 fn meant(name: &str) -> Option<String> {
     if name.starts_with("zookeeper.") {
-        return Some("Kafka has no ZooKeeper any more".to_owned());
+        return Some("ZooKeeper is not supported".to_owned());
     }
     if let Some((_, became)) = FORMER.iter().find(|(former, _)| *former == name) {
         return Some((*became).to_owned());
@@ -53,7 +53,9 @@ fn meant(name: &str) -> Option<String> {
         && let Some(default) = table::TOPIC[at].fallbacks.first()
     {
         let default = default.name;
-        return Some(format!("it is a topic's; {default} is for all topics"));
+        return Some(format!(
+            "this is a topic property; the broker-wide default is {default}"
+        ));
     }
     let near = nearest(name)?;
     Some(format!("did you mean {near}?"))
@@ -109,16 +111,13 @@ mod tests {
             ("log.retention.hour", "did you mean log.retention.hours?"),
             (
                 "retention.ms",
-                "it is a topic's; log.retention.ms is for all topics",
+                "this is a topic property; the broker-wide default is log.retention.ms",
             ),
-            ("port", "write listeners"),
-            (
-                "zookeeper.session.timeout.ms",
-                "Kafka has no ZooKeeper any more",
-            ),
+            ("port", "use listeners"),
+            ("zookeeper.session.timeout.ms", "ZooKeeper is not supported"),
         ] {
             let told = tell(name);
-            assert!(told.ends_with(&format!("not used: {want}")), "{told}");
+            assert!(told.ends_with(&format!("is ignored: {want}")), "{told}");
         }
         for other in ["my.own", "id", "confluent.support.metrics.enable"] {
             assert_eq!(meant(other), None);

@@ -261,7 +261,7 @@ impl Controller {
         if self.image.metadata_version() > 0 {
             refuse_missing(
                 &self.image,
-                "Start it with a release that does, and downgrade them there: kafka-features.sh downgrade",
+                "Start the cluster with a release that supports them, and run: kafka-features.sh downgrade",
             )?;
             return Ok(records);
         }

@@ -221,7 +221,7 @@ impl<M: Machine> Coordinator<M> {
         shard.load = Some(Load::Failed);
         self.timers.set(index, cx.now.mono + TRY_AGAIN);
         let message = format!(
-            "{}-{index} cannot be loaded, and its coordinator serves nobody until it can: {why}",
+            "cannot load {}-{index}, so its groups are unavailable until a retry succeeds: {why}",
             self.topic
         );
         note(cx, message);

@@ -253,14 +253,14 @@ pub(super) fn decode_meta_properties(file: &[u8]) -> Result<MetaProperties, Stri
                 meta.node_id = Some(
                     value
                         .parse()
-                        .map_err(|_| format!("the node id '{value}' is no number"))?,
+                        .map_err(|_| format!("node.id '{value}' is not a number"))?,
                 );
             }
             "directory.id" => {
                 meta.directory_id = Some(
                     value
                         .parse()
-                        .map_err(|_| format!("the directory id '{value}' is no id"))?,
+                        .map_err(|_| format!("directory.id '{value}' is not a valid id"))?,
                 );
             }
             _ => {}
@@ -269,7 +269,7 @@ pub(super) fn decode_meta_properties(file: &[u8]) -> Result<MetaProperties, Stri
     match version.as_deref() {
         Some("0" | "1") => Ok(meta),
         Some(other) => Err(format!("its version '{other}' is unknown")),
-        None => Err("it names no version".to_owned()),
+        None => Err("it has no version".to_owned()),
     }
 }
 

@@ -403,7 +403,7 @@ impl LogStore {
             return;
         }
         if let Err(error) = result {
-            self.fence(cx, dir, format!("a sync: {error}"));
+            self.fence(cx, dir, format!("fsync: {error}"));
             return;
         }
         let directory = &mut self.dirs[dir];

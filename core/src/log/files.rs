@@ -84,7 +84,7 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FileError::Disk(error) => error.fmt(f),
-            FileError::TooLarge(len) => write!(f, "{len} bytes are too many"),
+            FileError::TooLarge(len) => write!(f, "the file is too large ({len} bytes)"),
         }
     }
 }

@@ -149,18 +149,21 @@ impl fmt::Display for AppendError {
                 last,
             } => write!(
                 f,
-                "out of order sequence number of producer {producer}: {sequence} came, the last one in the log is {last}"
+                "out of order sequence number for producer {producer}: received {sequence}, the last one in the log is {last}"
             ),
             AppendError::InvalidTxnState(producer) => write!(
                 f,
-                "producer {producer} has a transaction under way and must write within it"
+                "producer {producer} has an open transaction and must write within it"
             ),
             AppendError::CoordinatorFenced { epoch, current } => write!(
                 f,
                 "the coordinator's epoch {epoch} is below the last seen epoch {current}"
             ),
             AppendError::TooLarge { size, limit } => {
-                write!(f, "the batch has {size} bytes; a segment takes {limit}")
+                write!(
+                    f,
+                    "the batch has {size} bytes; segment.bytes allows {limit}"
+                )
             }
         }
     }

@@ -40,7 +40,7 @@ impl LogStore {
         });
         self.notices.push_back(Notice::Offline(id, message));
         if is_metadata {
-            let message = "the metadata log is offline: the node cannot go on".to_owned();
+            let message = "the metadata log is offline, so the node must stop".to_owned();
             self.notices.push_back(Notice::Fatal(message));
         } else if let Some(live) = opening {
             self.read_through(live);

@@ -40,7 +40,7 @@ impl LogStore {
         if log.start > end {
             let start = log.start;
             let message = format!(
-                "{path} ends at offset {end}, below its start {start}: files were lost. Restore the directory from a copy, or move it away and restart"
+                "{path} ends at offset {end}, below its log start offset {start}: files were lost. Restore the directory from a backup, or move it away and restart"
             );
             return self.take_offline(cx, id, message);
         }

@@ -249,7 +249,7 @@ impl LogStore {
             Err(DiskError::Full) if phase == Phase::WritingAgain => DiskDone::Written,
             Err(error) => {
                 let message = format!(
-                    "{}: {error} while it was opened. {} and restart the node",
+                    "cannot open {}: {error}. {} and restart the node",
                     self.log_path(id),
                     error.remedy()
                 );
@@ -475,7 +475,7 @@ impl LogStore {
             (TRUNCATION, Some(content)) => {
                 let Some(noted) = truncation::decode(content) else {
                     let message = format!(
-                        "{}/{TRUNCATION} is damaged, so that it is unknown whether the log is to be truncated. Restore the directory from a copy, or move it away and restart",
+                        "{}/{TRUNCATION} is damaged, so a pending truncation cannot be completed. Restore the directory from a backup, or move it away and restart",
                         self.log_path(id)
                     );
                     return self.take_offline(cx, id, message);
@@ -686,7 +686,7 @@ impl LogStore {
                 self.with_opening(id, |opening| opening.lost_snapshot = true);
                 let file = file_name(offset, ".snapshot");
                 let message = format!(
-                    "{path}/{file} is damaged or too large: an earlier one is used, and the batches behind it"
+                    "producer snapshot {path}/{file} is damaged or too large: rebuilding producer state from an earlier snapshot and the log"
                 );
                 self.note(cx, Level::Warn, message);
                 let op = DiskOp::Unlink {

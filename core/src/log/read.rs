@@ -513,13 +513,18 @@ impl LogStore {
         if let (Some(offset), Some(first)) = (led_by, batches.first())
             && first.base > offset
         {
-            return self.damaged_read(cx, id, position, "it is not where its index says");
+            return self.damaged_read(
+                cx,
+                id,
+                position,
+                "the batch is not at the position in the index",
+            );
         }
         if let Some(log) = self.log(log_id)
             && let Some(at) = misplaced(log, segment, &scanned)
         {
             let at = position + u64::from(at);
-            return self.damaged_read(cx, id, at, "it is not where its offset says");
+            return self.damaged_read(cx, id, at, "the batch does not have the expected offset");
         }
         if want == Want::Rebuild
             && let Err((at, what)) = self.note_rebuilt(cx, (log_id, segment), position, &scanned)
@@ -590,10 +595,10 @@ impl LogStore {
             store.damaged_read(cx, id, next_position, what);
         };
         match scanned.rest {
-            _ if bad => damaged(self, cx, "a checksum does not hold"),
-            ScanRest::Damage { .. } => damaged(self, cx, "there is no batch where one must be"),
+            _ if bad => damaged(self, cx, "CRC mismatch"),
+            ScanRest::Damage { .. } => damaged(self, cx, "expected the start of a batch"),
             ScanRest::Short { need, .. } if need > u64::from(BATCH_MAX) => {
-                damaged(self, cx, "a batch has an impossible length");
+                damaged(self, cx, "invalid batch length");
             }
             ScanRest::Short { .. } | ScanRest::Nothing if cut_off => {
                 damaged(self, cx, "the file is shorter than it was");

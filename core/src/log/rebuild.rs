@@ -46,7 +46,7 @@ impl LogStore {
 
     fn warn_of_index(&self, cx: &mut Cx<'_>, log: LogId, segment: Offset) {
         let message = format!(
-            "{}/{}: its indexes are missing or wrong, and are rebuilt from it",
+            "{}/{}: the indexes are missing or wrong, and are rebuilt from the segment",
             self.log_path(log),
             file_name(segment, ".log")
         );
@@ -107,13 +107,13 @@ impl LogStore {
             let at = position + u64::from(*at);
             let place = u32::try_from(at).unwrap_or(u32::MAX);
             if !crc_holds {
-                return Err((at, "a checksum does not hold"));
+                return Err((at, "CRC mismatch"));
             }
             let fits = header.base_offset >= rebuild.expected
                 && header.next_offset() <= end
                 && relative(key.1, header.last_offset()).is_some();
             if !fits {
-                return Err((at, "a batch has offsets that cannot be there"));
+                return Err((at, "a batch has invalid offsets"));
             }
             rebuild.made.note(header, place, interval, cx.mutants);
             rebuild.expected = header.next_offset();
@@ -222,7 +222,7 @@ impl LogStore {
             (None, Want::Time { .. } | Want::Index | Want::Rebuild) => base,
         };
         let message = format!(
-            "{}/{} is damaged at byte {position}, at or after offset {offset}: {what}. The partition is offline, so that nothing is skipped silently. Check the disk, restore the directory from a copy and restart the node; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the records of this segment, move the directory away and create the topic anew",
+            "{}/{} is damaged at byte {position}, at or after offset {offset}: {what}. Check the disk. If another broker leads the partition, move the directory away and restart to replicate it again. Otherwise restore it from a backup and restart, or discard the records: move it away and recreate the topic",
             self.log_path(log_id),
             file_name(base, ".log"),
         );

@@ -470,7 +470,7 @@ impl LogStore {
             };
             let file = file_name(scan.task.base, ".log");
             let message = format!(
-                "{path}/{file} is damaged at byte {position}, offset {offset}, although {promise}: records were lost on the disk. Restore the directory from a copy; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the records from offset {offset} on, move the directory away and create the topic anew"
+                "{path}/{file} is damaged at byte {position}, offset {offset}, although {promise}: records were lost on the disk. If another broker leads the partition, move the directory away and restart to replicate it again. Otherwise restore it from a backup, or discard the records: move it away and recreate the topic"
             );
             return self.take_offline(cx, id, message);
         }
@@ -488,7 +488,7 @@ impl LogStore {
         let file = file_name(scan.task.base, ".log");
         cx.out.mark(Mark::RotDetected);
         let message = format!(
-            "{path}/{file} has a message of an old format at byte {position} whose checksum holds, but whose offset {offset} cannot follow what is before it, which ends at {expected}. Nothing was cut. Restore the directory from a copy; or move it away and create the topic anew"
+            "{path}/{file} has a v0 or v1 message at byte {position} with a valid CRC, but its offset {offset} cannot follow the preceding records, which end at {expected}. Nothing was truncated. Restore the directory from a backup, or move it away and recreate the topic"
         );
         self.take_offline(cx, id, message);
     }
@@ -554,7 +554,7 @@ impl LogStore {
             .unwrap_or_default();
         cx.out.mark(Mark::RotDetected);
         let message = format!(
-            "{path} ends at offset {end}, although everything below offset {floor} had been synced: files were lost or replaced. Restore the directory from a copy; if another broker leads the partition, move the directory away and restart, and this broker copies it again; or, to give up the missing records, move the directory away and create the topic anew"
+            "{path} ends at offset {end}, although everything below offset {floor} had been synced: files were lost or replaced. If another broker leads the partition, move the directory away and restart to replicate it again. Otherwise restore it from a backup, or discard the records: move it away and recreate the topic"
         );
         self.take_offline(cx, id, message);
     }

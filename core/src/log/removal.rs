@@ -97,7 +97,7 @@ impl LogStore {
         segment.creating = None;
         log.segments.push(segment);
         if Name::new(log.name()).is_none() {
-            let message = format!("'{}' is no possible name of a directory", log.name());
+            let message = format!("'{}' is not a valid directory name", log.name());
             self.take_offline(cx, id, message);
             return id;
         }
@@ -247,7 +247,7 @@ impl LogStore {
         if let Some(log) = self.log(id) {
             let aside = removed_name(cx, id, log);
             let message = format!(
-                "{path} belongs to no topic of the metadata: it is set aside as {aside}. If its topic was deleted, remove that directory. If not, the metadata log is not the one that it was made with: stop, bring that one back, and give the directory its name again"
+                "{path} belongs to no topic in the metadata and is renamed to {aside}. If its topic was deleted, remove that directory. Otherwise the node has the wrong metadata log: stop it, restore the right one, and rename the directory back"
             );
             self.note(cx, Level::Warn, message);
         }
@@ -265,7 +265,7 @@ impl LogStore {
         }
         self.by_topic.insert((topic_id, partition), id);
         let message = format!(
-            "{path}/partition.metadata is damaged: it has the topic id {told}, and the metadata {topic_id}. The partition is offline, so that nothing is skipped silently. Correct the id in the file, check the disk, and restart"
+            "{path}/partition.metadata is damaged: it has the topic id {told}, but the metadata has {topic_id}. Correct the id in the file, check the disk, and restart"
         );
         self.take_offline(cx, id, message);
     }
@@ -435,7 +435,7 @@ impl LogStore {
         if let Some(error) = removal.failed {
             let opened = removal.phase != Phase::Opening;
             let message = format!(
-                "{}/{} could not be removed: {error}. It is tried again at the next start",
+                "{}/{} could not be removed: {error}. The next start retries",
                 self.dirs[dir].path, removal.name
             );
             self.removals.remove(&id);

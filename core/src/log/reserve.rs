@@ -102,7 +102,7 @@ impl LogStore {
         if directory.reserve.full.take().is_some() {
             // The next full disk begins its own.
             self.timers.retain(|(_, timer)| *timer != Timer::Room(dir));
-            let message = format!("{} has room again: appends are taken", directory.path);
+            let message = format!("{} has free space again and accepts writes", directory.path);
             self.note(cx, Level::Info, message);
             self.try_again(cx, dir);
         }
@@ -142,11 +142,11 @@ impl LogStore {
         if self.dirs[dir].reserve.full.is_none() {
             let message = match lack {
                 DiskError::TooManyOpen => format!(
-                    "{path}: {lack}, and nothing is appended until one can be opened. {}",
+                    "{path}: {lack}; writes are rejected until a file can be opened. {}",
                     lack.remedy()
                 ),
                 _ => format!(
-                    "{path} is full: it can be read, but nothing is appended until there is room. Free some on its device, or lower the retention of its topics"
+                    "{path} is full: writes are rejected, reads continue. Free some disk space, or lower the retention of its topics"
                 ),
             };
             self.dirs[dir].reserve.full = Some(message.clone());

@@ -220,7 +220,7 @@ impl LogStore {
             // Its files are being closed: whoever writes to them would take the directory for failed.
             State::Closed => {
                 return Err(ReadError::Offline(
-                    "the log is closed: the broker stops".to_owned(),
+                    "the log is closed: the broker is shutting down".to_owned(),
                 ));
             }
             State::Creating(_) | State::Opening(_) | State::Online | State::Deleting => {}

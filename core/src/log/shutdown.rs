@@ -220,7 +220,7 @@ impl LogStore {
     /// There was no room for what a stop writes: the directory gets no marker.
     pub(super) fn leave_unclosed(&mut self, cx: &mut Cx<'_>, dir: usize) {
         let message = format!(
-            "{}: it could not be closed cleanly, and is recovered at the next start",
+            "{} could not be closed cleanly, and is recovered at the next start",
             self.shortage(dir)
         );
         if !std::mem::replace(&mut self.dirs[dir].unclosed, true) {

@@ -124,7 +124,7 @@ impl LogStore {
             start.logs.insert(text.to_owned());
         } else {
             let message = format!(
-                "{}/{text} is no directory of a partition: it is left alone",
+                "ignoring {}/{text}: not a partition directory",
                 directory.path
             );
             self.note(cx, Level::Warn, message);
@@ -247,11 +247,11 @@ impl LogStore {
     fn checkpoint_damaged(&self, cx: &mut Cx<'_>, dir: usize, kind: CheckpointKind) {
         let (path, file) = (&self.dirs[dir].path, checkpoint_name(kind));
         let effect = match kind {
-            CheckpointKind::RecoveryPoints => "the logs are read from their beginning",
+            CheckpointKind::RecoveryPoints => "the logs are recovered from their first segment",
             CheckpointKind::StartOffsets => {
                 "each log starts at its first segment, so deleted records in that segment can be read again"
             }
-            CheckpointKind::HighWatermarks => "the broker learns the high watermarks anew",
+            CheckpointKind::HighWatermarks => "the broker recomputes the high watermarks",
         };
         let message = format!("{path}/{file} is damaged: {effect}");
         self.note(cx, Level::Warn, message);
@@ -282,15 +282,15 @@ impl LogStore {
             .map_err(|why| format!("{path}/meta.properties cannot be used: {why}"))?;
         if let Some(node) = meta.node_id.filter(|node| *node != self.config.node_id.0) {
             return Err(format!(
-                "{path}/meta.properties belongs to node {node}, this is node {}: set node.id or log.dirs right",
+                "{path}/meta.properties belongs to node {node}, this is node {}: correct node.id or log.dirs",
                 self.config.node_id
             ));
         }
         match (&self.cluster_id, meta.cluster_id) {
-            (_, None) => return Err(format!("{path}/meta.properties names no cluster.id")),
+            (_, None) => return Err(format!("{path}/meta.properties has no cluster.id")),
             (Some(ours), Some(theirs)) if *ours != theirs => {
                 return Err(format!(
-                    "{path}/meta.properties belongs to cluster {theirs}, not to {ours}: the directory is another cluster's"
+                    "{path}/meta.properties belongs to cluster {theirs}, not to {ours}: remove the directory from log.dirs"
                 ));
             }
             (_, Some(id)) => self.cluster_id = Some(id),
@@ -408,7 +408,7 @@ impl LogStore {
         if dir == self.config.metadata_dir {
             let path = &self.dirs[dir].path;
             let message = format!(
-                "log directory {path} holds the metadata log and failed: the node cannot go on. Check the disk and restart"
+                "log directory {path} holds the metadata log and failed, so the node must stop. Check the disk and restart"
             );
             return self.fatal(message);
         }
@@ -437,7 +437,7 @@ impl LogStore {
             let found = start.is_some_and(|start| start.logs.remove(METADATA_LOG));
             if found && at != dir {
                 return self.fatal(format!(
-                    "log directory {} holds the metadata log, but it is looked for in {}: set metadata.log.dir={} (or, if that log is of no use any more, move its directory {METADATA_LOG} away) and restart",
+                    "log directory {} holds the metadata log, but the configuration expects it in {}: set metadata.log.dir={} (or, if that log is obsolete, move its directory {METADATA_LOG} away) and restart",
                     self.dirs[at].path, self.dirs[dir].path, self.dirs[at].path
                 ));
             }

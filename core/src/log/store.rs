@@ -465,7 +465,7 @@ impl LogStore {
             _ if self.shutdown.is_some() => {}
             // Nobody could read it back.
             _ if content.len() as u64 > self.config.file_max => {
-                let message = format!("{} bytes of {name} are too many", content.len());
+                let message = format!("cannot read {} bytes of {name}: too large", content.len());
                 self.notices
                     .push_back(Notice::FileReplaced(read, Err(message)));
             }

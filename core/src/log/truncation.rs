@@ -205,7 +205,10 @@ impl LogStore {
         self.cutting += 1;
         let message = match cut {
             Cut::To(to) => format!("{} is truncated to offset {to}", self.log_path(id)),
-            Cut::All(to) => format!("{} is emptied to begin at offset {to}", self.log_path(id)),
+            Cut::All(to) => format!(
+                "{} is truncated fully and starts at offset {to}",
+                self.log_path(id)
+            ),
         };
         self.note(cx, Level::Info, message);
         self.forget_unsynced(id);

@@ -369,7 +369,7 @@ impl Image {
     fn create_topic(&mut self, topic: Topic, delta: &mut Delta) -> Result<(), ReplayError> {
         if self.topics.id(&topic.name).is_some() {
             return Err(broken(format!(
-                "a record creates topic {}, which is there already",
+                "a record creates topic {}, which already exists",
                 topic.name
             )));
         }

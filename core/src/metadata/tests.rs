@@ -215,7 +215,7 @@ fn records_that_cannot_follow_are_refused() {
             ],
             "does not exist",
         ),
-        (twice, "which is there already"),
+        (twice, "which already exists"),
         (vec![fence.into()], "not registered"),
         (vec![EndTransactionRecord::default().into()], "never began"),
         (
@@ -225,7 +225,7 @@ fn records_that_cannot_follow_are_refused() {
                 topic("foo", Uuid([8; 16])),
                 EndTransactionRecord::default().into(),
             ],
-            "which is there already",
+            "which already exists",
         ),
         (
             vec![

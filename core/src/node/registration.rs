@@ -22,7 +22,7 @@ impl Node {
             self.life.turn_to(cx, controller);
         }
         if let Some(code) = self.life.take_replies(cx.now.mono) {
-            let message = format!("the controller does not take this broker: {code:?}");
+            let message = format!("the controller rejected this broker's registration: {code:?}");
             note(cx, Level::Error, message);
         }
         if !self.knows_controller() {
@@ -127,7 +127,7 @@ impl Node {
                 cx.out.mark(Mark::NothingLost);
             } else if known.is_some() {
                 cx.out.mark(Mark::MayHaveLost);
-                let message = "This start cannot prove that the broker still has everything that it had: where others were in sync, it leads only after it has copied what it lacks.";
+                let message = "This broker cannot verify that it kept all its synced data. It must catch up before it leads partitions that have other in-sync replicas.";
                 note(cx, Level::Info, message.to_owned());
             }
             let since = known.filter(|_| is_whole).map(|known| known.incarnation_id);

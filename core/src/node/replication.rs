@@ -245,7 +245,7 @@ impl Node {
                     || is_other && cx.mutants.has(Mutant::SettleAtAnyRefusal)
                 {
                     let message = format!(
-                        "the controller does not take the in-sync replicas of {}-{index}: {code:?}",
+                        "the controller rejected the ISR change for {}-{index}: {code:?}",
                         partition.topic
                     );
                     note(cx, Level::Info, message);

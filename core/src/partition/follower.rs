@@ -627,7 +627,7 @@ impl Followers {
             cx.out.event(crate::event::Event::Note {
                 level: crate::event::Level::Warn,
                 message: format!(
-                    "what broker {} sent as the leader of {}-{} was not taken: {why}",
+                    "rejected the fetch response from broker {}, the leader of {}-{}: {why}",
                     copy.leader, copy.topic_id, copy.index
                 ),
             });
@@ -766,7 +766,7 @@ fn append(
     let is_later = header.leader_epoch > check.epoch && !cx.mutants.has(Mutant::TakeLaterEpoch);
     if header.base_offset < end || is_later {
         return Err(format!(
-            "a batch at offset {} of epoch {} where offset {end} comes next, in epoch {}",
+            "received a batch at offset {} in epoch {}, expected offset {end} in epoch {}",
             header.base_offset, header.leader_epoch, check.epoch
         ));
     }

@@ -324,9 +324,8 @@ impl Replicas {
                 let dir = directory.and_then(|directory| store.directory_of(directory));
                 match directory {
                     Some(id) if dir.is_none() => {
-                        let place = format!(
-                            "lies in the log directory {id}, which is not among this node's"
-                        );
+                        let place =
+                            format!("is assigned to log directory {id}, which is not in log.dirs");
                         return lost(cx, &topic.name, index, &place);
                     }
                     None if store.unknown_directory() => {
@@ -334,7 +333,7 @@ impl Replicas {
                             cx,
                             &topic.name,
                             index,
-                            "may lie in the log directory that failed at the start",
+                            "may be in the log directory that failed at startup",
                         );
                     }
                     _ => {}
@@ -451,7 +450,7 @@ fn kept_whole(cx: &mut Cx, topic: &Str) {
         return;
     }
     let message = format!(
-        "topic {topic} has cleanup.policy=compact, but this release compacts nothing: every record is kept, old values of a key too. Watch its size; with compact,delete its retention still holds"
+        "topic {topic} has cleanup.policy=compact, but this release does not compact it: every record is kept. Watch its size; with compact,delete, retention still applies"
     );
     cx.out.event(Event::Note {
         level: Level::Warn,
@@ -462,8 +461,7 @@ fn kept_whole(cx: &mut Cx, topic: &Str) {
 /// A replica whose log directory is not here is not replaced by an empty one: it may come back.
 fn lost(cx: &mut Cx, topic: &Str, index: PartitionIndex, place: &str) {
     let log = format!("{topic}-{index}");
-    let message =
-        format!("{log} {place}. Bring the directory back and restart, or delete the topic");
+    let message = format!("{log} {place}. Restore the directory and restart, or delete the topic");
     cx.out.event(Event::PartitionOffline { log, message });
 }
 

@@ -161,10 +161,10 @@ impl CheckpointReader {
             return if self.ended {
                 Ok(None)
             } else {
-                Err("it has no footer: it was not written to its end".to_owned())
+                Err("it is incomplete: it has no footer".to_owned())
             };
         };
-        let view = view.map_err(|error| format!("it holds bytes that are no batch: {error:?}"))?;
+        let view = view.map_err(|error| format!("it contains an invalid batch: {error:?}"))?;
         if batch::checksum(&view.bytes) != view.header.crc {
             return Err(format!(
                 "the checksum of the batch at offset {} is wrong",
@@ -174,7 +174,7 @@ impl CheckpointReader {
         // Offsets precede what the checksum covers.
         if view.header.base_offset != self.next {
             return Err(format!(
-                "offset {} follows where {} should",
+                "found offset {}, expected {}",
                 view.header.base_offset, self.next
             ));
         }

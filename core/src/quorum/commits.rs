@@ -60,7 +60,7 @@ impl Quorum {
             Ok(batches) if !batches.is_empty() => batches,
             Ok(_) => {
                 let at = self.handed;
-                return self.fail(format!("the metadata log holds nothing at offset {at}"));
+                return self.fail(format!("the metadata log has no record at offset {at}"));
             }
             Err(message) => return self.fail(message),
         };

@@ -123,7 +123,7 @@ impl Quorum {
         if !whole {
             super::note(
                 cx,
-                "a snapshot of the metadata came damaged from the leader; it is fetched again"
+                "the metadata snapshot from the active controller is damaged; fetching it again"
                     .to_owned(),
             );
             self.copying = None;

@@ -264,7 +264,7 @@ impl Quorum {
             }
             super::note(
                 cx,
-                format!("what the leader of the metadata log sent was not taken: {why}"),
+                format!("rejected the metadata fetch response from the active controller: {why}"),
             );
             return;
         }
@@ -303,11 +303,11 @@ impl Quorum {
         };
         let bytes = records.to_bytes();
         for view in batch::batches(&bytes) {
-            let view = view.map_err(|error| format!("it is no batch: {error:?}"))?;
+            let view = view.map_err(|error| format!("invalid batch: {error:?}"))?;
             let header = view.header;
             if header.base_offset != self.next || header.leader_epoch > self.state.epoch {
                 return Err(format!(
-                    "a batch at offset {} of epoch {} where offset {} comes next",
+                    "received a batch at offset {} in epoch {}, expected offset {}",
                     header.base_offset, header.leader_epoch, self.next
                 ));
             }
@@ -336,7 +336,7 @@ impl Quorum {
         let same = Offset(theirs.end_offset).min(own.max(Offset(0)));
         if same < self.high_watermark || same >= self.next {
             let (leader, end) = (self.leader().unwrap_or(NodeId::NONE), self.high_watermark);
-            return self.fail(format!("controller {leader} leads without records that were committed up to offset {end}: its disk, or this one, was replaced by an older copy. Stop all controllers, and give each the copy of __cluster_metadata-0 that goes furthest"));
+            return self.fail(format!("active controller {leader} lacks records that were committed up to offset {end}: its disk, or this node's, was replaced by an older copy. Stop all controllers, and give each the __cluster_metadata-0 with the highest end offset"));
         }
         if cx.mutants.has(Mutant::KeepDivergingTail) {
             return;

@@ -144,7 +144,7 @@ impl Quorum {
             .count();
         if heard + 1 < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
             cx.out.mark(Mark::ControllerResigned);
-            super::note(cx, "This node is no more the active controller: most other controllers have not asked it for so long that they may follow another.".to_owned());
+            super::note(cx, "This node resigned as the active controller: a majority of voters has not fetched from it in time. Check the other controllers and the network.".to_owned());
             return self.unattached(cx);
         }
         let silent = leading.voters.iter();

@@ -457,7 +457,7 @@ impl Quorum {
             }
             Notice::AppendsLost(log, from, message) => self.on_lost(
                 *log,
-                &format!("what was appended from offset {from} on is lost: {message}"),
+                &format!("the records appended from offset {from} on are lost: {message}"),
             ),
             Notice::Offline(log, message) => self.on_lost(*log, message),
             _ => false,
@@ -630,7 +630,7 @@ impl Quorum {
             let text = String::from_utf8_lossy(bytes);
             self.blank = false;
             self.state = QuorumState::parse(&text).map_err(|why| {
-                format!("quorum-state is damaged: {why}. It says which epochs this voter has taken part in; restore it from a copy of the directory")
+                format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
             })?;
         }
         self.find_snapshot(cx, store)
@@ -699,7 +699,7 @@ impl Quorum {
                 let batches = records::decode(&bytes)?;
                 if !progress {
                     return Err(format!(
-                        "the metadata log holds nothing at offset {}",
+                        "the metadata log has no record at offset {}",
                         self.next
                     ));
                 }
@@ -794,7 +794,7 @@ impl Quorum {
                 Ok(())
             }
             [only] if only.voter_id == me.0 => Err(format!(
-                "the voter of node {me} is the log directory {}, this one is {}: a directory that was lost has no vote. Bring the old one back, or format a new cluster",
+                "the voter of node {me} has directory id {}, but this log directory has {}, so it cannot vote. Restore the original directory, or format a new cluster",
                 only.voter_directory_id, self.directory_id
             )),
             _ => {
@@ -803,7 +803,7 @@ impl Quorum {
                     .map(|voter| voter.voter_id.to_string())
                     .collect();
                 Err(format!(
-                    "the voters of the quorum are [{}]: this release runs a quorum of one, which must be node {me}",
+                    "the voters of the quorum are [{}]: this release supports a dynamic quorum of one voter only, which must be node {me}",
                     ids.join(", ")
                 ))
             }

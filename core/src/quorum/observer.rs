@@ -82,7 +82,7 @@ impl Quorum {
                     "has another cluster id: correct controller.quorum.voters, or format an empty log directory with the id of that cluster"
                 }
                 false => {
-                    "does not answer. The broker keeps asking until it finds the active controller"
+                    "does not respond. The broker retries until it finds the active controller"
                 }
             };
             super::note(cx, format!("Controller {voter} at {host}:{port} {why}."));

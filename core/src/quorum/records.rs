@@ -105,7 +105,7 @@ pub fn decode(block: &Bytes) -> Result<Vec<Batch>, String> {
     batch::batches(block)
         .map(|view| {
             let view = view.map_err(|error| {
-                format!("the metadata log holds bytes that are no batch: {error:?}")
+                format!("the metadata log contains an invalid batch: {error:?}")
             })?;
             decode_batch(&view).map_err(|why| {
                 format!(
@@ -126,7 +126,7 @@ fn decode_batch(view: &BatchView) -> Result<Batch, String> {
     let mut records = Vec::new();
     let mut controls = Vec::new();
     while !left.is_empty() {
-        let (key, value, size) = key_and_value(&left).ok_or("a record is cut off")?;
+        let (key, value, size) = key_and_value(&left).ok_or("a record is truncated")?;
         if header.is_control() {
             controls.push(Control::decode(
                 key.unwrap_or_default(),

@@ -231,7 +231,7 @@ impl Quorum {
                 Ok(())
             }
             Some(id) if id.end > end => Err(format!(
-                "the newest snapshot of the metadata ends at offset {}, the metadata log at {end}: restore the log from a copy of the directory",
+                "the newest snapshot of the metadata ends at offset {}, the metadata log at {end}: restore the log from a backup",
                 id.end
             )),
             Some(id) => {
@@ -239,7 +239,7 @@ impl Quorum {
                 Ok(())
             }
             None if start > Offset(0) => Err(format!(
-                "the metadata log begins at offset {start}, and no snapshot holds what came before: restore the directory from a copy"
+                "the metadata log begins at offset {start}, and no snapshot covers the earlier offsets: restore the directory from a backup"
             )),
             None => self.read_bootstrap(cx, store),
         }
@@ -286,14 +286,14 @@ impl Quorum {
     ) -> Result<(), String> {
         let log = self.log.ok_or("the metadata log is not open")?;
         let newest = self.snapshots.taken.last();
-        let id = newest.ok_or("no snapshot was asked for")?.id;
+        let id = newest.ok_or("no snapshot was requested")?.id;
         let name = id.file_name();
         let bytes = readable(&name, file)?
             .ok_or_else(|| format!("{name} is gone since the directory was listed"))?;
         let (start, _) = store.bounds(log);
         if start > id.end {
             return Err(format!(
-                "the metadata log begins at offset {start}, after the end of {name}: restore the directory from a copy"
+                "the metadata log begins at offset {start}, after the end of {name}: restore the directory from a backup"
             ));
         }
         self.snapshots.reading = Some((id, Box::new(CheckpointReader::new(bytes.clone()))));
@@ -346,7 +346,7 @@ impl Quorum {
                 }
             }
             Err(why) => self.fail(format!(
-                "{} is damaged: {why}. Restore it from a copy of the directory",
+                "{} is damaged: {why}. Restore it from a backup",
                 id.file_name()
             )),
         }

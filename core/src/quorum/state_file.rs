@@ -49,7 +49,7 @@ impl QuorumState {
     /// It is no such file, or of a version that is unknown here.
     pub fn parse(text: &str) -> Result<QuorumState, String> {
         let fields =
-            fields(text.lines().next().unwrap_or_default()).ok_or("it is no JSON object")?;
+            fields(text.lines().next().unwrap_or_default()).ok_or("it is not a JSON object")?;
         let find = |name: &str| {
             fields
                 .iter()
@@ -60,7 +60,7 @@ impl QuorumState {
             let value = find(name).ok_or_else(|| format!("it has no {name}"))?;
             value
                 .parse::<i32>()
-                .map_err(|_| format!("{name} is {value}, which is no number"))
+                .map_err(|_| format!("{name} is {value}, which is not a number"))
         };
         let version = number("data_version")?;
         if !(0..=1).contains(&version) {
@@ -72,7 +72,7 @@ impl QuorumState {
             Some(id) if version == 1 => id
                 .trim_matches('"')
                 .parse()
-                .map_err(|_| format!("votedDirectoryId is {id}, which is no id"))?,
+                .map_err(|_| format!("votedDirectoryId is {id}, which is not a valid id"))?,
             _ => Uuid::ZERO,
         };
         Ok(QuorumState {

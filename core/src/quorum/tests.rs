@@ -611,7 +611,7 @@ fn a_dynamic_quorum_takes_its_voters_from_the_snapshot_and_writes_them_once() {
         checkpoint.encode(LeaderEpoch(0), 7, |_| 0),
     );
     wiped.start();
-    assert!(matches!(&wiped.told[..], [QuorumEvent::Fatal(why)] if why.contains("has no vote")));
+    assert!(matches!(&wiped.told[..], [QuorumEvent::Fatal(why)] if why.contains("cannot vote")));
 }
 
 #[test]
@@ -651,7 +651,7 @@ fn what_this_release_cannot_be_is_refused() {
         world.store.batches.push(Bytes::from_static(b"no batch"));
         world.store.ends.push(1);
     };
-    assert!(refused(&no_batch).contains("no batch"));
+    assert!(refused(&no_batch).contains("invalid batch"));
 }
 
 #[test]

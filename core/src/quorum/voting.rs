@@ -397,7 +397,7 @@ impl Quorum {
         if self.blank && end.1 > Offset(0) {
             if !std::mem::replace(&mut self.warned, true) {
                 let message = format!(
-                    "controller {candidate} asks for a vote, and this controller has none: its metadata log is empty, theirs is not. A majority of the controllers that have one must be running. To make three controllers of one, stop it, and copy __cluster_metadata-0 with all its files to the others before their first start"
+                    "cannot vote for controller {candidate}: this node's metadata log is empty and the candidate's is not. Start a majority of the controllers that have metadata. To grow from one controller to three, stop it and copy __cluster_metadata-0 to the others before their first start"
                 );
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });

@@ -67,7 +67,7 @@ impl Read for Budgeted<'_> {
         let n = self.inner.read(out)?;
         *self.budget = self.budget.saturating_sub(n as u64);
         match *self.budget {
-            0 => Err(invalid("the budget for decompressed bytes is spent")),
+            0 => Err(invalid("the limit for decompressed bytes is exceeded")),
             _ => Ok(n),
         }
     }
@@ -95,7 +95,7 @@ fn require_independent_blocks(data: &[u8]) -> io::Result<()> {
     match data.get(4) {
         Some(flags) if flags & 0x20 != 0 => Ok(()),
         Some(_) => Err(invalid("lz4 frames with linked blocks are not supported")),
-        None => Err(invalid("the lz4 frame is cut off")),
+        None => Err(invalid("the lz4 frame is truncated")),
     }
 }
 
@@ -124,7 +124,7 @@ impl SnappyReader {
     fn next_block(&mut self) -> io::Result<()> {
         let len = if self.framed {
             if self.input.len() < 4 {
-                return Err(invalid("a snappy block is cut off"));
+                return Err(invalid("a snappy block is truncated"));
             }
             let len = self.input.get_i32();
             usize::try_from(len).map_err(|_| invalid("a snappy block has a negative length"))?
@@ -132,7 +132,7 @@ impl SnappyReader {
             self.input.len()
         };
         if len > self.input.len() {
-            return Err(invalid("a snappy block is cut off"));
+            return Err(invalid("a snappy block is truncated"));
         }
         let compressed = self.input.split_to(len);
         let size = snap::raw::decompress_len(&compressed)?;

@@ -18,7 +18,7 @@ pub fn find(
 ) -> Result<Option<(i64, Offset)>, RecordsFault> {
     let mut best: Option<(i64, Offset)> = None;
     for batch in stored_batches(block) {
-        let batch = batch.map_err(|_| fault("the block holds something that is no batch"))?;
+        let batch = batch.map_err(|_| fault("the block contains an invalid batch"))?;
         if batch.header.last_offset() < from {
             continue;
         }

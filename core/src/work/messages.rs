@@ -45,7 +45,7 @@ pub fn each(
         if reader.by_ref().take(overhead).read_to_end(&mut held)? == 0 {
             return Ok(());
         }
-        let cut_off = RecordError::Malformed("the messages end in the middle of one");
+        let cut_off = RecordError::Malformed("the last message is truncated");
         let Some((offset, length)) = held.split_first_chunk::<8>() else {
             return Err(cut_off);
         };

@@ -32,7 +32,7 @@ pub enum RecordError {
 impl From<io::Error> for RecordError {
     fn from(error: io::Error) -> RecordError {
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            return RecordError::Malformed("the records end in the middle of one");
+            return RecordError::Malformed("the last record is truncated");
         }
         RecordError::Codec(error)
     }
@@ -127,7 +127,7 @@ impl<S: Source> Records<S> {
 
     fn varint(&mut self) -> Result<i64, RecordError> {
         let (value, len) = varlong(self.source.fill(10)?)
-            .ok_or(RecordError::Malformed("a varint is cut off or overlong"))?;
+            .ok_or(RecordError::Malformed("a varint is truncated or too long"))?;
         self.take(len as u64)?;
         self.source.consume(len);
         Ok(value)
@@ -145,9 +145,7 @@ impl<S: Source> Records<S> {
         while len > 0 {
             let have = self.source.fill(1)?.len() as u64;
             if have == 0 {
-                return Err(RecordError::Malformed(
-                    "the records end in the middle of one",
-                ));
+                return Err(RecordError::Malformed("the last record is truncated"));
             }
             let step = have.min(len);
             self.source.consume(step as usize);

@@ -132,14 +132,14 @@ fn a_job_that_unpacks_more_than_it_may_is_given_back() {
 fn each_fault_has_its_error_code() {
     let batch = good(3);
     let cases: Vec<(&str, i16, Bytes)> = vec![
-        ("no whole batch", 87, Bytes::new()),
-        ("no whole batch", 87, batch.slice(..batch.len() - 1)),
+        ("no complete batch", 87, Bytes::new()),
+        ("no complete batch", 87, batch.slice(..batch.len() - 1)),
         (
             "exactly one batch",
             87,
             Bytes::from([batch.clone(), batch.clone()].concat()),
         ),
-        ("below the least", 2, {
+        ("below the minimum", 2, {
             let mut bytes = batch.to_vec();
             bytes[8..12].copy_from_slice(&10_i32.to_be_bytes());
             Bytes::from(bytes)

@@ -17,7 +17,7 @@ const BATCH_BYTES_MAX: u64 = 512 << 20;
 /// The batches of `block`, whole ones. What is unpacked comes off `budget`.
 pub fn unpack(block: &Bytes, budget: &mut u64) -> Result<Vec<UnpackedBatch>, RecordsFault> {
     stored_batches(block)
-        .map(|batch| unpack_batch(&batch.map_err(|_| fault("it is no batch"))?, budget))
+        .map(|batch| unpack_batch(&batch.map_err(|_| fault("invalid batch"))?, budget))
         .collect()
 }
 
@@ -67,7 +67,7 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
         }
     };
     while !left.is_empty() {
-        let (record, size) = next_whole(&left).ok_or_else(|| fault("a record is cut off"))?;
+        let (record, size) = next_whole(&left).ok_or_else(|| fault("a record is truncated"))?;
         // Copied out: what is kept of a record must not hold the whole block that it was read in.
         let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
         unpacked.records.push(UnpackedRecord {

@@ -101,25 +101,24 @@ fn only_batch(records: &Bytes) -> Result<BatchHeader, RecordsFault> {
     let header = BatchHeader::decode(records).map_err(|error| match error {
         BatchError::Short { .. } => fault(
             RecordsFaultKind::NotOneBatch,
-            "the records hold no whole batch",
+            "the records contain no complete batch",
         ),
         BatchError::Length(length) => fault(
             RecordsFaultKind::Corrupt,
-            format!("a batch length of {length} is below the least possible"),
+            format!("the batch length {length} is below the minimum"),
         ),
         BatchError::Magic(magic @ (0 | 1)) => fault(
             RecordsFaultKind::NotOneBatch,
             format!("only batches of magic 2 are accepted, this one has {magic}"),
         ),
-        BatchError::Magic(magic) => fault(
-            RecordsFaultKind::Corrupt,
-            format!("there is no magic {magic}"),
-        ),
+        BatchError::Magic(magic) => {
+            fault(RecordsFaultKind::Corrupt, format!("unknown magic {magic}"))
+        }
     })?;
     if header.size() > records.len() {
         return Err(fault(
             RecordsFaultKind::NotOneBatch,
-            "the records hold no whole batch",
+            "the records contain no complete batch",
         ));
     }
     if header.size() < records.len() {
@@ -205,7 +204,7 @@ fn check_records(
         let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
         max_timestamp = max_timestamp.max(timestamp);
         let what = if rules.compacted && !record.has_key {
-            Some("a compacted topic takes no record without a key".to_owned())
+            Some("a compacted topic rejects records without a key".to_owned())
         } else if is_out_of_range(timestamp, rules) {
             bad_timestamp = true;
             Some(format!(
@@ -241,7 +240,7 @@ fn check_records(
     } else {
         RecordsFault {
             kind: RecordsFaultKind::InvalidRecord,
-            message: format!("{fault_count} records of the batch were refused"),
+            message: format!("{fault_count} records of the batch were rejected"),
             records: faults,
         }
     })

@@ -60,7 +60,7 @@ impl Judge {
                 self.violate_of(
                     self.about_dir(dir, Some(last)),
                     Invariant::Configured,
-                    format!("a batch was appended at {last} to segment {base} of {dir}, which has {} bytes with it, and internal.segment.bytes is {segment_bytes}", content.len()),
+                    format!("a batch appended at {last} grew segment {base} of {dir} to {} bytes, but internal.segment.bytes is {segment_bytes}", content.len()),
                 );
             }
             if limit.since + SETTLES < self.now {

@@ -46,7 +46,7 @@ pub fn agrees(
             offsets_agree(*base, &batches, file(".index").unwrap_or_default())
                 .and_then(|()| times_agree(*base, &batches, file(".timeindex").unwrap_or_default()))
                 .map_err(|what| {
-                    let message = format!("the medium has {dir}/{base:020}.log, {what}");
+                    let message = format!("the disk has {dir}/{base:020}.log, {what}");
                     (Some(*base), message)
                 })?;
         }
@@ -54,13 +54,13 @@ pub fn agrees(
     }
     if stopped && disk.lasting_file(root, ".kafka_cleanshutdown").is_some() {
         is_whole(disk, (root, dir), &all)
-            .map_err(|what| (None, format!("the stop counts as clean, and {what}")))?;
+            .map_err(|what| (None, format!("the shutdown is marked clean, but {what}")))?;
     }
     all.retain(|header| header.last_offset().0 < trusted);
     if let Some(epochs) = files.get("leader-epoch-checkpoint") {
         let start = medium::start(disk, (root, dir));
         epochs_agree(&all, epochs, start)
-            .map_err(|what| (None, format!("the medium has {dir}, {what}")))?;
+            .map_err(|what| (None, format!("the disk has {dir}, {what}")))?;
     }
     for (name, content) in &files {
         let end = name
@@ -100,7 +100,7 @@ fn is_whole(disk: &Disk, (root, dir): (usize, &str), all: &[BatchHeader]) -> Res
     let snapshot = format!("{end:020}.snapshot");
     match disk.lasting(root, dir).contains_key(snapshot.as_str()) {
         true => Ok(()),
-        false => Err(format!("the medium has no {dir}/{snapshot}")),
+        false => Err(format!("{dir}/{snapshot} is not on disk")),
     }
 }
 
@@ -139,7 +139,7 @@ fn offsets_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), Strin
         let header = found.ok().map(|found| &batches[found].1);
         if header.is_none_or(|header| header.base_offset.0 > offset) {
             return Err(format!(
-                "and its index leads to byte {position} for offset {offset}, where no batch begins or a later one"
+                "but its index maps offset {offset} to byte {position}, which is not the start of that batch or an earlier one"
             ));
         }
     }
@@ -160,7 +160,7 @@ fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String>
         let offset = base + i64::from(i32::from_be_bytes(number(entry, 8)));
         if greatest(offset) != Some(time) {
             return Err(format!(
-                "and its time index says that {time} is the greatest up to offset {offset}: {:?} is",
+                "but its time index has {time} as the max timestamp up to offset {offset}; expected {:?}",
                 greatest(offset)
             ));
         }
@@ -168,7 +168,7 @@ fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String>
     }
     match greatest(i64::MAX) {
         most if last.is_some() && most != last => Err(format!(
-            "and its time index ends with {last:?}: its greatest time is {most:?}"
+            "but its time index ends with {last:?}; the max timestamp is {most:?}"
         )),
         _ => Ok(()),
     }
@@ -197,7 +197,7 @@ fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Resul
     });
     wrong.map_or(Ok(()), |(header, told)| {
         Err(format!(
-            "and by its checkpoint of leader epochs offset {} is of {told:?}, not of {}",
+            "but leader-epoch-checkpoint puts offset {} in epoch {told:?}; expected {}",
             header.base_offset, header.leader_epoch
         ))
     })

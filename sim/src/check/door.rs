@@ -384,7 +384,7 @@ impl Judge {
                         let record = target.is_some_and(|(.., at)| *at >= 0 || *at == -3);
                         let end = told.offset + i64::from(record && told.offset >= 0);
                         let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                        self.is_committed("a lookup", log, end, sight);
+                        self.is_committed("a ListOffsets response", log, end, sight);
                     }
                 }
             }
@@ -456,7 +456,7 @@ impl Judge {
                 About::Conn(conn),
                 Invariant::Late,
                 format!(
-                    "{} of {conn:?} was due {} ms ago",
+                    "the response to {} on {conn:?} was due {} ms ago",
                     asked.api.name(),
                     late / MILLISECOND
                 ),
@@ -503,7 +503,7 @@ impl Judge {
             self.violate_of(
                 self.about_dir(&dir, Some(end - 1)),
                 Invariant::Unsynced,
-                format!("{what} says that {dir} is committed up to {end}, and {why}"),
+                format!("{what} says that {dir} is committed up to {end}, but {why}"),
             );
         }
     }
@@ -519,7 +519,7 @@ impl Judge {
             self.violate_of(
                 self.about_dir(&dir, Some(start - 1)),
                 Invariant::Unsynced,
-                format!("an answer says that {dir} begins at {start}, and by the medium it begins at {lasting}"),
+                format!("a response gives {dir} the log start offset {start}, but on disk it is {lasting}"),
             );
         }
     }

@@ -319,7 +319,7 @@ fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {
                 .topics
                 .partition(topic.topic_id, asked.partition_index);
             if known.is_some_and(|known| asked.partition_epoch < known.partition_epoch) {
-                let why = "an ISR that rests on an outdated partition epoch".to_owned();
+                let why = "an ISR change with a stale partition epoch".to_owned();
                 outdated.insert((topic.topic_id, asked.partition_index), why);
             }
             if let Some(member) = asked.new_isr_with_epochs.iter().find(is_over) {

@@ -46,7 +46,7 @@ impl Judge {
                 self.violate_of(
                     self.about_dir(&dir, Some(due - 1)),
                     Invariant::Unsynced,
-                    format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, and {why}"),
+                    format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
                 );
             }
         }

@@ -205,7 +205,7 @@ impl Judge {
                 Some(before) if before.who == who => {}
                 Some(before) if before.until > now => {
                     let message = format!(
-                        "group {group}: client {who} was told in generation {epoch} that {tp} is its own, and client {} has not given it up",
+                        "group {group}: client {who} was assigned {tp} in generation {epoch} before client {} revoked it",
                         before.who
                     );
                     wrong = wrong.or(Some((*tp, message)));
@@ -273,7 +273,7 @@ impl Judge {
         let is_sure = !model.unsure.contains(&(who, tp));
         if let Some(owner) = owner.filter(|own| is_sure && own.who != who && own.since < sent) {
             let message = format!(
-                "group {group}: client {who} has committed {offset} in {tp}, which was client {}'s own by then",
+                "group {group}: client {who} committed offset {offset} for {tp}, which client {} owned by then",
                 owner.who
             );
             let about = About::Group(group, Some(tp));
@@ -324,7 +324,7 @@ impl Judge {
                 self.violate_of(
                     About::Group(group, Some(tp)),
                     Invariant::CommittedOffset,
-                    format!("group {group} was told that it has committed {told} in {tp}, and {last} was acknowledged last"),
+                    format!("group {group}: OffsetFetch returned {told} for {tp}, but the last acknowledged commit is {last}"),
                 );
             }
         }
@@ -337,7 +337,7 @@ impl Judge {
             self.violate_of(
                 About::Group(group, Some(tp)),
                 Invariant::GroupSkip,
-                format!("group {group} goes on in {tp} at {offset}, and has read up to {read_to}"),
+                format!("group {group} resumes {tp} at {offset}, but has read up to {read_to}"),
             );
         }
     }

@@ -30,7 +30,7 @@ pub fn equals_replay(disk: &Disk, image: &Image, lags: bool) -> Result<(), (Abou
     };
     let (about, difference) = difference(&replayed, image);
     let message = format!(
-        "the image at offset {} is not the replay of its log: {difference}",
+        "the metadata image at offset {} differs from a replay of its log: {difference}",
         image.offset
     );
     Err((about, message))

@@ -74,7 +74,7 @@ impl Judge {
 
     /// A fresh consumer has read one partition from its first offset to its end.
     pub fn read_to_end(&mut self, tp: Tp, start: i64, end: i64) {
-        self.begins("the last reader", tp, start, self.bounds(tp));
+        self.begins("the final consumer", tp, start, self.bounds(tp));
         let partition = self.partitions.entry(tp).or_default();
         let promised = partition.promised_end;
         partition.final_range = Some((start, end));
@@ -83,7 +83,7 @@ impl Judge {
                 tp.at_both(end, promised - 1),
                 Invariant::Lost,
                 format!(
-                    "{tp} ends at {end} in the end, but everything below {promised} was promised"
+                    "the final end offset of {tp} is {end}, but everything below {promised} was committed"
                 ),
             );
         }
@@ -122,7 +122,7 @@ impl Judge {
                     let at = place.map_or(String::new(), |place| format!(" at {place}"));
                     let about = place.map_or(send.to.into(), |place| send.to.at(place));
                     let message = format!(
-                        "{id} was acknowledged (acks={acks}) in {}{at}, and the last reader found only {start}..{end}",
+                        "{id} was acknowledged (acks={acks}) in {}{at}, but the final consumer found only {start}..{end}",
                         send.to
                     );
                     unseen.push((about, message));

@@ -73,7 +73,7 @@ impl Place {
                     self.segment = self.next;
                     self.at = 0;
                 }
-                None => return Err(format!("the medium has {dir} up to {}", self.next)),
+                None => return Err(format!("{dir} is synced only up to {}", self.next)),
             }
         }
         Ok(())

@@ -272,7 +272,7 @@ impl Judge {
         if !self.producer_ids.insert(id) {
             self.violate(
                 Invariant::Replay,
-                format!("the producer id {id} was given out twice"),
+                format!("the producer id {id} was allocated twice"),
             );
         }
     }
@@ -430,7 +430,7 @@ impl Judge {
                     self.violate_of(
                         tp.at_both(place, offset),
                         Invariant::Duplicate,
-                        format!("{id} of {kind} producer, sent {attempts} times, stands in {tp} at {place} and at {offset}"),
+                        format!("{id} of {kind} producer, sent {attempts} times, is in {tp} at both {place} and {offset}"),
                     );
                 }
             }

@@ -68,7 +68,7 @@ fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>,
     let mut reached = Offset(0);
     for block in log {
         let Facts::Unpacked(unpacked) = work::run(Job::Unpack { block }) else {
-            return Err("the log of groups was not taken apart".to_owned());
+            return Err("the offsets log could not be decoded".to_owned());
         };
         for batch in unpacked.map_err(|fault| fault.message)? {
             reached = batch.last.next();
@@ -112,7 +112,7 @@ fn compare(
         let mut sides = [told("the log", replayed), told("the state", state)];
         sides.sort_by_key(String::len);
         let message = format!(
-            "the state of __consumer_offsets-{partition} is not the replay of its log: of {} {}",
+            "the state of __consumer_offsets-{partition} differs from a replay of its log: for {} {}",
             key_in_words(key),
             sides.join(", ")
         );

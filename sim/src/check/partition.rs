@@ -93,7 +93,7 @@ impl Lookup {
         };
         let complain = |what: String| {
             Some(format!(
-                "{}: {:?} was answered by {said}, but {what}",
+                "{}: ListOffsets for {:?} returned {said}, but {what}",
                 self.tp, self.target
             ))
         };

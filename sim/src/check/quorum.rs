@@ -178,7 +178,7 @@ impl Quorum {
             self.leads(
                 epoch,
                 leader,
-                &format!("an answer to {:?}", header.api),
+                &format!("a response to {:?}", header.api),
                 judge,
             );
         }
@@ -198,7 +198,7 @@ impl Quorum {
         let (known, before) = self.leaders.entry(epoch).or_insert_with(first);
         if *known != leader {
             let message = format!(
-                "node {known} leads epoch {epoch} of the metadata quorum by {before}, and node {leader} by {said_by}"
+                "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {said_by}"
             );
             judge.violate(Invariant::LeaderEpoch, message);
         }
@@ -233,7 +233,7 @@ impl Quorum {
         if having * 2 <= voters {
             let last = stamp.last;
             let message = format!(
-                "the metadata up to offset {last} was committed, and {having} of {voters} nodes have it"
+                "the metadata up to offset {last} was committed, but only {having} of {voters} nodes have it"
             );
             judge.violate(Invariant::Lost, message);
         }

@@ -51,7 +51,7 @@ impl Judge {
                 tp.at_both(poll.high_watermark, poll.bounds.promised - 1),
                 Invariant::Lost,
                 format!(
-                    "{tp} ends at {} for {consumer}, but everything below {} was acknowledged by acks=all or read before it asked",
+                    "{tp} ends at {} for {consumer}, but everything below {} was acknowledged by acks=all or read before the request",
                     poll.high_watermark, poll.bounds.promised
                 ),
             );
@@ -71,7 +71,7 @@ impl Judge {
                     tp.at_both(expected, record.offset),
                     Invariant::PollSkip,
                     format!(
-                        "{consumer} asked {tp} for {expected} and got {}",
+                        "{consumer} fetched {tp} at offset {expected} and got offset {}",
                         record.offset
                     ),
                 );
@@ -83,7 +83,7 @@ impl Judge {
                     tp.at(record.offset),
                     Invariant::AboveHighWatermark,
                     format!(
-                        "{consumer} read {tp} at {}, the high watermark of the answer is {}",
+                        "{consumer} read {tp} at {}, but the high watermark in the response is {}",
                         record.offset, poll.high_watermark
                     ),
                 );
@@ -110,7 +110,7 @@ impl Judge {
                 tp.at(record.offset),
                 Invariant::Altered,
                 format!(
-                    "{consumer} read {tp} at {}: a value that nobody sent",
+                    "{consumer} read {tp} at {}: a value that no producer sent",
                     record.offset
                 ),
             );
@@ -130,7 +130,7 @@ impl Judge {
                 tp.at(record.offset),
                 Invariant::RefusedRead,
                 format!(
-                    "{consumer} read {id} in {tp} at {}, which was refused",
+                    "{consumer} read {id} in {tp} at {}, although its produce was rejected",
                     record.offset
                 ),
             );
@@ -198,7 +198,7 @@ impl Judge {
             self.violate_of(
                 tp.at(last),
                 Invariant::LeaderEpoch,
-                format!("{who} asked where the leader epoch {asked} of {tp} ends: {told} ends at {end}, but records up to {last} were read in it, and later {epochs:?}"),
+                format!("{who} requested the end of leader epoch {asked} of {tp} and got epoch {told}, offset {end}, but records up to {last} were read in it, and later {epochs:?}"),
             );
         }
     }
@@ -224,7 +224,7 @@ impl Judge {
         }
         if record.log_append_time != rules.log_append_time {
             return Some(format!(
-                "whose timestamp it has is told wrongly; log append time: {}",
+                "its timestamp type is wrong; log append time: {}",
                 record.log_append_time
             ));
         }
@@ -266,7 +266,7 @@ impl Judge {
             Some(why) => self.violate_of(
                 tp.at(start - 1),
                 Invariant::Lost,
-                format!("{tp} begins at {start} for {who}, but nobody asked to delete beyond {limit}{why}"),
+                format!("{tp} starts at {start} for {who}, but no request deleted records beyond {limit}{why}"),
             ),
             None => self.may_delete(tp, start),
         }
@@ -276,7 +276,7 @@ impl Judge {
         self.violate_of(
             tp.at(offset),
             Invariant::Undeleted,
-            format!("{who} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before it asked"),
+            format!("{who} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before the request"),
         );
     }
 

@@ -220,7 +220,7 @@ impl Replicas {
                 fail(
                     Invariant::InconsistentOffset,
                     format!(
-                        "below its high watermark {high_watermark} node {id} has other records than the committed ones"
+                        "the log of node {id} differs from the committed records below its high watermark {high_watermark}"
                     ),
                 );
             }

@@ -34,19 +34,19 @@ pub fn is_whole(
         }
         if base != expected {
             return Err(format!(
-                "{dir}/{name} stands where offset {expected} is due; everything below {promised_end} was promised, and that may not be deleted"
+                "found {dir}/{name} where offset {expected} was expected; everything below {promised_end} was committed and must be retained"
             ));
         }
         let segment_end = segment_end(content, base, promised_end);
         end = Some(segment_end.map_err(|(offset, what)| {
             format!(
-                "{dir}/{name} holds no whole batch at offset {offset}: {what}; everything below {promised_end} was promised, and nobody can read past it"
+                "{dir}/{name} has no intact batch at offset {offset}: {what}; everything below {promised_end} was committed"
             )
         })?);
     }
     match end.unwrap_or(0) {
         end if end < promised_end => Err(format!(
-            "{dir} ends at offset {end}; everything below {promised_end} was promised"
+            "{dir} ends at offset {end}, but everything below {promised_end} was committed"
         )),
         _ => Ok(()),
     }
@@ -63,7 +63,7 @@ fn segment_end(content: &[u8], base: i64, promised_end: i64) -> Result<i64, (i64
         let view = view.map_err(|error| (expected, format!("{error:?}")))?;
         let header = view.header;
         if header.crc != batch::checksum(&view.bytes) {
-            return Err((expected, "its checksum does not hold".to_owned()));
+            return Err((expected, "CRC mismatch".to_owned()));
         }
         if header.base_offset.0 != expected {
             let next = header.base_offset.0;

@@ -295,13 +295,13 @@ impl Judge {
                 None => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed t{topic}, which nobody asked for"),
+                    format!("{who} listed t{topic}, which no client created"),
                 ),
                 Some(false) => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed t{topic} with {count} partitions, nobody asked for so many"
+                        "{who} listed t{topic} with {count} partitions, more than any client requested"
                     ),
                 ),
                 Some(true) => self.created(*topic, *count),

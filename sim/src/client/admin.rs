@@ -588,7 +588,7 @@ impl Admin {
                 match error {
                     Some(ErrorCode::NONE) => cx.judge.violate(
                         Invariant::Protocol,
-                        format!("{:?} was not refused", asked.task),
+                        format!("{:?} was not rejected", asked.task),
                     ),
                     Some(_) => self.done(cx),
                     None => self.left_out(cx, &asked.task),
@@ -752,7 +752,7 @@ impl Admin {
     fn left_out(&mut self, cx: &mut Cx<'_>, task: &Task) {
         cx.judge.violate(
             Invariant::Protocol,
-            format!("the answer to {task:?} leaves it out"),
+            format!("the response to {task:?} has no result for it"),
         );
     }
 
@@ -770,9 +770,7 @@ impl Admin {
             self.next = cx.now + 100 * MILLISECOND;
             return;
         }
-        cx.judge.violate(
-            Invariant::Replay,
-            format!("{task:?} was answered by {error}"),
-        );
+        cx.judge
+            .violate(Invariant::Replay, format!("{task:?} returned {error}"));
     }
 }

@@ -154,7 +154,7 @@ impl Consumer {
 
     pub(super) fn name(&self) -> String {
         match self.settings.verifies {
-            true => format!("the last reader c{}", self.number),
+            true => format!("the final consumer c{}", self.number),
             false => format!("consumer c{}", self.number),
         }
     }

@@ -206,7 +206,7 @@ impl Client {
             Client::Member(member) => member.name(),
             Client::Admin(admin) => admin.name(),
             Client::Caller(caller) => caller.name(),
-            Client::Stranger(_) => "a stranger".to_owned(),
+            Client::Stranger(_) => "a misbehaving client".to_owned(),
         }
     }
 

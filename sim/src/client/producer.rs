@@ -623,7 +623,7 @@ impl Producer {
             cx.judge.violate(
                 Invariant::Duplicate,
                 format!(
-                    "{} has begun a new epoch in {tp}, which was acknowledged, and a late batch of the former one was answered by {error:?}",
+                    "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {error:?}",
                     self.name()
                 ),
             );

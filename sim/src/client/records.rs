@@ -162,12 +162,12 @@ pub fn read(block: &Bytes, from: i64) -> Result<Vec<Polled>, String> {
         let view = match view {
             Ok(view) => view,
             Err(batch::BatchError::Short { .. }) => break,
-            Err(error) => return Err(format!("no batch: {error:?}")),
+            Err(error) => return Err(format!("invalid batch: {error:?}")),
         };
         let header = view.header;
         let at = header.base_offset.0;
         if header.crc != batch::checksum(&view.bytes) {
-            return Err(format!("the CRC of the batch at {at} does not hold"));
+            return Err(format!("CRC mismatch in the batch at {at}"));
         }
         if header.is_control() {
             return Err(format!("a control batch at {at}"));

@@ -250,7 +250,7 @@ impl<T> Session<T> {
                 cx.judge.violate(
                     Invariant::Protocol,
                     format!(
-                        "the answer to {:?} v{version} cannot be read: {error:?}",
+                        "the response to {:?} v{version} cannot be decoded: {error:?}",
                         R::API
                     ),
                 );
@@ -355,7 +355,7 @@ impl<T> Session<T> {
                 Err(error) => {
                     cx.judge.violate(
                         Invariant::Protocol,
-                        format!("client {} got an impossible frame: {error}", cx.me),
+                        format!("client {} got an invalid frame: {error}", cx.me),
                     );
                     return;
                 }
@@ -368,7 +368,10 @@ impl<T> Session<T> {
         let Some(first) = self.in_flight.pop_front() else {
             cx.judge.violate(
                 Invariant::Protocol,
-                format!("client {} got an answer to nothing: {correlation:?}", cx.me),
+                format!(
+                    "client {} got a response without a request: {correlation:?}",
+                    cx.me
+                ),
             );
             return;
         };
@@ -376,7 +379,7 @@ impl<T> Session<T> {
             cx.judge.violate(
                 Invariant::Protocol,
                 format!(
-                    "client {} got the answer to {correlation:?} before the one to {}",
+                    "client {} got the response to {correlation:?} before the one to {}",
                     cx.me, first.correlation
                 ),
             );
@@ -413,7 +416,7 @@ impl<T> Session<T> {
         if told.error_code != ErrorCode::NONE {
             cx.judge.violate(
                 Invariant::Protocol,
-                format!("ApiVersions v{version} was answered by {}", told.error_code),
+                format!("ApiVersions v{version} returned {}", told.error_code),
             );
             return;
         }

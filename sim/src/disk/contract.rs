@@ -61,7 +61,7 @@ impl Disk {
         let root = self.root_of(op).filter(|_| changes(op));
         match root.is_some_and(|root| self.given_up.contains(&root)) {
             true => Err(format!(
-                "it changes a log directory that it said has failed: {}",
+                "the node writes to a log directory that it reported as failed: {}",
                 Disk::brief(op)
             )),
             false => Ok(()),

@@ -33,7 +33,7 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "power cut: {} writes lost, {} torn, {} reordered, {} names of files undone",
+            "power cut: {} writes lost, {} torn, {} reordered, {} directory changes undone",
             self.lost, self.torn, self.reordered, self.entries
         )
     }

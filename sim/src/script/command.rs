@@ -70,7 +70,7 @@ enum Command {
 impl Order {
     /// Understands a line in a world of so many nodes.
     pub(super) fn parse(line: &str, nodes: usize) -> Result<Order, String> {
-        let unknown = || format!("what is `{}`?", line.trim());
+        let unknown = || format!("cannot parse `{}`", line.trim());
         let words: Vec<&str> = line.split_whitespace().collect();
         let (on, words) = match words.as_slice() {
             ["on", node, words @ ..] => (Some(machine(node, nodes).ok_or_else(unknown)?), words),
@@ -79,10 +79,13 @@ impl Order {
         let command = parse(words, nodes).ok_or_else(unknown)?;
         if on.is_none() && nodes > 1 && command.is_about_a_machine() {
             let line = line.trim();
-            return Err(format!("on which node? Write `on 2 {line}`"));
+            return Err(format!("this command needs a node: write `on 2 {line}`"));
         }
         if on.is_some() && !command.is_about_a_machine() && !command.is_a_call() {
-            return Err(format!("`{}` is on no single node", words.join(" ")));
+            return Err(format!(
+                "`{}` cannot be used with `on NODE`",
+                words.join(" ")
+            ));
         }
         Ok(Order { on, command })
     }

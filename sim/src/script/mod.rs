@@ -121,13 +121,13 @@ impl Story {
     pub fn parse(text: &str) -> Result<Story, Mistake> {
         let mistake = |line, message| Mistake { line, message };
         if text.len() > BYTES_MAX {
-            let message = format!("a story has at most {BYTES_MAX} bytes");
+            let message = format!("a scenario has at most {BYTES_MAX} bytes");
             return Err(mistake(1, message));
         }
         let mut lines = (1..).zip(text.lines()).peekable();
         let is_text = |line: &str| !line.chars().any(|c| c.is_control() && c != '\t');
         if let Some((at, _)) = lines.clone().find(|(_, line)| !is_text(line)) {
-            let message = "this is no text: it has control characters";
+            let message = "not a text file: it has control characters";
             return Err(mistake(at, message.to_owned()));
         }
         let mut blocks = Vec::new();
@@ -146,7 +146,7 @@ impl Story {
                 nodes = order.nodes().unwrap_or(nodes);
                 count += 1;
                 if count > COMMANDS_MAX {
-                    let message = format!("a story has at most {COMMANDS_MAX} commands");
+                    let message = format!("a scenario has at most {COMMANDS_MAX} commands");
                     return Err(mistake(at, message));
                 }
                 block.commands.push((at, line.to_owned(), order));
@@ -159,7 +159,7 @@ impl Story {
             blocks.push(std::mem::take(&mut block));
         }
         if count == 0 {
-            return Err(mistake(1, "the story has no command".to_owned()));
+            return Err(mistake(1, "the scenario has no command".to_owned()));
         }
         blocks.push(block);
         Ok(Story { blocks })
@@ -197,7 +197,8 @@ impl Story {
                 let answer = order.happen(&mut world, mutant).map_err(mistake)?;
                 if passed + world.now() > TIME_MAX {
                     let hours = TIME_MAX / SECOND / 3600;
-                    let message = format!("the story takes more than {hours} h of simulated time");
+                    let message =
+                        format!("the scenario takes more than {hours} h of simulated time");
                     return Err(mistake(message));
                 }
                 let lines = answer

@@ -64,7 +64,7 @@ fn lines_are_understood_or_refused() {
 
 #[test]
 fn what_is_no_story_is_refused_at_once() {
-    assert_eq!(wrong("").message, "the story has no command");
+    assert_eq!(wrong("").message, "the scenario has no command");
     assert_eq!(wrong("list\n----\n\x1b[2J\n").line, 3);
     assert_eq!(
         wrong(&"list\n".repeat(COMMANDS_MAX + 1)).line,

@@ -86,7 +86,7 @@ impl Shape {
         }
         if self.end < before.end {
             news.push(format!(
-                "cut back from offset {} to {}",
+                "truncated from offset {} to {}",
                 before.end, self.end
             ));
         }
@@ -94,7 +94,7 @@ impl Shape {
             news.push(format!("synced up to offset {}", self.synced));
         }
         if self.start != before.start {
-            news.push(format!("it begins at offset {} on the disk", self.start));
+            news.push(format!("log start offset {} is on disk", self.start));
         }
         (!news.is_empty()).then(|| news.join("; "))
     }
@@ -105,11 +105,11 @@ impl Shape {
         let changed = self.beside.iter().filter(own);
         let changed = changed.filter(|(file, now)| before.beside.get(*file) != Some(*now));
         let changed = changed.map(|(file, [now, synced])| {
-            format!("{} has {now} bytes, {synced} on the medium", short(file))
+            format!("{} has {now} bytes, {synced} synced", short(file))
         });
         let gone = before.beside.iter().filter(own);
         let gone = gone.filter(|(file, _)| !self.beside.contains_key(*file));
-        let gone = gone.map(|(file, _)| format!("{} is gone", short(file)));
+        let gone = gone.map(|(file, _)| format!("{} is deleted", short(file)));
         let news: Vec<String> = changed.chain(gone).collect();
         (!news.is_empty()).then(|| news.join("; "))
     }

@@ -187,7 +187,7 @@ impl Tale {
         );
         if is_own && self.violation.about == About::Node {
             self.recent.truncate(RECENT - 1);
-            let text = format!("the node is given {line}");
+            let text = format!("the node receives {line}");
             self.recent.push_front(Told {
                 at,
                 text,
@@ -271,7 +271,7 @@ impl Tale {
             if at == self.violation.at {
                 said.text = said
                     .text
-                    .replace("gets no answer", "still waits for its answer");
+                    .replace("gets no response", "still waits for the response");
             }
             let waited = (at - of.at) / MILLISECOND;
             if waited >= 100 {
@@ -327,22 +327,18 @@ impl Tale {
     pub(crate) fn event(&mut self, at: u64, machine: MachineId, event: &Event) {
         let is_own = |log: &String| *log == self.dir;
         let text = match event {
-            Event::Ready { .. } => "the node has started and serves its clients".to_owned(),
+            Event::Ready { .. } => "the node has started and serves clients".to_owned(),
             Event::LogOpened {
                 log,
                 start,
                 end,
                 recovered,
             } if is_own(log) => {
-                let how = if *recovered {
-                    " after looking through its end"
-                } else {
-                    ""
-                };
-                format!("the node has opened {log}{how}: it begins at {start} and ends at {end}")
+                let how = if *recovered { " after recovery" } else { "" };
+                format!("the node has opened {log}{how}: start offset {start}, end offset {end}")
             }
             Event::TailCut { log, end, bytes } if is_own(log) => {
-                format!("the node cuts {bytes} damaged bytes off {log}: it ends at {end}")
+                format!("the node truncates {bytes} damaged bytes from {log}: end offset {end}")
             }
             Event::PartitionOffline { log, message } if is_own(log) => {
                 format!("{log} is offline: {message}")
@@ -353,7 +349,7 @@ impl Tale {
                 if !is_own {
                     return;
                 }
-                format!("the node says: {message}")
+                format!("the node logs: {message}")
             }
             _ => return,
         };
@@ -503,12 +499,9 @@ impl Tale {
     fn title(&self) -> String {
         let subject = self.subject();
         match self.violation.about {
-            About::Partition(tp, _) => format!("{subject} ({tp} in the last sentence)"),
+            About::Partition(tp, _) => format!("{subject} ({tp} in the violation)"),
             About::Group(group, Some(tp)) => {
-                format!(
-                    "{subject} ({tp} in the last sentence) in {}",
-                    group_name(group)
-                )
+                format!("{subject} ({tp} in the violation) in {}", group_name(group))
             }
             _ => subject,
         }
@@ -592,7 +585,7 @@ impl Tale {
         let chosen = self.chosen(room);
         let left_out = match self.told.len() - chosen.len() {
             0 => String::new(),
-            many => format!("; {many} other events are left out"),
+            many => format!("; {many} other events omitted"),
         };
         let title = format!("What happened to {}{left_out}:", self.title());
         let mut lines = vec![cut(&title)];

@@ -94,8 +94,8 @@ impl Asked {
         said.unwrap_or_else(|| {
             let name = self.header.api.name();
             let text = match parts {
-                Some(_) => format!("asks {name} and gets an answer"),
-                None => format!("has asked {name} and gets no answer"),
+                Some(_) => format!("sends {name} and gets a response"),
+                None => format!("has sent {name} and gets no response"),
             };
             vec![Said {
                 text,
@@ -148,29 +148,28 @@ impl Asked {
                 let (weight, text) = match told {
                     Some(told) if told.error_code != ErrorCode::NONE => (
                         Weight::Answer,
-                        format!("sends {what} to {at} and is refused: {}", told.error_code),
+                        format!("produces {what} to {at}, rejected: {}", told.error_code),
                     ),
                     Some(told) if told.base_offset >= 0 => {
                         let end = told.base_offset + count;
                         offsets = Some((told.base_offset, end));
                         let place = super::offsets(told.base_offset, end);
                         let text = format!(
-                            "is told that {at} has {what} at {place} (acks={})",
+                            "gets an acknowledgement for {what} in {at} at {place} (acks={})",
                             if asked.acks == -1 { "all" } else { "1" }
                         );
                         (Weight::Promise, text)
                     }
                     Some(_) => (
                         Weight::Answer,
-                        format!("is told that {at} has {what} already"),
+                        format!("gets a duplicate acknowledgement for {what} in {at}"),
                     ),
-                    None if asked.acks == 0 => (
-                        Weight::Answer,
-                        format!("sends {what} to {at} and wants no answer"),
-                    ),
+                    None if asked.acks == 0 => {
+                        (Weight::Answer, format!("produces {what} to {at} (acks=0)"))
+                    }
                     None => (
                         Weight::Answer,
-                        format!("has sent {what} to {at} and gets no answer"),
+                        format!("has sent {what} to {at} and gets no response"),
                     ),
                 };
                 said.push(Said {
@@ -248,9 +247,9 @@ impl Asked {
                     .flat_map(|asked| &asked.partitions)
                     .find(|asked| asked.partition_index == told.partition_index);
                 let what = match asked.map_or(-1, |asked| asked.timestamp) {
-                    -1 => "the end".to_owned(),
-                    -2 => "the first offset".to_owned(),
-                    -3 => "the greatest timestamp".to_owned(),
+                    -1 => "the latest offset".to_owned(),
+                    -2 => "the earliest offset".to_owned(),
+                    -3 => "the max timestamp".to_owned(),
                     time => format!("the first record from {time} on"),
                 };
                 let told_what = match told.error_code {
@@ -262,7 +261,7 @@ impl Asked {
                     partition: Some(told.partition_index),
                     weight: Weight::Answer,
                     text: format!(
-                        "asks {}-{} for {what}: {told_what}",
+                        "queries {}-{} for {what}: {told_what}",
                         topic.name, told.partition_index
                     ),
                     ..Said::default()
@@ -292,7 +291,7 @@ impl Asked {
                     Weight::Answer
                 },
                 text: match done {
-                    true => format!("is told that everything below {low} in {at} is deleted"),
+                    true => format!("has deleted the records below {low} in {at}"),
                     false => format!("cannot delete records of {at}: {}", told.error_code),
                 },
                 ..Said::default()
@@ -312,7 +311,7 @@ impl Asked {
             partition: Some(told.partition),
             weight: Weight::Answer,
             text: format!(
-                "is told that leader epoch {} of {name}-{} ends at {}",
+                "learns that leader epoch {} of {name}-{} ends at {}",
                 told.leader_epoch,
                 told.partition,
                 place(told.end_offset)
@@ -349,7 +348,7 @@ impl Asked {
                     Some(error) => (Weight::Answer, format!("cannot commit {what}: {error}")),
                     None => (
                         Weight::Answer,
-                        format!("has sent a commit of {what} and gets no answer"),
+                        format!("has sent a commit of {what} and gets no response"),
                     ),
                 };
                 said.push(Said {
@@ -407,7 +406,7 @@ impl Asked {
                     topic,
                     partition: Some(index),
                     weight: Weight::Answer,
-                    text: format!("asks what {group} has committed of {at}: {told}"),
+                    text: format!("fetches the committed offset of {group} for {at}: {told}"),
                     group: Some(group),
                     ..Said::default()
                 }
@@ -439,19 +438,16 @@ impl Asked {
                 let told = answer::<SyncGroupRequest>(parts, version)?;
                 given = share(&told.assignment);
                 let (share, generation) = (listed(&given), asked.generation_id);
-                let mut text = format!("is given {share} in generation {generation}");
+                let mut text = format!("is assigned {share} in generation {generation}");
                 if told.error_code != ErrorCode::NONE {
-                    (weight, text) = refused("is given nothing", told.error_code);
+                    (weight, text) = refused("gets no assignment", told.error_code);
                 }
                 (asked.group_id, text)
             }
             ApiKey::Heartbeat => {
                 let asked: HeartbeatRequest = self.body()?;
                 let told = answer::<HeartbeatRequest>(parts, version)?;
-                let what = format!(
-                    "has its heartbeat of generation {} answered",
-                    asked.generation_id
-                );
+                let what = format!("heartbeats in generation {}", asked.generation_id);
                 let (heavy, text) = match told.error_code {
                     ErrorCode::NONE => (Weight::Trifle, what),
                     error => refused(&what, error),
@@ -469,7 +465,7 @@ impl Asked {
                 let epoch = told.member_epoch;
                 let text = match &told.assignment {
                     _ if told.error_code != ErrorCode::NONE => {
-                        let (heavy, text) = refused("has its heartbeat refused", told.error_code);
+                        let (heavy, text) = refused("has its heartbeat rejected", told.error_code);
                         weight = heavy;
                         text
                     }
@@ -481,11 +477,11 @@ impl Asked {
                             partitions.map(move |index| format!("{name}-{index}"))
                         });
                         given = share.collect();
-                        format!("is given {} in epoch {epoch}", listed(&given))
+                        format!("is assigned {} in epoch {epoch}", listed(&given))
                     }
                     None => {
                         weight = Weight::Trifle;
-                        format!("has its heartbeat answered in epoch {epoch}")
+                        format!("heartbeats in epoch {epoch}")
                     }
                 };
                 (asked.group_id, text)
@@ -565,7 +561,7 @@ impl Asked {
                     Weight::Answer
                 },
                 text: format!(
-                    "asks to {verb} {}: {end}",
+                    "requests to {verb} {}: {end}",
                     topic.as_deref().unwrap_or("a topic")
                 ),
                 topic,

@@ -67,7 +67,7 @@ impl World {
             _ => return false,
         };
         self.note_of(machine, || {
-            format!("FAULT {} lies in wait: {moment:?}", death.name())
+            format!("FAULT {} is armed for {moment:?}", death.name())
         });
         let counts = matches!(moment, Moment::Operations(_));
         self.ambush = Some(Ambush {

@@ -165,7 +165,7 @@ impl World {
     }
 
     fn wind_down(&mut self) {
-        self.note(|| "clients finish what they began".to_owned());
+        self.note(|| "clients finish their pending requests".to_owned());
         for client in 0..self.clients.len() {
             self.clients[client].wind_down(self.now);
             self.wake_client(client, MILLISECOND);
@@ -247,7 +247,9 @@ impl World {
         let members: Vec<usize> = (0..self.clients.len()).filter(is_member).collect();
         let client = self.choices.pick(&members, Subsystem::Swarm, 94);
         let name = self.clients[client].name();
-        self.fault(About::Client(client), || format!("{name} dies for good"));
+        self.fault(About::Client(client), || {
+            format!("{name} stops permanently")
+        });
         self.count("member-dies");
         let ((), acts) = self.with_client(client, |client, cx| {
             if let Client::Member(member) = client {
@@ -283,7 +285,7 @@ impl World {
             let led = node.and_then(|node| node.partitions().find(topic.id, PartitionIndex(index)));
             let committed = led.map(|led| led.high_watermark().0);
             format!(
-                "; {}-{index} is led by {} and committed up to {committed:?}, in sync {:?} of {:?}, eligible {:?}",
+                "; {}-{index} has leader {}, high watermark {committed:?}, ISR {:?} of {:?}, ELR {:?}",
                 topic.name, own.leader, own.isr, own.replicas, own.elr
             )
         });

@@ -46,7 +46,7 @@ impl World {
             self.choices.pick(&candidates, Subsystem::FaultShape, 410);
         self.fault_of(leader, About::Node, || {
             format!(
-                "nothing passes to node {} until after this one has died",
+                "traffic to node {} is blocked until this node has crashed",
                 heir + 1
             )
         });

@@ -16,7 +16,7 @@ impl World {
         for topic in image.topics.iter() {
             for (index, own) in &topic.partitions {
                 let line = format!(
-                    "led by {} in epoch {}, in sync {:?} of {:?}, eligible {:?}, last known {:?}",
+                    "leader {} in epoch {}, ISR {:?} of {:?}, ELR {:?}, last known ELR {:?}",
                     own.leader,
                     own.leader_epoch,
                     own.isr,

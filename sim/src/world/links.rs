@@ -24,7 +24,7 @@ impl World {
         };
         self.fault_of(machine, About::Node, || {
             let (other, ms) = (other + 1, lasting / MILLISECOND);
-            format!("nothing passes {word} node {other} for {ms} ms")
+            format!("traffic {word} node {other} is blocked for {ms} ms")
         });
         self.clog(&ways, lasting);
         self.count(Fault::LinkClog.name());
@@ -34,7 +34,7 @@ impl World {
     pub(super) fn isolate(&mut self, machine: MachineId, lasting: u64) {
         self.fault_of(machine, About::Node, || {
             let ms = lasting / MILLISECOND;
-            format!("cut off from all other nodes for {ms} ms")
+            format!("isolated from all other nodes for {ms} ms")
         });
         let others = (0..self.machines.len()).filter(|other| *other != machine);
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
@@ -58,7 +58,7 @@ impl World {
         self.fault_of(machine, About::Node, || {
             let (other, ms) = (other + 1, lasting / MILLISECOND);
             let longer = longer / MILLISECOND;
-            format!("{longer} ms more to and from node {other} for {ms} ms")
+            format!("{longer} ms extra latency to and from node {other} for {ms} ms")
         });
         let until = self.now + lasting;
         self.net.slow(way(machine, other), until, longer);
@@ -77,7 +77,7 @@ impl World {
             return;
         };
         if self.choices.below(3, Subsystem::FaultShape, 403) == 0 {
-            self.note(|| format!("FAULT {conn:?} is forgotten"));
+            self.note(|| format!("FAULT {conn:?} is dropped silently"));
             self.net.lose(conn, FOR_GOOD);
         } else {
             self.note(|| format!("FAULT reset of {conn:?}"));
@@ -118,7 +118,7 @@ impl World {
         };
         self.fault_of(late, About::Node, || {
             let other = other + 1;
-            format!("only node {other} hears the news, too, and this one syncs late")
+            format!("only node {other} receives the new records, and this node syncs late")
         });
         self.clog(&ways, SECOND);
         let machine = &mut self.machines[late];

@@ -356,7 +356,7 @@ impl World {
             if !self.happen() {
                 self.judge.violate(
                     Invariant::Progress,
-                    "nothing will ever happen again".to_owned(),
+                    "deadlock: no event is scheduled".to_owned(),
                 );
             }
         }
@@ -435,7 +435,9 @@ impl World {
             let wants: Vec<_> = self.machines.iter().map(Machine::wants).collect();
             self.judge.violate(
                 Invariant::Progress,
-                format!("time stands still; the nodes want {wants:?}"),
+                format!(
+                    "livelock: simulated time does not advance; the nodes' timers are {wants:?}"
+                ),
             );
             return true;
         }
@@ -527,7 +529,7 @@ impl World {
                 if life == asked.life && asked.stopping {
                     self.judge.violate(
                         Invariant::Progress,
-                        "the node was asked to stop 30 seconds ago and has not".to_owned(),
+                        "the node has not stopped 30 seconds after the shutdown request".to_owned(),
                     );
                 }
             }

@@ -178,7 +178,7 @@ impl World {
         match effect {
             Effect::Connect { host, port, .. } if self.machines.len() == 1 => self.judge.violate(
                 Invariant::Boundary,
-                format!("a lone node connects to {host}:{port}"),
+                format!("a single node connects to {host}:{port}"),
             ),
             Effect::Connect {
                 token,
@@ -251,14 +251,14 @@ impl World {
             }
             Halt::Clean => self.judge.violate(
                 Invariant::Boundary,
-                "the node stopped without being asked".to_owned(),
+                "the node stopped without a shutdown request".to_owned(),
             ),
             Halt::Fatal(_) if self.machines[machine].hurt => {
                 self.end_process(machine, Fault::ProcessCrash, SECOND);
             }
             Halt::Fatal(why) => self.judge.violate(
                 Invariant::NodeInvariant,
-                format!("the node gave up on a healthy disk: {why}"),
+                format!("the node halted on a healthy disk: {why}"),
             ),
         }
     }

@@ -23,7 +23,7 @@ impl World {
             return patience > 1;
         }
         self.fault_of(machine, About::Node, || {
-            "it has new disks, freshly formatted".to_owned()
+            "the disks are replaced and formatted".to_owned()
         });
         self.machines[machine].replace_disks();
         self.count(Fault::DisksReplaced.name());

@@ -57,7 +57,7 @@ impl World {
                 let towards = if shape == 0 { "nodes" } else { "it" };
                 self.fault(About::Client(client), || {
                     format!(
-                        "clog of client {client} towards {towards} for {} ms",
+                        "traffic of client {client} towards {towards} stalls for {} ms",
                         lasting / MILLISECOND
                     )
                 });
@@ -124,7 +124,7 @@ impl World {
             Fault::LaterBatch => self.swaps_batch = true,
             Fault::SlowWork => {
                 self.fault_of(machine, About::Node, || {
-                    format!("slow work for {} ms", lasting / MILLISECOND)
+                    format!("slow worker jobs for {} ms", lasting / MILLISECOND)
                 });
                 self.machines[machine].starved_until = self.now + lasting;
             }
@@ -294,9 +294,7 @@ impl World {
     }
 
     pub(super) fn ask_to_stop(&mut self, machine: MachineId) {
-        self.fault_of(machine, About::Node, || {
-            "the node is asked to stop".to_owned()
-        });
+        self.fault_of(machine, About::Node, || "shutdown is requested".to_owned());
         self.machines[machine].stopping = true;
         let life = self.machines[machine].life;
         let paused = self.machines[machine].paused_until.saturating_sub(self.now);
@@ -329,8 +327,8 @@ impl World {
             }
         } else {
             self.fault_of(machine, About::Node, || match fault {
-                Fault::CleanRestart => format!("{name}: the process has stopped as asked"),
-                _ => format!("{name}: the process is gone"),
+                Fault::CleanRestart => format!("{name}: the process has shut down"),
+                _ => format!("{name}: the process is killed"),
             });
             self.machines[machine].disk.crash(&mut self.choices);
             self.judge.process_crashed(machine);

@@ -59,7 +59,7 @@ impl World {
             Input::Frame { conn, frame } if talk(*conn) == Talk::AnswersClient => {
                 let client = self.client_of(*conn);
                 let name = client.map(|client| self.clients[client].name());
-                let name = name.unwrap_or_else(|| "a client that has gone".to_owned());
+                let name = name.unwrap_or_else(|| "a disconnected client".to_owned());
                 tale.asked(
                     self.now,
                     *conn,

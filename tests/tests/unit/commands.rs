@@ -320,7 +320,7 @@ fn what_is_wrong_is_said_with_its_cause_and_what_to_do() {
         &[&["format", "-c", "server.properties"], &misspelt[..]].concat(),
     );
     assert_eq!(code, 0);
-    assert!(err.contains("log.retention.hour is no property"), "{err}");
+    assert!(err.contains("unknown property log.retention.hour"), "{err}");
     let (code, _, err) = start(&[]);
     assert_eq!(code, 1);
     assert!(

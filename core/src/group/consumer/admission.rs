@@ -77,30 +77,30 @@ pub(super) fn check(
         return invalid("RackId must not be empty.");
     }
     if !fits_a_record(turn, request) {
-        return invalid("The names of the topics are too long to be kept.");
+        return invalid("The subscribed topic names are too long.");
     }
     match epoch {
         JOIN if request.rebalance_timeout_ms == -1 => {
-            return invalid("A member that joins must tell its RebalanceTimeoutMs.");
+            return invalid("RebalanceTimeoutMs is required when joining.");
         }
         JOIN if request
             .topic_partitions
             .as_ref()
             .is_none_or(|own| !own.is_empty()) =>
         {
-            return invalid("A member that joins owns nothing: TopicPartitions must be empty.");
+            return invalid("TopicPartitions must be empty when joining.");
         }
         JOIN if request.subscribed_topic_names.is_none()
             && request.subscribed_topic_regex.is_none() =>
         {
             return invalid(
-                "A member that joins must tell its SubscribedTopicNames or its SubscribedTopicRegex.",
+                "SubscribedTopicNames or SubscribedTopicRegex is required when joining.",
             );
         }
         AWAY if request.instance_id.is_none() => {
             return invalid("Only a member with an InstanceId leaves with epoch -2.");
         }
-        ..AWAY => return invalid("There is no such MemberEpoch."),
+        ..AWAY => return invalid("Invalid MemberEpoch."),
         _ => {}
     }
     let Some(named) = &request.server_assignor else {
@@ -200,7 +200,7 @@ impl Position {
     /// May a member that believes to be at `epoch` go on?
     fn check_heartbeat(&self, epoch: i32, owned: Option<&[TopicPartition]>) -> Result<(), Refused> {
         let fenced = |why: String| {
-            let why = format!("{why} The member must give up its partitions and join anew.");
+            let why = format!("{why} The member must give up its partitions and rejoin.");
             Err(refuse(ErrorCode::FENCED_MEMBER_EPOCH, why))
         };
         // The answer that told the new epoch may have been lost: the member then owns nothing that it was not assigned.
@@ -211,7 +211,7 @@ impl Position {
         }
         if self.state == MemberState::Unknown && owned.is_none_or(|owned| !owned.is_empty()) {
             return fenced(
-                "A later release of the coordinator left the member's state.".to_owned(),
+                "The member's state was written by a newer coordinator version.".to_owned(),
             );
         }
         Ok(())

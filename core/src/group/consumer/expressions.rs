@@ -286,7 +286,7 @@ fn compile(expression: &str) -> Result<Regex, String> {
             let error = error.to_string();
             let why = error.lines().last().unwrap_or_default();
             let why = why.trim_start_matches("error: ");
-            format!("This is not a regular expression that can be used: {why}.")
+            format!("Invalid regular expression: {why}.")
         })
     };
     // On its own first: the group around it must not close what it leaves open.

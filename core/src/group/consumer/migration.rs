@@ -48,7 +48,7 @@ pub(super) fn upgraded(turn: &Turn, group: &ClassicGroup) -> Result<ConsumerGrou
         return refused("group.consumer.migration.policy does not allow it");
     }
     if !group.has_consumers() {
-        return refused("its members are no consumers");
+        return refused("its members do not use the consumer protocol");
     }
     if group.members().len() > most {
         return refused("it has more members than group.consumer.max.size");
@@ -62,7 +62,7 @@ pub(super) fn upgraded(turn: &Turn, group: &ClassicGroup) -> Result<ConsumerGrou
     };
     for (id, member) in group.members() {
         let Some(target) = embedded::assignment(&member.assignment, turn.image) else {
-            return refused("its assignor tells members more than their partitions");
+            return refused("its assignor puts user data in the assignments");
         };
         let Some(subscription) = subscription(member, group.protocol()) else {
             return refused("the subscription of a member cannot be read");

@@ -141,8 +141,8 @@ fn rot_in_an_old_segment_is_seen_before_it_is_served_and_takes_the_log_offline()
     for part in [
         "t-0/00000000000000000000.log is damaged at byte 0",
         "offset 0",
-        "a checksum does not hold",
-        "restore the directory from a copy",
+        "CRC mismatch",
+        "restore it from a backup",
     ] {
         assert!(message.contains(part), "{message}");
     }

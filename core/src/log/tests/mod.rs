@@ -321,7 +321,7 @@ fn rot_below_the_frontier_takes_the_partition_offline_and_names_the_place() {
     let view = world.store.view(id).expect("there");
     let message = view.offline.expect("offline").to_owned();
     assert!(message.contains(".log is damaged at byte"), "{message}");
-    assert!(message.contains("Restore the directory"), "{message}");
+    assert!(message.contains("from a backup"), "{message}");
     assert!(world.marked(Mark::RotDetected));
     // It stays known and offline over a clean stop: no marker is written.
     world.stop();
@@ -707,7 +707,7 @@ fn foreign_and_unformatted_directories_are_refused() {
             Some(&b"version=1\nnode.id=2\ncluster.id=c\n"[..]),
             "belongs to node 2",
         ),
-        (Some(&b"version=1\nnode.id=1\n"[..]), "names no cluster.id"),
+        (Some(&b"version=1\nnode.id=1\n"[..]), "has no cluster.id"),
         (Some(&b"garbage"[..]), "cannot be used"),
     ] {
         let mut world = World::new(1, small());

@@ -851,7 +851,7 @@ fn a_compacted_topic_is_created_with_a_warning() {
         assert_eq!(created.topics[0].error_code, ErrorCode::NONE);
         let told = warnings(&world);
         let last = told.last().expect("a warning");
-        assert!(last.contains(name) && last.contains("compacts nothing"));
+        assert!(last.contains(name) && last.contains("does not compact"));
     }
     assert_eq!(warnings(&world).len(), 2, "once a topic");
     world.events.clear();

@@ -21,7 +21,7 @@ fn records_outlive_the_loss_of_the_metadata_log() {
     world.rename("__cluster_metadata-0", "saved");
     world.format();
     world.restart();
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("set aside"));
+    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("is renamed to"));
     assert!(world.events.iter().any(told), "{:?}", world.events);
     let strays = |world: &mut World| -> Vec<String> {
         let names = world.names().into_iter();

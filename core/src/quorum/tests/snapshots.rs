@@ -226,7 +226,7 @@ fn a_snapshot_that_cannot_be_used_stops_the_start() {
             .store
             .files
             .retain(|name, _| !name.contains(".checkpoint")))
-        .contains("no snapshot holds")
+        .contains("no snapshot covers")
     );
     let ahead = |world: &mut World| {
         let id = SnapshotId {

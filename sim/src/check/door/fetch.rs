@@ -189,7 +189,7 @@ impl Judge {
     fn is_too_much(&mut self, what: &str, bytes: i64, most: i64) {
         self.violate(
             Invariant::Oversized,
-            format!("{what} was answered with {bytes} bytes in several batches, and at most {most} were asked for"),
+            format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {most}"),
         );
     }
 
@@ -209,7 +209,7 @@ impl Judge {
                 self.about_dir(&name, Some(from)),
                 Invariant::Late,
                 format!(
-                    "a fetch of {name} from {from} waited for {} ms more when there was a record",
+                    "a fetch of {name} from {from} waited another {} ms after a record became available",
                     waited / MILLISECOND
                 ),
             );
@@ -224,7 +224,7 @@ impl Judge {
             self.violate_of(
                 self.about_dir(&name, Some(from)),
                 Invariant::Late,
-                format!("a fetch of {name} from {from} was answered without records of it, although there was one when it came, and room for it"),
+                format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
             );
         }
     }

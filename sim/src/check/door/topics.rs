@@ -211,7 +211,9 @@ impl Topics {
             .iter()
             .find(|(id, _)| image.topics.by_id(**id).is_some());
         if let Some((id, name)) = back {
-            return Some(format!("{name} ({id}) was deleted, and the image has it"));
+            return Some(format!(
+                "{name} ({id}) was deleted, but is still in the metadata image"
+            ));
         }
         let mut settled = self
             .living
@@ -221,19 +223,19 @@ impl Topics {
             let name = &topic.name;
             let Some(found) = image.topics.by_id(*id) else {
                 return Some(format!(
-                    "{name} ({id}) was created, and the image has it not"
+                    "{name} ({id}) was created, but is missing from the metadata image"
                 ));
             };
             let (count, wanted) = (found.partitions.len(), topic.partitions);
             if i32::try_from(count) != Ok(wanted) {
                 return Some(format!(
-                    "{name} has {count} partitions in the image, and {wanted} were made"
+                    "{name} has {count} partitions in the metadata image; expected {wanted}"
                 ));
             }
             let has = image.config(&Resource::topic(found.name.clone()));
             (*has != topic.properties).then(|| {
                 format!(
-                    "{name} has the properties {has:?} in the image, and {:?} were set",
+                    "{name} has the properties {has:?} in the metadata image; expected {:?}",
                     topic.properties
                 )
             })

@@ -76,7 +76,7 @@ impl Consumer {
         let Some(told) = told else {
             cx.judge.violate(
                 Invariant::Protocol,
-                format!("the answer about the leader epochs of {tp} leaves it out"),
+                format!("the OffsetForLeaderEpoch response omits {tp}"),
             );
             return;
         };
@@ -136,7 +136,7 @@ impl Consumer {
                             cx.judge.violate(
                                 Invariant::Lost,
                                 format!(
-                                    "the latest offset of {tp} is {}, but {floor} was promised",
+                                    "the latest offset of {tp} is {}, but {floor} was committed",
                                     told.offset
                                 ),
                             );
@@ -171,7 +171,7 @@ impl Consumer {
         if !error.is_retriable() && error != ErrorCode::UNKNOWN_TOPIC_ID {
             cx.judge.violate(
                 Invariant::Protocol,
-                format!("{} asked for {tp} and was answered by {error}", self.name()),
+                format!("a request of {} for {tp} returned {error}", self.name()),
             );
         }
         self.drop_deleted(cx.judge);
@@ -260,7 +260,7 @@ impl Consumer {
             cx.judge.violate(
                 Invariant::Progress,
                 format!(
-                    "{} asked {tp} for {from} and got nothing from any partition, but everything below {} was promised",
+                    "{} fetched {tp} from {from} and got nothing from any partition, but everything below {} was committed",
                     self.name(),
                     bounds.promised
                 ),
@@ -288,7 +288,7 @@ impl Consumer {
             if (kept..=floor).contains(&from) && !cx.judge.retains(tp) && lives {
                 cx.judge.violate(
                     Invariant::Lost,
-                    format!("{name} asked {tp} for {from}, between {kept} and the promised {floor}, and it was out of range"),
+                    format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {floor}"),
                 );
             }
             position.place = Place::Unknown;

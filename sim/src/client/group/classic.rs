@@ -105,7 +105,7 @@ impl GroupConsumer {
         let name = answer.protocol_name.as_deref().unwrap_or_default();
         self.strategy = Strategy::named(name);
         if self.strategy.is_none() {
-            let message = format!("{} is to assign by {name:?}", self.name());
+            let message = format!("{} was given the unknown assignor {name:?}", self.name());
             return cx.judge.violate(Invariant::Protocol, message);
         }
         // The judge takes no JoinGroup for proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
@@ -170,7 +170,7 @@ impl GroupConsumer {
             return self.refused(cx, answer.error_code);
         }
         let Some(share) = assignor::decoded(&answer.assignment) else {
-            let message = format!("{} cannot read its share", self.name());
+            let message = format!("{} cannot decode its assignment", self.name());
             return cx.judge.violate(Invariant::Protocol, message);
         };
         // Who only hears its share once more, after the coordinator has loaded its state, has not said that it lives. Neither has who asks when

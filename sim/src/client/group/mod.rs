@@ -557,7 +557,10 @@ impl GroupConsumer {
                         .judge
                         .coordinates(self.settings.group, self.session.node()) =>
             {
-                let message = format!("{} was fenced, and nobody else has its id", self.name());
+                let message = format!(
+                    "{} was fenced, although no other member has its id",
+                    self.name()
+                );
                 cx.judge.violate(Invariant::GroupFenced, message);
             }
             ErrorCode::UNKNOWN_MEMBER_ID
@@ -585,7 +588,7 @@ impl GroupConsumer {
                 self.not_before = cx.now + 100 * MILLISECOND;
             }
             error => {
-                let message = format!("{} was answered by {error}", self.name());
+                let message = format!("{} received the unexpected error {error}", self.name());
                 cx.judge.violate(Invariant::Protocol, message);
             }
         }

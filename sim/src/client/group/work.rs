@@ -545,7 +545,7 @@ impl GroupConsumer {
         if (kept..=bounds.promised).contains(&from) && !cx.judge.retains(tp) {
             let (name, promised) = (self.name(), bounds.promised);
             let message = format!(
-                "{name} asked {tp} for {from}, between {kept} and the promised {promised}, and it was out of range"
+                "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {promised}"
             );
             cx.judge.violate(Invariant::Lost, message);
         }

@@ -43,7 +43,7 @@ impl Producer {
                         Some(partition) => self.settle(cx, tp, serial, &partition),
                         None => cx.judge.violate(
                             Invariant::Protocol,
-                            format!("the answer to a produce leaves out {tp}"),
+                            format!("the Produce response omits {tp}"),
                         ),
                     }
                 }
@@ -167,7 +167,7 @@ impl Producer {
             cx.judge.violate(
                 Invariant::Protocol,
                 format!(
-                    "a batch of {size} bytes for {tp}, which takes {limit}, was answered by {error}"
+                    "a batch of {size} bytes for {tp}, whose limit is {limit}, returned {error}"
                 ),
             );
         }
@@ -220,7 +220,7 @@ impl Producer {
                 cx.judge.violate(
                     Invariant::Order,
                     format!(
-                        "{} sent {tp} all it owed in order, and {writer:?} was answered by {error}",
+                        "{} sent all its batches to {tp} in order, but {writer:?} returned {error}",
                         self.name()
                     ),
                 );
