@@ -14,7 +14,7 @@ pub mod codec;
 pub mod crashfs;
 #[cfg(not(madsim))]
 pub mod differential;
-#[cfg(not(madsim))]
+#[cfg(feature = "librdkafka")]
 pub mod fill;
 pub mod fresh;
 #[cfg(not(madsim))]

@@ -169,7 +169,6 @@ impl Reader {
     }
 
     /// The next `len` bytes, shared with the frame.
-    #[inline]
     pub fn slice(&mut self, len: usize, field: &'static str) -> Result<Bytes, DecodeError> {
         if len > self.remaining() {
             return Err(self.error(DecodeErrorKind::TooLong, field));
@@ -240,7 +239,6 @@ impl Reader {
     }
 
     /// An unsigned varint of at most five bytes and 32 bits.
-    #[inline]
     pub fn uvarint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         match self.frame.get(self.at..self.end) {
             Some([byte, ..]) if *byte < 0x80 => {
@@ -268,7 +266,6 @@ impl Reader {
 
     /// A length: compact (one more than the length as a varint, 0 is null) or the signed integer that `classic` reads
     /// (negative is null).
-    #[inline]
     fn length(
         &mut self,
         flexible: bool,
@@ -300,7 +297,6 @@ impl Reader {
         Ok(value)
     }
 
-    #[inline]
     fn any_string(
         &mut self,
         flexible: bool,
@@ -323,14 +319,12 @@ impl Reader {
     }
 
     /// Text.
-    #[inline]
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Str, DecodeError> {
         let value = self.any_string(flexible, field)?;
         self.not_null(value, field)
     }
 
     /// Text or null.
-    #[inline]
     pub fn nullable_string(
         &mut self,
         flexible: bool,
@@ -341,7 +335,6 @@ impl Reader {
         self.if_null(value, null_allowed, field)
     }
 
-    #[inline]
     fn any_bytes(
         &mut self,
         flexible: bool,
@@ -354,14 +347,12 @@ impl Reader {
     }
 
     /// Bytes or records.
-    #[inline]
     pub fn bytes(&mut self, flexible: bool, field: &'static str) -> Result<Bytes, DecodeError> {
         let value = self.any_bytes(flexible, field)?;
         self.not_null(value, field)
     }
 
     /// Bytes or records, or null.
-    #[inline]
     pub fn nullable_bytes(
         &mut self,
         flexible: bool,
@@ -374,7 +365,6 @@ impl Reader {
 
     /// Reads a count and checks it against the bytes left (`element_min` is the least that an element takes on the
     /// wire) and against the memory that the frame may occupy (`element_size` bytes each).
-    #[inline]
     fn count(
         &mut self,
         flexible: bool,
@@ -392,7 +382,6 @@ impl Reader {
         Ok(Some(count))
     }
 
-    #[inline]
     fn charge(
         &mut self,
         count: usize,
@@ -493,7 +482,6 @@ impl Reader {
     }
 
     /// The tagged fields at the end of a struct that has none of its own.
-    #[inline]
     pub fn unknown_tagged_fields(
         &mut self,
         name: &'static str,

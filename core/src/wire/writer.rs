@@ -150,13 +150,11 @@ impl Writer {
     }
 
     /// Bytes as they are, without a length.
-    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.inline.extend_from_slice(bytes);
     }
 
     /// A payload as it is, without a length: shared if it is large, else copied.
-    #[inline]
     pub fn payload(&mut self, payload: &Bytes) {
         if payload.len() < SHARED_BYTES_MIN {
             self.raw(payload);
@@ -234,13 +232,11 @@ impl Writer {
     }
 
     /// An unsigned varint, as short as it can be.
-    #[inline]
     pub fn uvarint(&mut self, value: u32) {
         let (bytes, len) = uvarint_bytes(value);
         self.raw(&bytes[..len]);
     }
 
-    #[inline]
     fn length(
         &mut self,
         flexible: bool,
@@ -259,7 +255,6 @@ impl Writer {
     }
 
     /// A null array, bytes or records.
-    #[inline]
     fn null(
         &mut self,
         flexible: bool,
@@ -278,7 +273,6 @@ impl Writer {
     }
 
     /// Text.
-    #[inline]
     pub fn string(
         &mut self,
         flexible: bool,
@@ -298,7 +292,6 @@ impl Writer {
     }
 
     /// Text or null.
-    #[inline]
     pub fn nullable_string(
         &mut self,
         flexible: bool,
@@ -321,7 +314,6 @@ impl Writer {
     }
 
     /// Bytes or records.
-    #[inline]
     pub fn bytes(
         &mut self,
         flexible: bool,
@@ -334,7 +326,6 @@ impl Writer {
     }
 
     /// Bytes or records, or null.
-    #[inline]
     pub fn nullable_bytes(
         &mut self,
         flexible: bool,
@@ -349,7 +340,6 @@ impl Writer {
     }
 
     /// Records as slices that follow each other, each shared if it is large.
-    #[inline]
     pub fn parts(
         &mut self,
         flexible: bool,
@@ -364,7 +354,6 @@ impl Writer {
     }
 
     /// Records as slices that follow each other, or null.
-    #[inline]
     pub fn nullable_parts(
         &mut self,
         flexible: bool,
@@ -455,7 +444,6 @@ impl Writer {
     }
 
     /// The tagged fields of the struct `name` that has none of its own.
-    #[inline]
     pub fn unknown_tagged_fields(
         &mut self,
         unknown: &TaggedFields,

@@ -3,11 +3,13 @@
 
 mod cluster;
 mod groups;
+#[cfg(feature = "librdkafka")]
 mod groups_faults;
 mod java;
 mod kcat;
 mod kill;
 mod power;
 mod python;
+#[cfg(feature = "librdkafka")]
 mod rdkafka;
 mod replication;
