@@ -35,7 +35,7 @@ impl Client {
         let resolved = address
             .trim()
             .to_socket_addrs()
-            .map_err(|error| format!("is no address: {error}"))?;
+            .map_err(|error| format!("is not a valid address: {error}"))?;
         let mut why = "has no address".to_owned();
         for place in resolved {
             match TcpStream::connect_timeout(&place, patience) {
@@ -76,7 +76,7 @@ impl Client {
             },
         )?;
         if known.error_code != ErrorCode::NONE {
-            return Err(format!("refuses clients: {}", known.error_code));
+            return Err(format!("rejects clients: {}", known.error_code));
         }
         let known = known.api_keys.into_iter();
         client.versions = known
@@ -112,15 +112,15 @@ impl Client {
             Some("trialog".into()),
             request,
         )
-        .map_err(|error| format!("cannot be asked: {error}"))?;
+        .map_err(|error| format!("cannot be sent the request: {error}"))?;
         self.stream
             .write_all(&frame.to_bytes())
-            .map_err(|error| format!("was lost: {error}"))?;
+            .map_err(|error| format!("dropped the connection: {error}"))?;
         let frame = self.next_frame()?;
         match decode_response::<R>(frame, version) {
             Ok((number, response)) if number == self.correlation_id => Ok(response),
-            Ok(_) => Err("answers what was not asked".to_owned()),
-            Err(error) => Err(format!("answers what cannot be read: {error}")),
+            Ok(_) => Err("sent a response with the wrong correlation id".to_owned()),
+            Err(error) => Err(format!("sent a response that cannot be decoded: {error}")),
         }
     }
 
@@ -134,7 +134,7 @@ impl Client {
             if let Some(frame) = frame.map_err(stranger)? {
                 return Ok(frame);
             }
-            let late = || format!("does not answer within {} s", self.patience.as_secs_f32());
+            let late = || format!("does not respond within {} s", self.patience.as_secs_f32());
             let left = until.saturating_duration_since(Instant::now());
             // A wait of nothing would be one for ever.
             if left.is_zero() {
@@ -147,14 +147,14 @@ impl Client {
             match read {
                 Ok(0) => {
                     return Err(
-                        "closes the connection instead of answering; it may ask for TLS or authentication"
+                        "closed the connection without a response; it may require TLS or authentication"
                             .to_owned(),
                     );
                 }
                 Ok(count) => self.frames.push(&piece[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(late()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(format!("was lost: {error}")),
+                Err(error) => return Err(format!("dropped the connection: {error}")),
             }
         }
     }

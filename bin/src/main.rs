@@ -25,9 +25,9 @@ use trialog_net::allocator::{self, Allocator};
 static ALLOCATOR: Allocator = Allocator;
 
 /// What scripts may rely on.
-const EXIT_CODES: &str = "Exit codes: 0 good, 1 failed or violated, 2 inconclusive, 64 usage, 70 a bug of ours, 78 configuration";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive, 64 usage error, 70 internal error, 78 configuration error";
 
-/// A Kafka-compatible event log that has stood trial.
+/// A Kafka-compatible event log with a deterministic chaos simulator.
 #[derive(Parser)]
 #[command(version, arg_required_else_help = true, after_help = EXIT_CODES)]
 struct Cli {
@@ -43,11 +43,11 @@ enum Command {
     Format(format::Args),
     /// Run a node from Kafka's server.properties.
     Start(start::Args),
-    /// Show how a cluster is, and what to do where something is wrong. Works with Apache Kafka, too.
+    /// Show the health of a cluster, and how to fix each problem. Works with Apache Kafka, too.
     ///
-    /// Exit codes: 0 all is well, 1 something is wrong, 2 no broker answers.
+    /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
-    /// Chaos in a simulated world: run seeds, replay them, break known rules.
+    /// Run and replay deterministic chaos simulations.
     #[command(subcommand)]
     Sim(sim::Command),
 }

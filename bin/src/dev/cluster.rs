@@ -129,7 +129,7 @@ impl Cluster {
             let outcome = match in_time {
                 true => format!("node {id} serves clients at {}.", node.address),
                 false => format!(
-                    "node {id} runs, but does not serve clients yet: most of the nodes must run, and its log may say more."
+                    "node {id} is running, but does not serve clients yet. Check that a majority of the nodes is running, and see its log."
                 ),
             };
             match node.asker.take() {
@@ -183,7 +183,7 @@ impl Cluster {
             self.start_as_asked(at);
             return Ok(());
         }
-        let ended = format!("node {id} ended ({how}): its last lines say why.");
+        let ended = format!("node {id} exited ({how}): see its last log lines.");
         if !self.is_greeted {
             return Err(Failure::failed(ended));
         }
@@ -234,7 +234,12 @@ impl Cluster {
 
     fn find(&self, id: u16) -> Result<usize, String> {
         let at = self.nodes.iter().position(|node| node.id == id);
-        at.ok_or_else(|| format!("there is no node {id}: they are 1 to {}.", self.nodes.len()))
+        at.ok_or_else(|| {
+            format!(
+                "there is no node {id}: the node ids are 1 to {}.",
+                self.nodes.len()
+            )
+        })
     }
 
     /// The node, if it runs.
@@ -269,7 +274,7 @@ impl Cluster {
         let paused = node.signal(Signal::STOP);
         paused.map_err(|error| format!("node {id} cannot be paused: {error}."))?;
         Ok(format!(
-            "node {id} stands still until `{} dev resume {id}`.",
+            "node {id} is paused until `{} dev resume {id}`.",
             me()
         ))
     }
@@ -277,8 +282,8 @@ impl Cluster {
     fn resume(&mut self, id: u16) -> Outcome {
         let node = self.running(id)?;
         let resumed = node.signal(Signal::CONT);
-        resumed.map_err(|error| format!("node {id} cannot go on: {error}."))?;
-        Ok(format!("node {id} goes on."))
+        resumed.map_err(|error| format!("node {id} cannot be resumed: {error}."))?;
+        Ok(format!("node {id} is resumed."))
     }
 
     /// Stops a node that runs, so that it can start again.

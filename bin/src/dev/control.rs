@@ -25,22 +25,22 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 pub enum Order {
     /// Kill a node of the cluster that runs in this directory, as `kill -9` does. It stays down until it is restarted.
     Kill {
-        /// Its number.
+        /// The node id.
         node: u16,
     },
     /// Start a node that is down, or stop it and start it again. Waits until it serves clients.
     Restart {
-        /// Its number.
+        /// The node id.
         node: u16,
     },
-    /// Let a node stand still, as a machine does that hangs. Its connections stay open, and nobody answers.
+    /// Pause a node, as if its machine hung. Its connections stay open, but it does not respond.
     Pause {
-        /// Its number.
+        /// The node id.
         node: u16,
     },
-    /// Let a paused node go on.
+    /// Resume a paused node.
     Resume {
-        /// Its number.
+        /// The node id.
         node: u16,
     },
     /// Where clients reach the nodes: for `trialog status`.
@@ -66,8 +66,8 @@ impl Asker {
 pub fn listen(hear: impl Fn(Order, Asker) + Send + 'static) -> Result<(), Failure> {
     let failed = |error: io::Error| {
         Failure::failed(match error.kind() {
-            io::ErrorKind::AddrInUse => "a cluster of `trialog dev` runs in this directory already. Stop it first, or start this one in another directory.".to_owned(),
-            _ => format!("cannot listen for `trialog dev kill` and its like: {error}."),
+            io::ErrorKind::AddrInUse => "a `trialog dev` cluster is already running in this directory. Stop it first, or start this one in another directory.".to_owned(),
+            _ => format!("cannot open the control socket of `trialog dev`: {error}."),
         })
     };
     let listener = address().and_then(|own| UnixListener::bind_addr(&own));

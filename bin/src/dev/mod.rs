@@ -28,19 +28,19 @@ const VOTERS: &str = "controller.quorum.voters";
 pub struct Args {
     #[command(subcommand)]
     order: Option<Order>,
-    /// Run so many nodes as one cluster, each a process that `trialog dev kill 2` and its like reach.
+    /// Run a cluster of COUNT processes. Control them with `trialog dev kill`, `restart`, `pause` and `resume`.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::NODES_MAX)))]
     nodes: Option<u16>,
-    /// Port for clients, 9092 if it is left out; 0 takes a free one. Nodes of a cluster take those that follow.
+    /// Client port (default 9092; 0 picks a free one). A cluster also uses the following ports.
     #[arg(long, env = "TRIALOG_DEV_PORT")]
     port: Option<u16>,
-    /// Address to listen on, 127.0.0.1 if it is left out. Others than loopback let anyone who reaches them read and write everything.
+    /// Address to listen on (default 127.0.0.1). Anyone who can reach it can read and write everything.
     #[arg(long)]
     host: Option<String>,
     /// Keep the data here; without it, it is removed at exit.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Set a property, above the environment (KAFKA_NUM_PARTITIONS is num.partitions).
+    /// Set a property, overriding the environment (KAFKA_NUM_PARTITIONS is num.partitions).
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
     #[command(flatten)]
@@ -70,7 +70,7 @@ fn obey(order: Order) -> Result<(), Failure> {
         None => {
             let here = std::env::current_dir().unwrap_or_default();
             Err(Failure::failed(format_args!(
-                "no cluster of `trialog dev` runs in {}. Start one there with `trialog dev -n 3`, or go where yours was started.",
+                "no `trialog dev` cluster is running in {}. Start one with `trialog dev -n 3`, or change to the directory where yours was started.",
                 here.display()
             )))
         }

@@ -94,7 +94,7 @@ fn base(properties: &mut Properties) -> Result<PathBuf, Failure> {
     }
     std::path::absolute(&base).map_err(|error| {
         Failure::usage(format_args!(
-            "{base} is no directory: {error}. Name one with --data."
+            "{base} is not a directory: {error}. Name one with --data."
         ))
     })
 }
@@ -183,9 +183,9 @@ fn free_ports(host: &str, asked: u16, count: u16) -> Result<u16, Failure> {
     if asked == 0 {
         // Below those that the system gives to clients, who would take them while a node is down.
         let mut tries = (0..1000).map(|_| rand::random_range(20_000..32_000));
-        return tries.find(|first| taken(*first).is_none()).ok_or_else(|| {
-            Failure::failed("no free ports are found. Name the first one with --port.")
-        });
+        return tries
+            .find(|first| taken(*first).is_none())
+            .ok_or_else(|| Failure::failed("found no free ports. Set the first one with --port."));
     }
     if asked > u16::MAX - 2 * count {
         return Err(Failure::usage(format_args!(
@@ -195,7 +195,7 @@ fn free_ports(host: &str, asked: u16, count: u16) -> Result<u16, Failure> {
     match taken(asked) {
         None => Ok(asked),
         Some(why) => Err(Failure::failed(format_args!(
-            "{why}. The cluster takes {} ports from {asked} on: choose others with --port, or --port 0 for free ones.",
+            "{why}. The cluster needs {} ports starting at {asked}: choose others with --port, or --port 0 for free ones.",
             2 * count
         ))),
     }

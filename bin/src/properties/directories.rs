@@ -23,8 +23,7 @@ pub fn on_disk(ours: &str, kafkas: &str) -> Result<String, String> {
         let (ours, kafkas) = (ours.trim(), kafkas.trim_matches(' '));
         match (exists(ours), exists(kafkas)) {
             (true, true) if ours != kafkas => Err(format!(
-                "there is a directory {ours}, and one that Apache Kafka made for the same letters. \
-                 Write {} for the first, or {} for the second",
+                "both {ours} and the directory that Apache Kafka creates for this name (read as ISO 8859-1) exist. Write {} for the first, or {} for the second",
                 escaped(ours),
                 escaped(kafkas)
             )),
@@ -49,7 +48,7 @@ pub fn once_each(list: &str) -> (String, Vec<String>) {
         let place = place(name);
         match kept.iter().find(|(_, other)| *other == place) {
             Some((first, _)) if *first != name => notes.push(format!(
-                "{first} and {name} are one directory, not two: it is used once, and holds everything"
+                "{first} and {name} are the same directory: it is used once"
             )),
             Some(_) => {}
             None => kept.push((name, place)),

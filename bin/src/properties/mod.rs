@@ -128,7 +128,7 @@ impl Properties {
         })?;
         let text = text::decode(&bytes).map_err(|why| {
             Failure::config(format_args!(
-                "the configuration {shown} is no text: {why}. Give the path of a server.properties."
+                "the configuration {shown} is not a text file: {why}. Give the path of a server.properties."
             ))
         })?;
         let entries = properties::entries(&text).map_err(|error| {
@@ -243,7 +243,7 @@ impl Properties {
     /// Checks them, and tells every fault at once.
     pub fn check(&mut self) -> Result<Config, Failure> {
         self.find_directories().map_err(|why| {
-            Failure::config(format_args!("the configuration is refused:\n{why}."))
+            Failure::config(format_args!("the configuration is invalid:\n{why}."))
         })?;
         let errors = match Config::parse(&self.values) {
             Ok(config) => return Ok(config),
@@ -263,13 +263,12 @@ impl Properties {
         if has_zookeeper {
             let lines = zookeeper::lines_instead(&self.values).join("\n");
             let what = format!(
-                "Kafka has no ZooKeeper any more: controllers keep the metadata. For a node of its own, write at the end of the file:\n{lines}\n\
-                 Data that it had with ZooKeeper is migrated by Apache Kafka 3.9 first."
+                "ZooKeeper is not supported: KRaft controllers keep the metadata. For a single node, add at the end of the file:\n{lines}\nTo keep existing data, first migrate it to KRaft with Apache Kafka 3.9."
             );
             faults.push(self.at(zookeeper::CONNECT, &what));
         }
         Err(Failure::config(format_args!(
-            "the configuration is refused:\n{}\nCorrect it there, or override a property with -X name=value.",
+            "the configuration is invalid:\n{}\nCorrect it there, or override a property with -X name=value.",
             faults.join("\n")
         )))
     }

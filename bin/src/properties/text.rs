@@ -16,7 +16,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         let text: Result<String, _> = char::decode_utf16(units).collect();
         match text {
             Ok(text) if rest.is_empty() => Ok(text),
-            _ => Err("it begins as UTF-16 and does not go on so"),
+            _ => Err("it has a UTF-16 byte order mark but is not valid UTF-16"),
         }
     };
     let text = match bytes {

@@ -18,13 +18,13 @@ use crate::exit::Failure;
 /// The verbs below `sim`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Run seeds: the real core in a simulated world with faults, judged.
+    /// Run one simulation per seed: inject faults into the broker code and check invariants.
     Run(run::Args),
     /// Run a seed again with its event log, or re-execute a recording of a real node.
     Replay(replay::Args),
-    /// Tell stories, written as text, of what happens to a node or a cluster, and compare the answers.
+    /// Run scripted scenarios on a simulated node or cluster, and compare with their expected output.
     Script(script::Args),
-    /// Break known rules one at a time and see how many seeds it takes to notice.
+    /// Enable known bugs (mutants) one at a time, and count the seeds needed to find each.
     Mutants(mutants::Args),
 }
 
@@ -52,16 +52,16 @@ impl FromStr for Span {
             "ms" => 1,
             "s" => 1000,
             "m" => 60_000,
-            other => return Err(format!("`{other}` is no unit: write 500ms, 90s or 2m")),
+            other => return Err(format!("unknown unit `{other}`: write 500ms, 90s or 2m")),
         };
         let number: u64 = digits
             .parse()
-            .map_err(|_| format!("`{digits}` is no whole number"))?;
+            .map_err(|_| format!("`{digits}` is not an integer"))?;
         let ms = number
             .checked_mul(unit)
             .filter(|ms| (1..=86_400_000).contains(ms));
         ms.map(|ms| Span { ms })
-            .ok_or_else(|| "between 1 ms and 24 hours".to_owned())
+            .ok_or_else(|| "must be between 1 ms and 24 hours".to_owned())
     }
 }
 
@@ -77,11 +77,11 @@ impl FromStr for Seeds {
     fn from_str(text: &str) -> Result<Seeds, String> {
         let (first, last) = text
             .split_once("..")
-            .ok_or_else(|| "write A..B, both included".to_owned())?;
+            .ok_or_else(|| "expected an inclusive range, such as 1..20".to_owned())?;
         let number = |text: &str| {
             text.trim_start_matches('=')
                 .parse::<u64>()
-                .map_err(|_| format!("`{text}` is no seed"))
+                .map_err(|_| format!("`{text}` is not a seed: expected a non-negative integer"))
         };
         let (first, last) = (number(first)?, number(last)?);
         match first <= last {
@@ -97,7 +97,7 @@ fn nodes(text: &str) -> Result<usize, String> {
         .parse()
         .ok()
         .filter(|nodes| (1..=NODES_MAX).contains(nodes));
-    nodes.ok_or_else(|| format!("a world has 1 to {NODES_MAX} nodes"))
+    nodes.ok_or_else(|| format!("a simulation has 1 to {NODES_MAX} nodes"))
 }
 
 /// How to run one seed again.
@@ -126,7 +126,7 @@ fn story(report: &Report, options: &Options) -> Vec<String> {
 }
 
 fn again(replay: &str) -> String {
-    format!("  see it again: {replay}")
+    format!("  replay with: {replay}")
 }
 
 /// The options of a run, if nodes take the configuration that they would have in it.

@@ -15,22 +15,22 @@ use crate::exit::{self, Failure};
 #[derive(clap::Args)]
 #[command(after_help = bank())]
 pub struct Args {
-    /// Only these mutants, separated by commas; without it, those that are hunted by default.
+    /// Only these mutants, separated by commas; the default set is listed below.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::replay::mutant)]
     only: Vec<Mutant>,
-    /// Most seeds for each starting point.
+    /// Maximum number of seeds from each starting point.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Starting points, 5 at most: the more, the more the median says.
+    /// Number of starting points, at most 5. More give a more reliable median.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = starts)]
     starts: usize,
-    /// Threads. Default: one a core.
+    /// Threads. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Simulated time in which faults strike.
+    /// Simulated time during which faults are injected.
     #[arg(long, default_value = "60s")]
     duration: Span,
-    /// One JSON object a mutant on stdout.
+    /// One JSON object per mutant on stdout.
     #[arg(long)]
     json: bool,
 }
@@ -45,7 +45,7 @@ fn bank() -> String {
         }
     }
     format!(
-        "Of {} mutants {} are hunted by default:\n  {}\nThe others are hunted with --only. Why a default search misses each:{others}",
+        "Of {} mutants, the default search covers {}:\n  {}\nRun the others with --only. Why the default search misses each:{others}",
         Mutant::ALL.len(),
         hunted.len(),
         hunted.join(", "),
@@ -58,7 +58,7 @@ const STARTS: [u64; 5] = [1, 1_000_001, 2_000_001, 3_000_001, 4_000_001];
 fn starts(text: &str) -> Result<usize, String> {
     let many = text.parse().ok();
     let many = many.filter(|many| (1..=STARTS.len()).contains(many));
-    many.ok_or_else(|| format!("between 1 and {}", STARTS.len()))
+    many.ok_or_else(|| format!("must be between 1 and {}", STARTS.len()))
 }
 
 /// What became of the search from one starting point.
@@ -143,7 +143,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             alive.join(", ")
         ))),
         (_, alarms) => Err(Failure::failed(format!(
-            "the healthy node was found guilty: {}",
+            "an invariant was violated without a mutant: {}",
             alarms.join("; ")
         ))),
     }
@@ -276,7 +276,7 @@ impl Line {
         let names: Vec<&str> = self.invariants.iter().copied().collect();
         let other = match self.expected {
             true => "",
-            false => " (not only what was expected)",
+            false => " (including unexpected invariants)",
         };
         format!("{}{other}", names.join(", "))
     }
@@ -293,7 +293,7 @@ impl Line {
     fn in_words(&self) -> String {
         match self.median {
             Some(median) => format!(
-                "found after {median} seeds in the median, by {}",
+                "found after a median of {median} seeds, by {}",
                 self.invariant()
             ),
             None => format!("not found: {}", self.difference()),
@@ -303,9 +303,9 @@ impl Line {
     /// Tells a mutant that nothing came across from one that nobody noticed.
     fn difference(&self) -> String {
         match self.mattered {
-            (0, _) => "it never mattered".to_owned(),
+            (0, _) => "its code was never reached".to_owned(),
             (seeds, times) => {
-                format!("it mattered {times} times in {seeds} seeds, and nobody noticed")
+                format!("its code was reached {times} times in {seeds} seeds without a violation")
             }
         }
     }

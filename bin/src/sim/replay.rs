@@ -19,13 +19,13 @@ pub struct Args {
     /// A seed, or the directory of a recording that `trialog start --record` made.
     #[arg(value_name = "SEED|DIR")]
     what: String,
-    /// Simulated time in which faults strike: as in the run.
+    /// Simulated time during which faults are injected. Must match the original run.
     #[arg(long, default_value = "60s")]
     duration: Span,
-    /// Nodes: as in the run.
+    /// Number of nodes. Must match the original run.
     #[arg(long, default_value = "1", value_parser = super::nodes)]
     nodes: usize,
-    /// The rule that was broken in the run, if any.
+    /// The mutant that was enabled in the original run, if any.
     #[arg(long, value_parser = mutant)]
     mutant: Option<Mutant>,
 }
@@ -35,7 +35,7 @@ pub fn mutant(name: &str) -> Result<Mutant, String> {
     let known = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
     known.ok_or_else(|| {
         let names = Mutant::ALL.map(Mutant::name).join(", ");
-        format!("no such rule; there are {names}")
+        format!("unknown mutant; expected one of {names}")
     })
 }
 
@@ -67,7 +67,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             // Whoever reads stdout only has the log.
             let _ = io::stderr().write_all(story.concat().as_bytes());
             if !keep_log {
-                exit::say("the log of its events: the same command with `> FILE` behind it");
+                exit::say("for the full event log, redirect stdout: add `> FILE`");
             }
             writeln!(
                 out,
@@ -124,7 +124,7 @@ fn recording(args: &Args) -> Result<(), Failure> {
         });
         let replayed = replayed.map_err(|error| Failure::failed(format!("{name}: {error}")))?;
         let torn = match replayed.torn {
-            true => "; its end is cut off, as a killed process leaves it",
+            true => "; the recording is truncated, which is normal after a kill",
             false => "",
         };
         exit::print(format_args!(

@@ -369,7 +369,7 @@ mod tests {
         let timed = timed(Verdict::Violated);
         for alone in [true, false] {
             let text = told(&timed.report, &short(), alone, &[]).expect("it is told");
-            let (what, line) = text.split_once("\n  see it again: ").expect("two lines");
+            let (what, line) = text.split_once("\n  replay with: ").expect("two lines");
             assert_eq!(
                 what,
                 "seed 7: VIOLATED lost at 12345 ms: t-0: offset 3 is gone"

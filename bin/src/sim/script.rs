@@ -19,16 +19,16 @@ const SHOWN: usize = 20;
 #[derive(clap::Args)]
 #[command(after_help = COMMANDS)]
 pub struct Args {
-    /// Stories; `-` reads one from stdin.
+    /// Scenario files; `-` reads one from stdin.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Write the answers into the files instead of comparing them.
+    /// Save the actual output in the files instead of comparing it.
     #[arg(long)]
     write: bool,
-    /// A rule to break in the nodes, as `sim mutants` does.
+    /// Enable this known bug in the nodes (see `sim mutants --help`).
     #[arg(long, value_name = "NAME", value_parser = super::replay::mutant, conflicts_with = "write")]
     mutant: Option<Mutant>,
-    /// One JSON object a story on stdout.
+    /// One JSON object per scenario on stdout.
     #[arg(long, conflicts_with = "write")]
     json: bool,
 }
@@ -36,9 +36,7 @@ pub struct Args {
 /// Tells the stories; fails if an answer is not as it was written.
 pub fn run(args: &Args) -> Result<(), Failure> {
     if args.write && args.files.iter().any(|file| is_stdin(file)) {
-        return Err(Failure::usage(
-            "--write needs a file: what came from stdin cannot be written there",
-        ));
+        return Err(Failure::usage("--write needs a file, not stdin"));
     }
     // Nothing happens before all of them are understood.
     let read = |file: &PathBuf| {
@@ -58,7 +56,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             if told.text != text {
                 write(&file, &told.text)
                     .map_err(|why| Failure::failed(format!("{}: {why}", name(&file))))?;
-                exit::say(format_args!("{}: written anew", name(&file)));
+                exit::say(format_args!("{}: updated", name(&file)));
             }
             continue;
         }
@@ -82,10 +80,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         0 => Ok(()),
         _ if args.json => Err(Failure::failed("")),
         wrong => Err(Failure::failed(format!(
-            "{wrong} of {} went otherwise than written; if that is right, --write writes it down",
+            "{wrong} of {} differed from the expected output; if the new output is right, save it with --write",
             match args.files.len() {
-                1 => "1 story".to_owned(),
-                many => format!("{many} stories"),
+                1 => "1 scenario".to_owned(),
+                many => format!("{many} scenarios"),
             }
         ))),
     }
@@ -118,9 +116,9 @@ fn read(file: &Path) -> Result<String, String> {
     let read = bytes.take(most).read_to_end(&mut text);
     read.map_err(|error| error.to_string())?;
     if text.len() > BYTES_MAX {
-        return Err(format!("a story has at most {BYTES_MAX} bytes"));
+        return Err(format!("a scenario has at most {BYTES_MAX} bytes"));
     }
-    String::from_utf8(text).map_err(|_| "this is no story: it is not UTF-8".to_owned())
+    String::from_utf8(text).map_err(|_| "the scenario is not valid UTF-8".to_owned())
 }
 
 /// Puts a file in the place of another one, which stays whole if that fails.
@@ -142,7 +140,7 @@ fn write(file: &Path, text: &str) -> io::Result<()> {
 
 fn shown(file: &Path, difference: &Difference) -> String {
     let mut text = format!(
-        "{}:{}: `{}` was answered otherwise\n",
+        "{}:{}: unexpected output for `{}`\n",
         name(file),
         difference.line,
         difference.command

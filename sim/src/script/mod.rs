@@ -36,34 +36,34 @@ const TIME_MAX: u64 = 3600 * SECOND;
 
 /// What a story can say.
 pub const COMMANDS: &str = "\
-A story is blocks of commands, one a line. Under each stands `----`, then the answers, and an empty line ends it. Lines that
-begin with # before a block are comments. Without `nodes` it is about one node.
+A scenario is a list of blocks: commands (one per line), `----`, the expected output, and an empty line. Lines that
+begin with # before a block are comments. Without `nodes`, it runs on one node.
 
   nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of three nodes; the first is the active controller, or all are off
-  log directories 2                   a new node with so many
+  log directories 2                   a new node with two log directories
   create TOPIC PARTITIONS [PROPERTY=VALUE...]
-                                      of three nodes also on=1,2,3/2,3,1 (the nodes of each partition, who leads first) or replicas=N
+                                      in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or replicas=N
   delete TOPIC | grow TOPIC PARTITIONS | list | init
   produce TOPIC-N [acks=all|1|0] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
   read TOPIC-N [from=OFFSET] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
   offset TOPIC-N earliest|latest|greatest|@MS
-  send CALL | answer | hang up        another client does not wait for the answer, gets it, leaves
+  send CALL | answer | hang up        a second client sends without waiting, reads the response, disconnects
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
 
-Of three nodes only:
-  on NODE COMMAND                     a call at that node, not at the leader; or what happens to that machine
-  crash NODE... | power cut NODE...   they stay down until `start`; without a name all fail, and start again
+In a cluster only:
+  on NODE COMMAND                     send the request to that node instead of the leader, or inject the fault there
+  crash NODE... | power cut NODE...   they stay down until `start`; without NODE, all fail and restart
   stop NODE... | start NODE... | pause NODE 5s
   boot NODE...                        start, and do not wait until they serve
   cut off NODE [from NODE] | heal     links between nodes; clients still reach all of them
   settle                              wait until brokers and partitions no longer change
-  describe TOPIC | copies TOPIC-N     leaders and who is in sync; what the disk of each replica holds
+  describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds
   configure TOPIC PROPERTY=[VALUE]... | feature NAME LEVEL
   elect TOPIC-N NODE|preferred|unclean | move TOPIC-N NODE,NODE...
-  controller | coordinator GROUP      who that is; the next two are asked there
+  controller | coordinator GROUP      print its node id; the next two commands go to the coordinator
   commit GROUP TOPIC-N OFFSET | committed GROUP TOPIC-N
 ";
 

@@ -508,10 +508,7 @@ fn a_listener_that_others_reach_is_warned_of() {
 fn the_help_of_mutants_tells_them_apart() {
     let (code, help, err) = trialog(root(), &["sim", "mutants", "--help"]);
     assert_eq!(code, 0, "{err}");
-    let (hunted, others) = help.split_once("The others").expect("two kinds");
-    assert!(
-        hunted.contains("are hunted by default:\n  AckBeforeSync, "),
-        "{help}"
-    );
+    let (hunted, others) = help.split_once("Run the others").expect("two kinds");
+    assert!(hunted.contains(":\n  AckBeforeSync, "), "{help}");
     assert!(others.contains(" DeleteStray"), "{help}");
 }

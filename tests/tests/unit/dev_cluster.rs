@@ -172,7 +172,7 @@ fn nodes_are_killed_paused_and_started_again_from_another_terminal() {
     assert!(!cluster.answers(2));
     refused(&["dev", "kill", "2"], "node 2 is down");
     refused(&["dev", "pause", "2"], "node 2 is down");
-    refused(&["dev", "kill", "4"], "they are 1 to 3");
+    refused(&["dev", "kill", "4"], "the node ids are 1 to 3");
     cluster.dev("restart", "2");
     assert!(cluster.answers(2), "whoever restarts it waits for it");
     cluster.dev("pause", "3");

@@ -143,7 +143,7 @@ fn what_is_no_story_is_refused_before_anything_happens() {
         (vec!["/dev/zero"], "bytes"),
         (vec![home.path().to_str().expect("text")], "directory"),
         (vec!["--write", "-"], "--write"),
-        (vec!["--mutant", "None", path], "no such rule"),
+        (vec!["--mutant", "None", path], "unknown mutant"),
     ] {
         let (code, out, err) = command(&arguments, None);
         assert_eq!((code, out.as_str()), (64, ""), "{arguments:?}: {err}");
