@@ -45,18 +45,12 @@ impl Cluster {
         Cluster::of(setups, &voters, home)
     }
 
-    /// Nodes whose speed is measured, all on one core if one is named.
-    pub fn start_measured(kind: Kind, core: Option<usize>, properties: &[(&str, &str)]) -> Cluster {
+    /// Nodes whose speed is measured.
+    pub fn start_measured(kind: Kind, properties: &[(&str, &str)]) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
         let data = home.path().join("data");
         let setups = setups(kind, home.path(), &data, properties).into_iter();
-        let setups = setups.map(|setup| {
-            let setup = setup.measured();
-            match core {
-                Some(core) => setup.on_core(core),
-                None => setup,
-            }
-        });
+        let setups = setups.map(Setup::measured);
         Cluster::linked(setups.collect(), home)
     }
 

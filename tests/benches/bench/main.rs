@@ -47,15 +47,21 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 7] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 8] = [
     ("traffic", traffic::measure),
-    ("replicas", replicas::measure),
+    ("replicas-produce", replicas::measure_produce),
+    ("replicas-failover", replicas::measure_failover),
     ("lives", lives::measure),
     ("groups", groups::measure),
     ("requests", requests::measure),
     ("steps", steps::measure),
     ("wire", wire::measure),
 ];
+
+/// An argument selects the part of that name, or a family of parts such as `replicas`.
+fn selects(argument: &str, name: &str) -> bool {
+    name == argument || name.split('-').next() == Some(argument)
+}
 
 fn main() {
     allocator::refuse_huge_pages();
@@ -65,13 +71,19 @@ fn main() {
         .filter(|argument| !argument.starts_with("--"))
         .collect();
     let names = PARTS.map(|(name, _)| name);
-    if let Some(unknown) = chosen.iter().find(|part| !names.contains(&part.as_str())) {
-        eprintln!("{unknown} is no part: {}", names.join(", "));
+    if let Some(unknown) = chosen
+        .iter()
+        .find(|part| !names.iter().any(|name| selects(part, name)))
+    {
+        eprintln!(
+            "unknown part {unknown}; expected one of {}",
+            names.join(", ")
+        );
         std::process::exit(64);
     }
     let mut lines = Vec::new();
     for (name, measure) in PARTS {
-        if chosen.is_empty() || chosen.iter().any(|part| part == name) {
+        if chosen.is_empty() || chosen.iter().any(|part| selects(part, name)) {
             eprintln!("Measuring {name}");
             lines.extend(measure());
         }

@@ -1,8 +1,9 @@
 //! Three nodes beside Apache Kafka's three: produce to three replicas, and how long writes fail when a node dies.
 
 use std::io;
+use std::process::Command;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -17,11 +18,21 @@ use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES, until};
 
 use crate::Line;
-use crate::traffic::{BROKER_CORE, GIB, Work, run};
+use crate::traffic::{GIB, Load, Work, run, warm_memory};
 
-/// What moves before the clock starts, and on it.
-const WARM: u64 = GIB / 8;
-const BYTES: u64 = GIB / 2;
+/// Runs before the measurement, so that the JVMs have compiled their hot paths.
+const WARM_UP: Load = Load {
+    bytes: 2 * GIB,
+    time_max: Duration::from_secs(60),
+    core: None,
+};
+const ROUND: Load = Load {
+    bytes: GIB / 2,
+    time_max: Duration::from_secs(10),
+    core: None,
+};
+/// Measured rounds; the figure is the median.
+const ROUNDS: usize = 3;
 /// Deaths of each kind; the figure is the median.
 const DEATHS: usize = 3;
 /// Apache Kafka's defaults, which its own setup of the tests shortens.
@@ -30,21 +41,31 @@ const DEFAULTS: [(&str, &str); 2] = [
     ("broker.heartbeat.interval.ms", "2000"),
 ];
 
-/// Produce first, then deaths.
-pub fn measure() -> Vec<Line> {
-    let ours = produce(Kind::Trialog, &[]);
-    let synced = [("flush.messages", "1")];
-    let (kafka, kafka_synced) = (produce(Kind::Kafka, &[]), produce(Kind::Kafka, &synced));
+/// Produce throughput and CPU time. Nothing is pinned: the brokers and the load generator share all cores.
+pub fn measure_produce() -> Vec<Line> {
+    warm_memory().expect("write a large file");
+    let ours = produce(&mut warmed(Kind::Trialog), "t");
+    let mut cluster = warmed(Kind::Kafka);
+    let kafka = produce(&mut cluster, "t");
+    create(&cluster, "synced", &[("flush.messages", "1")]);
+    load(&cluster, "synced", ROUND);
+    let kafka_synced = produce(&mut cluster, "synced");
     let mut lines = Vec::new();
     let beside = [
         ("to 3 replicas, acks=all", kafka),
-        ("the same, Apache Kafka syncs, too", kafka_synced),
+        ("the same, Kafka with flush.messages=1", kafka_synced),
     ];
     for (what, kafka) in beside {
         for ((unit, ours), kafka) in ["MB/s", "CPU s/GB"].iter().zip(ours).zip(kafka) {
             lines.push(Line::beside(what, unit, ours, kafka));
         }
     }
+    lines
+}
+
+/// How long writes fail after `kill -9` of a node.
+pub fn measure_failover() -> Vec<Line> {
+    let mut lines = Vec::new();
     let (ours, kafka) = (outages(Kind::Trialog), outages(Kind::Kafka));
     let whats = ["a leader dies", "the active controller dies"];
     for ((what, ours), kafka) in whats.iter().zip(ours).zip(kafka) {
@@ -54,39 +75,56 @@ pub fn measure() -> Vec<Line> {
     lines
 }
 
-/// MB/s, and CPU seconds of all three brokers for a gigabyte: they share a core, the load has the other.
-fn produce(kind: Kind, configs: &[(&str, &str)]) -> [f64; 2] {
-    let mut cluster = Cluster::start_measured(kind, Some(BROKER_CORE), &DEFAULTS);
-    create(&cluster, configs);
-    let leaders = cluster.bootstraps();
-    let load = |bytes| run(&leaders, Work::ProduceDurable, "t", bytes).expect("it runs to its end");
-    load(WARM);
-    let mut cpu = || -> f64 {
-        let each = (0..NODES).map(|at| cluster.running(at).cpu_seconds());
-        each.sum()
+/// Starts a cluster and runs the warm-up on its topic `t`.
+fn warmed(kind: Kind) -> Cluster {
+    eprintln!("Warming up {kind:?}");
+    let cluster = Cluster::start_measured(kind, &DEFAULTS);
+    create(&cluster, "t", &[]);
+    load(&cluster, "t", WARM_UP);
+    cluster
+}
+
+/// Produces to every partition, and returns the gigabytes that were acknowledged.
+fn load(cluster: &Cluster, topic: &str, load: Load) -> f64 {
+    let result = run(&cluster.bootstraps(), Work::ProduceDurable, topic, load);
+    result.expect("every batch is acknowledged").0 as f64 / 1e9
+}
+
+/// The medians of MB/s, and of the CPU seconds of all brokers per gigabyte.
+fn produce(cluster: &mut Cluster, topic: &str) -> [f64; 2] {
+    // Otherwise the writeback of earlier loads would compete with the measured rounds.
+    Command::new("sync").status().expect("sync runs");
+    let cpu = |cluster: &mut Cluster| -> f64 {
+        (0..NODES).map(|at| cluster.running(at).cpu_seconds()).sum()
     };
-    let (before, began) = (cpu(), Instant::now());
-    let (bytes, _) = load(BYTES);
-    let (seconds, cpu) = (began.elapsed().as_secs_f64(), cpu() - before);
-    let gigabytes = bytes as f64 / 1e9;
-    let measured = [gigabytes * 1e3 / seconds, cpu / gigabytes];
-    eprintln!("{kind:?} {configs:?}: MB/s, CPU s/GB: {measured:.2?}");
-    measured
+    let (mut rates, mut costs) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let (cpu_before, began) = (cpu(cluster), Instant::now());
+        let gigabytes = load(cluster, topic, ROUND);
+        rates.push(gigabytes * 1e3 / began.elapsed().as_secs_f64());
+        costs.push((cpu(cluster) - cpu_before) / gigabytes);
+    }
+    eprintln!("topic {topic}: MB/s {rates:.1?}, CPU s/GB {costs:.1?}");
+    [rates, costs].map(median)
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 /// Seconds without writes after the death of a leader, and of the active controller.
 fn outages(kind: Kind) -> [f64; 2] {
-    let mut cluster = Cluster::start_measured(kind, None, &DEFAULTS);
-    create(&cluster, &[]);
+    let mut cluster = Cluster::start_measured(kind, &DEFAULTS);
+    create(&cluster, "t", &[]);
     [false, true].map(|of_controller| {
-        let mut all: Vec<f64> = (0..DEATHS)
+        let all: Vec<f64> = (0..DEATHS)
             .map(|_| outage(&mut cluster, of_controller))
             .collect();
         eprintln!(
             "{kind:?}, active controller: {of_controller}: seconds without writes: {all:.1?}"
         );
-        all.sort_by(f64::total_cmp);
-        all[DEATHS / 2]
+        median(all)
     })
 }
 
@@ -107,7 +145,7 @@ fn outage(cluster: &mut Cluster, of_controller: bool) -> f64 {
             let others = &others;
             scope.spawn(move || {
                 until("a record is acknowledged", || {
-                    let written = others.iter().map(|node| write(node, partition));
+                    let written = others.iter().map(|node| write(node, "t", partition));
                     written.into_iter().any(|written| written.is_ok())
                 });
             });
@@ -120,16 +158,16 @@ fn outage(cluster: &mut Cluster, of_controller: bool) -> f64 {
             .with_topic_partitions(None)
             .with_timeout_ms(10_000);
         let elected = Client::connect(&nodes[0]).and_then(|mut node| node.call(2, &elect));
-        elected.is_ok() && is_whole(&nodes[0]).unwrap_or(false)
+        elected.is_ok() && is_balanced(&nodes[0], "t").unwrap_or(false)
     });
     took
 }
 
 /// Writes a record if `node` leads the partition.
-fn write(node: &str, partition: usize) -> io::Result<()> {
+fn write(node: &str, topic: &str, partition: usize) -> io::Result<()> {
     let record = batch(&[b"a record".to_vec()], PLAIN, Compression::None);
     let mut client = Client::connect(node)?;
-    match client.produce("t", partition as i32, -1, record)? {
+    match client.produce(topic, partition as i32, -1, record)? {
         (0, _) => Ok(()),
         (error, _) => Err(io::Error::other(format!("error {error}"))),
     }
@@ -147,8 +185,8 @@ fn active_controller(cluster: &Cluster) -> usize {
     usize::try_from(leader - 1).expect("a controller is active")
 }
 
-/// A topic `t` with a replica of each partition on each node; each leads one.
-fn create(cluster: &Cluster, configs: &[(&str, &str)]) {
+/// Creates a topic with a replica of each partition on each node; each leads one.
+fn create(cluster: &Cluster, name: &str, configs: &[(&str, &str)]) {
     let assignments = (0..NODES).map(|first| {
         let replicas = (0..NODES).map(|nth| ((first + nth) % NODES + 1) as i32);
         CreatableReplicaAssignment::default()
@@ -161,7 +199,7 @@ fn create(cluster: &Cluster, configs: &[(&str, &str)]) {
             .with_value(Some(text(value)))
     });
     let topic = CreatableTopic::default()
-        .with_name(TopicName(text("t")))
+        .with_name(TopicName(text(name)))
         .with_num_partitions(-1)
         .with_replication_factor(-1)
         .with_assignments(assignments.collect())
@@ -174,19 +212,21 @@ fn create(cluster: &Cluster, configs: &[(&str, &str)]) {
     assert_eq!(created.expect("an answer").topics[0].error_code, 0);
     until("every partition takes writes", || {
         let mut each = (0..).zip(&nodes);
-        is_whole(&nodes[0]).unwrap_or(false) && each.all(|(own, node)| write(node, own).is_ok())
+        is_balanced(&nodes[0], name).unwrap_or(false)
+            && each.all(|(partition, node)| write(node, name, partition).is_ok())
     });
 }
 
 /// Is every replica in sync, and does every first one lead?
-fn is_whole(node: &str) -> io::Result<bool> {
+fn is_balanced(node: &str, topic: &str) -> io::Result<bool> {
     let metadata = Client::connect(node)?.metadata()?;
-    let own = |name: &TopicName| name.0.as_str() == "t";
+    let is_wanted = |name: &TopicName| name.0.as_str() == topic;
     let mut topics = metadata.topics.iter();
-    let topic = topics.find(|topic| topic.name.as_ref().is_some_and(own));
+    let topic = topics.find(|topic| topic.name.as_ref().is_some_and(is_wanted));
     Ok(topic.is_some_and(|topic| {
-        topic.partitions.iter().all(|own| {
-            own.isr_nodes.len() == NODES && own.replica_nodes.first() == Some(&own.leader_id)
+        topic.partitions.iter().all(|partition| {
+            partition.isr_nodes.len() == NODES
+                && partition.replica_nodes.first() == Some(&partition.leader_id)
         })
     }))
 }

@@ -17,7 +17,7 @@ use trialog_tests::client::{Client, FETCH, PLAIN, PRODUCE, batch, produce_reques
 
 use crate::Line;
 
-pub const BROKER_CORE: usize = 0;
+const BROKER_CORE: usize = 0;
 const LOAD_CORE: usize = 1;
 pub const GIB: u64 = 1 << 30;
 /// What moves before the clock starts, and on it.
@@ -29,6 +29,15 @@ const LONGEST: Duration = Duration::from_secs(30);
 const CONNECTIONS: i32 = 4;
 /// `max.in.flight.requests.per.connection`
 const IN_FLIGHT: usize = 5;
+
+/// One run of the load generator. It ends after `bytes` or `time_max`, whichever comes first.
+#[derive(Clone, Copy)]
+pub struct Load {
+    pub bytes: u64,
+    pub time_max: Duration,
+    /// The core that the generator is pinned to, if any.
+    pub core: Option<usize>,
+}
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +81,7 @@ pub fn measure() -> Vec<Line> {
 }
 
 /// Writes and deletes a large file: a guest's memory is slow until it was touched once.
-fn warm_memory() -> io::Result<()> {
+pub fn warm_memory() -> io::Result<()> {
     let mut file = tempfile::tempfile()?;
     let block = vec![0x5a; 1 << 20];
     for _ in 0..(6 * GIB) >> 20 {
@@ -110,7 +119,14 @@ fn one(kind: Kind, broker: &Broker, work: Work) -> Measured {
     let created = broker.client().create_topic(&topic, CONNECTIONS, durable);
     created.expect("a topic");
     let leaders = vec![broker.bootstrap(); CONNECTIONS as usize];
-    let load = |work, bytes| run(&leaders, work, &topic, bytes).expect("the load runs to its end");
+    let load = |work, bytes| {
+        let load = Load {
+            bytes,
+            time_max: LONGEST,
+            core: Some(LOAD_CORE),
+        };
+        run(&leaders, work, &topic, load).expect("the load runs to its end")
+    };
     if work == Work::Fetch {
         load(Work::ProduceWritten, WARM);
     }
@@ -130,16 +146,18 @@ fn one(kind: Kind, broker: &Broker, work: Work) -> Measured {
     ]
 }
 
-/// Moves `bytes` over all connections together, one to the leader of each partition; payload that moved, and the latencies.
-pub fn run(leaders: &[String], work: Work, topic: &str, bytes: u64) -> io::Result<(u64, Vec<f64>)> {
-    let share = bytes / leaders.len() as u64;
+/// Runs `load` over all connections together, one to the leader of each partition; payload that moved, and the latencies.
+pub fn run(leaders: &[String], work: Work, topic: &str, load: Load) -> io::Result<(u64, Vec<f64>)> {
+    let share = load.bytes / leaders.len() as u64;
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..)
             .zip(leaders)
             .map(|(partition, leader)| {
                 scope.spawn(move || {
-                    pin(LOAD_CORE);
-                    Lane::open(leader, work, topic, partition)?.run(share)
+                    if let Some(core) = load.core {
+                        pin(core);
+                    }
+                    Lane::open(leader, work, topic, partition)?.run(share, load.time_max)
                 })
             })
             .collect();
@@ -214,8 +232,8 @@ impl Lane {
         })
     }
 
-    fn run(mut self, bytes: u64) -> io::Result<(u64, Vec<f64>)> {
-        let until = Instant::now() + LONGEST;
+    fn run(mut self, bytes: u64, time_max: Duration) -> io::Result<(u64, Vec<f64>)> {
+        let until = Instant::now() + time_max;
         let mut sent: VecDeque<Instant> = VecDeque::new();
         let (mut asked, mut moved, mut latencies) = (0, 0, Vec::new());
         let mut next = 0i64;
