@@ -1,16 +1,17 @@
-//! What the answers of a cluster mean: its nodes, its topics, what is wrong, and what to do about it.
+//! What the responses of a cluster mean: its nodes, its topics, what is wrong, and what to do about it.
 //!
-//! Pure: it asks nobody and reads no clock. Times are the active controller's.
+//! Pure: it sends no request and reads no clock. Times are the active controller's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
-use super::Answers;
+use super::{Probes, Responses};
 
-/// A node that has not asked the active controller for news for so long lacks some, and if it is no broker, is taken to be down. Each asks
+/// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
 /// twice a second.
 const SILENT_MS: i64 = 3_000;
 /// So many partitions are named; the others are counted.
@@ -43,6 +44,16 @@ pub struct Node {
     /// How far its copy of the metadata log ends before the active controller's, and when it last did not.
     pub metadata_lag_records: Option<i64>,
     pub metadata_lag_ms: Option<i64>,
+    /// Log directories without usable space.
+    pub full_log_dirs: Vec<String>,
+    /// Log directories that failed.
+    pub offline_log_dirs: Vec<String>,
+}
+
+impl Node {
+    fn has_bad_disk(&self) -> bool {
+        !self.full_log_dirs.is_empty() || !self.offline_log_dirs.is_empty()
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -75,32 +86,33 @@ pub struct Problem {
 }
 
 impl Cluster {
-    /// What the answers say, and why some brokers gave none.
-    pub fn of(answers: &Answers, unreachable: &BTreeMap<i32, String>) -> Cluster {
-        let mut nodes = nodes(answers, unreachable);
+    /// Combines one broker's description with the probes of all brokers.
+    pub fn of(responses: &Responses, probes: &Probes) -> Cluster {
+        let mut nodes = nodes(responses, probes);
         let mut faults = Faults::default();
-        let known = answers.metadata.topics.iter();
+        let known = responses.metadata.topics.iter();
         let mut topics: Vec<Topic> = known
             .filter_map(|topic| {
                 let name = topic.name.as_ref()?;
-                let least = answers.min_in_sync.get(name).copied().unwrap_or(1);
-                let mut told = Topic {
+                let min_isr = responses.min_in_sync.get(name).copied().unwrap_or(1);
+                let mut summary = Topic {
                     name: name.to_string(),
                     ..Default::default()
                 };
                 for partition in &topic.partitions {
                     count(&mut nodes, partition);
-                    faults.judge(&mut told, least, partition);
+                    faults.add(&mut summary, min_isr, partition);
                 }
-                Some(told)
+                Some(summary)
             })
             .collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        let mut problems = problems_of_nodes(answers, unreachable, &nodes);
+        let mut problems = problems_of_nodes(responses, probes, &nodes);
+        problems.extend(nodes.values().flat_map(problems_of_disks));
         problems.extend(faults.problems(&nodes));
-        let leader = answers.quorum.as_ref().map(|quorum| quorum.leader_id);
+        let leader = responses.quorum.as_ref().map(|quorum| quorum.leader_id);
         Cluster {
-            cluster_id: answers.cluster.cluster_id.to_string(),
+            cluster_id: responses.cluster.cluster_id.to_string(),
             active_controller: leader.ok(),
             nodes: nodes.into_values().collect(),
             topics,
@@ -124,11 +136,11 @@ fn count(nodes: &mut BTreeMap<i32, Node>, partition: &MetadataResponsePartition)
 #[derive(Default)]
 struct Faulty {
     names: Vec<String>,
-    /// The nodes that could mend it.
+    /// The nodes that could fix it.
     nodes: BTreeSet<i32>,
 }
 
-/// What is wrong with partitions. Each is told of once, with the worst.
+/// What is wrong with partitions. Each is reported once, under its worst problem.
 #[derive(Default)]
 struct Faults {
     leaderless: Faulty,
@@ -139,13 +151,13 @@ struct Faults {
 }
 
 impl Faults {
-    /// `least` replicas must be in sync for acks=all.
-    fn judge(&mut self, topic: &mut Topic, least: usize, partition: &MetadataResponsePartition) {
+    /// `min_isr` replicas must be in sync for acks=all.
+    fn add(&mut self, topic: &mut Topic, min_isr: usize, partition: &MetadataResponsePartition) {
         let (replicas, in_sync) = (&partition.replica_nodes, &partition.isr_nodes);
         let missing = replicas.iter().filter(|id| !in_sync.contains(id));
         let missing: Vec<i32> = missing.copied().collect();
         let is_leaderless = partition.leader_id < 0;
-        let is_under_min_isr = in_sync.len() < least;
+        let is_under_min_isr = in_sync.len() < min_isr;
         topic.partitions += 1;
         topic.without_leader += usize::from(is_leaderless);
         topic.under_min_isr += usize::from(is_under_min_isr);
@@ -176,13 +188,13 @@ impl Faults {
         let kinds = [
             (
                 self.leaderless,
-                "without a leader, so that nobody reads or writes there",
+                "offline (no leader, so reads and writes fail)",
             ),
             (
                 self.under_min_isr,
-                "with fewer replicas in sync than min.insync.replicas, so that acks=all is refused",
+                "under min ISR (writes with acks=all fail)",
             ),
-            (self.under_replicated, "with replicas out of sync"),
+            (self.under_replicated, "under-replicated"),
         ];
         let kinds = kinds
             .into_iter()
@@ -194,16 +206,24 @@ impl Faults {
                 named += &format!(" and {} more", count - NAMED_MAX);
             }
             Problem {
-                what: format!("{} {fault}: {named}.", counted(count, "partition")),
+                what: format!(
+                    "{} {} {fault}: {named}.",
+                    counted(count, "partition"),
+                    if count == 1 { "is" } else { "are" }
+                ),
                 to_do: bring_back(&faulty.nodes, nodes),
             }
         });
-        // Where a node is down, that is why.
-        let runs = |id: &i32| nodes.get(id).is_some_and(|node| node.state == State::Up);
-        let offline = self.offline.into_iter().filter(|(id, _)| runs(id));
+        // A node that is down or has a bad disk is reported already.
+        let is_healthy = |id: &i32| {
+            nodes
+                .get(id)
+                .is_some_and(|node| node.state == State::Up && !node.has_bad_disk())
+        };
+        let offline = self.offline.into_iter().filter(|(id, _)| is_healthy(id));
         let of_directories = offline.map(|(id, count)| Problem {
-            what: format!("Node {id} cannot open {}.", counted(count, "partition")),
-            to_do: "One of its log directories failed: its log names it. Mend it, then restart the node.".to_owned(),
+            what: format!("Broker {id} has {}.", counted(count, "offline replica")),
+            to_do: "The broker's log names the damaged files and how to repair them.".to_owned(),
         });
         of_partitions.chain(of_directories).collect()
     }
@@ -232,12 +252,20 @@ fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {
 }
 
 /// All nodes that the brokers and the active controller know.
-fn nodes(answers: &Answers, unreachable: &BTreeMap<i32, String>) -> BTreeMap<i32, Node> {
+fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
     let mut nodes = BTreeMap::new();
-    for broker in &answers.cluster.brokers {
+    for broker in &responses.cluster.brokers {
         let node = node(&mut nodes, broker.broker_id);
         node.is_broker = true;
-        let is_reached = !unreachable.contains_key(&broker.broker_id);
+        let probe = probes.get(&broker.broker_id);
+        let is_reached = probe.is_none_or(Result::is_ok);
+        for dir in probe.into_iter().flatten().flatten() {
+            if dir.error_code == ErrorCode::KAFKA_STORAGE_ERROR {
+                node.offline_log_dirs.push(dir.log_dir.to_string());
+            } else if dir.usable_bytes == 0 {
+                node.full_log_dirs.push(dir.log_dir.to_string());
+            }
+        }
         node.state = match (broker.is_fenced, is_reached) {
             (false, true) => State::Up,
             (true, true) => State::Fenced,
@@ -246,7 +274,7 @@ fn nodes(answers: &Answers, unreachable: &BTreeMap<i32, String>) -> BTreeMap<i32
         };
         node.address = Some(address(broker));
     }
-    let Ok(quorum) = &answers.quorum else {
+    let Ok(quorum) = &responses.quorum else {
         return nodes;
     };
     let mut voters = quorum.current_voters.iter();
@@ -274,17 +302,17 @@ fn nodes(answers: &Answers, unreachable: &BTreeMap<i32, String>) -> BTreeMap<i32
 }
 
 fn problems_of_nodes(
-    answers: &Answers,
-    unreachable: &BTreeMap<i32, String>,
+    responses: &Responses,
+    probes: &Probes,
     nodes: &BTreeMap<i32, Node>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if let Err(why) = &answers.quorum {
+    if let Err(why) = &responses.quorum {
         problems.push(Problem {
             what: format!(
-                "No active controller is found: the broker that was asked {why}. Without one, topics cannot be changed and partitions get no new leaders."
+                "No active controller was found: the queried broker {why}. Without one, topics cannot be changed and partitions get no new leaders."
             ),
-            to_do: "Most of the controllers must run: start those that do not.".into(),
+            to_do: "Start the controllers that are down: the quorum needs a majority of them.".into(),
         });
     }
     for node in nodes.values() {
@@ -293,26 +321,26 @@ fn problems_of_nodes(
         let (what, to_do) = match node.state {
             State::Down => (
                 format!("Node {id} is down."),
-                "Start it. If it ended by itself, the end of its log says why.",
+                "Start it. If it exited on its own, the end of its log says why.",
             ),
             State::Fenced => (
-                format!("Broker {id} is fenced: it may not serve clients."),
-                "It is starting, or its heartbeats do not arrive: its log tells.",
+                format!("Broker {id} is fenced: it leads no partitions."),
+                "Wait if it is starting. Otherwise check its log, its disk and its connection to the active controller.",
             ),
             State::Unreachable => (
                 format!(
                     "Broker {id} at {} {}.",
                     node.address.as_deref().unwrap_or("?"),
-                    unreachable.get(&id).map_or("", String::as_str)
+                    probes
+                        .get(&id)
+                        .and_then(|probe| probe.as_ref().err())
+                        .map_or("", String::as_str)
                 ),
-                "If it is down, start it. If it runs, its advertised.listeners lead elsewhere from here.",
+                "If it is down, start it. If it is running, check that its advertised.listeners are reachable from this machine.",
             ),
             State::Up if lag_ms > SILENT_MS => (
-                format!(
-                    "Node {id} lacks the metadata of the last {} s.",
-                    lag_ms / 1000
-                ),
-                "It is stopped, overloaded, or cut off from the active controller: its log tells.",
+                format!("Node {id} is {} s behind the metadata log.", lag_ms / 1000),
+                "Check its log, its load, its disk and its connection to the active controller.",
             ),
             State::Up => continue,
         };
@@ -322,18 +350,36 @@ fn problems_of_nodes(
     problems
 }
 
-/// What gets the replicas on `wanted` back into sync.
+fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
+    let id = node.id;
+    let full = node.full_log_dirs.iter().map(move |path| Problem {
+        what: format!("The disk of log directory {path} on broker {id} is full."),
+        to_do: "Free space on that disk, or lower the retention of its topics. The broker then catches up without a restart.".to_owned(),
+    });
+    let offline = node.offline_log_dirs.iter().map(move |path| Problem {
+        what: format!("Log directory {path} on broker {id} is offline."),
+        to_do: "Find the I/O error in the broker's log, repair or replace the disk, then restart the broker.".to_owned(),
+    });
+    full.chain(offline)
+}
+
+/// The next step that brings the replicas on the nodes `wanted` back into their ISRs.
 fn bring_back(wanted: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
-    let is_down = |id: &&i32| nodes.get(id).is_none_or(|node| node.state != State::Up);
-    let down: Vec<String> = wanted.iter().filter(is_down).map(i32::to_string).collect();
-    let all: Vec<String> = wanted.iter().map(i32::to_string).collect();
-    let plural = |ids: &[String]| if ids.len() == 1 { "" } else { "s" };
-    match down.is_empty() {
-        true => format!(
-            "Wait: node{} {} should catch up soon. If not, the logs there tell why.",
-            plural(&all),
-            all.join(", ")
-        ),
-        false => format!("Start node{} {}.", plural(&down), down.join(", ")),
+    let list = |matches: fn(&Node) -> bool| {
+        let ids = wanted
+            .iter()
+            .filter(|id| nodes.get(id).is_some_and(matches));
+        let ids: Vec<String> = ids.map(i32::to_string).collect();
+        let plural = if ids.len() == 1 { "" } else { "s" };
+        (!ids.is_empty()).then(|| format!("node{plural} {}", ids.join(", ")))
+    };
+    if let Some(down) = list(|node| matches!(node.state, State::Down | State::Unreachable)) {
+        format!("Start {down}.")
+    } else if let Some(bad) = list(Node::has_bad_disk) {
+        format!("Fix the disk of {bad} as described above.")
+    } else if let Some(behind) = list(|_| true) {
+        format!("Wait for {behind} to catch up. If this lasts, check the logs there.")
+    } else {
+        "Add replicas with kafka-reassign-partitions.sh, or lower min.insync.replicas.".to_owned()
     }
 }

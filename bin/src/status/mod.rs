@@ -1,6 +1,6 @@
 //! `trialog status`: a cluster at a glance, and what to do where something is wrong.
 //!
-//! Asks as any Kafka client may, so that it works with Apache Kafka, too. Changes nothing.
+//! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
 mod cluster;
 mod show;
@@ -11,11 +11,12 @@ use std::thread;
 use std::time::Duration;
 
 use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
 use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
 use trialog_core::wire::{
     ApiKey, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeQuorumRequest, ErrorCode, MetadataRequest, MetadataResponse, Str,
-    describe_quorum_response,
+    DescribeLogDirsRequest, DescribeQuorumRequest, ErrorCode, MetadataRequest, MetadataResponse,
+    Str, describe_quorum_response,
 };
 
 use crate::client::Client;
@@ -23,10 +24,10 @@ use crate::dev;
 use crate::exit::{self, Failure};
 use cluster::Cluster;
 
-/// A server that takes longer for an answer is given up.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// A broker that does not even say what it speaks within this time is out of reach.
-const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout of each request.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// A broker that does not respond to ApiVersions within this time is unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// `ConfigResource.Type.TOPIC`.
 const TOPIC: i8 = 2;
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -34,23 +35,23 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// What `trialog status` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Brokers to ask, as in 127.0.0.1:9092,127.0.0.1:9093. Left out: those of the `trialog dev` that runs in this
+    /// Brokers to query, such as 127.0.0.1:9092,127.0.0.1:9093. Default: those of the `trialog dev` that runs in this
     /// directory, else 127.0.0.1:9092.
     #[arg(short, long, value_name = "HOST:PORT", value_delimiter = ',')]
     bootstrap_server: Vec<String>,
-    /// Print one object of JSON, with every topic, for programs.
+    /// Print one JSON object, which also lists every topic.
     #[arg(long)]
     json: bool,
 }
 
-/// Asks the cluster and prints how it is. What is wrong with it is a failure.
+/// Prints the status of the cluster. Fails if it has a problem.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let servers = match args.bootstrap_server.is_empty() {
         true => dev::addresses().unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
         false => args.bootstrap_server.clone(),
     };
-    let answers = ask_any(&servers)?;
-    let cluster = Cluster::of(&answers, &unreachable(&answers));
+    let responses = query_any(&servers)?;
+    let cluster = Cluster::of(&responses, &probe_brokers(&responses));
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,
@@ -61,8 +62,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// What a broker says of its cluster.
-pub struct Answers {
+/// By broker id: its log directories, or why it is unreachable.
+type Probes = BTreeMap<i32, Result<Vec<DescribeLogDirsResult>, String>>;
+
+/// One broker's description of its cluster.
+pub struct Responses {
     metadata: MetadataResponse,
     cluster: DescribeClusterResponse,
     /// What the active controller says of the metadata log, or why nobody does.
@@ -71,68 +75,78 @@ pub struct Answers {
     min_in_sync: BTreeMap<Str, usize>,
 }
 
-/// Asks all at once, and takes the first who knows the active controller: others may be down, or cut off from it.
-fn ask_any(servers: &[String]) -> Result<Answers, Failure> {
-    let (tell, told) = mpsc::channel();
+/// Queries all servers at once, and takes the first that knows the active controller: others may be down, or cut off from it.
+fn query_any(servers: &[String]) -> Result<Responses, Failure> {
+    let (sender, receiver) = mpsc::channel();
     for server in servers {
-        let (tell, server) = (tell.clone(), server.clone());
+        let (sender, server) = (sender.clone(), server.clone());
         // Nobody listens any more if another one was faster.
-        thread::spawn(move || drop(tell.send((Answers::of(&server), server))));
+        thread::spawn(move || drop(sender.send((Responses::of(&server), server))));
     }
-    drop(tell);
-    let (mut lonely, mut reasons) = (None, Vec::new());
-    for (answers, server) in told {
-        match answers {
-            Ok(answers) if answers.quorum.is_ok() => return Ok(answers),
-            Ok(answers) => lonely = Some(answers),
+    drop(sender);
+    let (mut without_quorum, mut reasons) = (None, Vec::new());
+    for (responses, server) in receiver {
+        match responses {
+            Ok(responses) if responses.quorum.is_ok() => return Ok(responses),
+            Ok(responses) => without_quorum = Some(responses),
             Err(why) => reasons.push(format!("{server} {why}")),
         }
     }
-    lonely.ok_or_else(|| Failure {
+    without_quorum.ok_or_else(|| Failure {
         code: 2,
         message: format!(
-            "no broker tells how the cluster is: {}. Name brokers that run with --bootstrap-server HOST:PORT.",
+            "cannot get the cluster status: {}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
             show::plain(&reasons.join("; "))
         ),
     })
 }
 
-/// Why brokers do not answer here: the cluster may not have noticed yet that they are down, or tells clients an address that does
-/// not lead there.
-fn unreachable(answers: &Answers) -> BTreeMap<i32, String> {
+/// Contacts every broker. The controller may not have noticed yet that one is down, and its advertised address may be wrong.
+fn probe_brokers(responses: &Responses) -> Probes {
     thread::scope(|scope| {
-        let probes = answers.cluster.brokers.iter().map(|broker| {
+        let probes = responses.cluster.brokers.iter().map(|broker| {
             let address = cluster::address(broker);
-            let probe = scope.spawn(move || Client::connect(&address, PROBE_PATIENCE).err());
-            (broker.broker_id, probe)
+            (broker.broker_id, scope.spawn(move || log_dirs(&address)))
         });
         let probes: Vec<_> = probes.collect();
-        let found = probes.into_iter();
-        let found = found.filter_map(|(id, probe)| Some((id, probe.join().ok()??)));
-        found.collect()
+        let results = probes.into_iter();
+        results
+            .filter_map(|(id, probe)| Some((id, probe.join().ok()?)))
+            .collect()
     })
 }
 
-impl Answers {
-    fn of(server: &str) -> Result<Answers, String> {
-        let mut client = Client::connect(server, PATIENCE)?;
+/// The log directories of a broker; none if it is reachable but does not describe them.
+fn log_dirs(address: &str) -> Result<Vec<DescribeLogDirsResult>, String> {
+    let response = Client::connect(address, PROBE_TIMEOUT)?.ask(&DescribeLogDirsRequest {
+        topics: Some(Vec::new()),
+        ..Default::default()
+    });
+    Ok(response
+        .map(|response| response.results)
+        .unwrap_or_default())
+}
+
+impl Responses {
+    fn of(server: &str) -> Result<Responses, String> {
+        let mut client = Client::connect(server, TIMEOUT)?;
         let metadata = client.ask(&MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
             ..Default::default()
         })?;
-        refused(metadata.error_code)?;
+        check_error(metadata.error_code)?;
         let version = client.version(ApiKey::DescribeCluster);
         let cluster = client.ask(&DescribeClusterRequest {
-            // Before Kafka 4.0 brokers do not tell of those.
+            // Before Kafka 4.0 brokers do not list fenced brokers.
             include_fenced_brokers: version.is_some_and(|version| version >= 2),
             ..Default::default()
         })?;
-        refused(cluster.error_code)?;
+        check_error(cluster.error_code)?;
         let min_in_sync = min_in_sync(&mut client, &metadata)?;
         // Last, for it may never be answered.
         let quorum = quorum(&mut client);
-        Ok(Answers {
+        Ok(Responses {
             metadata,
             cluster,
             quorum,
@@ -141,10 +155,10 @@ impl Answers {
     }
 }
 
-fn refused(code: ErrorCode) -> Result<(), String> {
+fn check_error(code: ErrorCode) -> Result<(), String> {
     match code {
         ErrorCode::NONE => Ok(()),
-        code => Err(format!("refuses to tell: {code}")),
+        code => Err(format!("returned {code}")),
     }
 }
 
@@ -167,11 +181,11 @@ fn min_in_sync(
         configuration_keys: Some(vec![MIN_IN_SYNC.into()]),
         ..Default::default()
     });
-    let told = client.ask(&DescribeConfigsRequest {
+    let response = client.ask(&DescribeConfigsRequest {
         resources: resources.collect(),
         ..Default::default()
     })?;
-    let values = told.results.into_iter().filter_map(|topic| {
+    let values = response.results.into_iter().filter_map(|topic| {
         let mut configs = topic.configs.into_iter();
         let value = configs.find(|config| config.name.as_str() == MIN_IN_SYNC)?;
         Some((topic.resource_name, value.value?.as_str().parse().ok()?))
@@ -181,7 +195,7 @@ fn min_in_sync(
 
 /// What the active controller says of the metadata log. A broker passes the question on to it.
 fn quorum(client: &mut Client) -> Result<describe_quorum_response::PartitionData, String> {
-    let told = client.ask(&DescribeQuorumRequest {
+    let response = client.ask(&DescribeQuorumRequest {
         topics: vec![TopicData {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![PartitionData::default()],
@@ -189,10 +203,10 @@ fn quorum(client: &mut Client) -> Result<describe_quorum_response::PartitionData
         }],
         ..Default::default()
     })?;
-    refused(told.error_code)?;
-    let topic = told.topics.into_iter().next();
+    check_error(response.error_code)?;
+    let topic = response.topics.into_iter().next();
     let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
-    let partition = partition.ok_or("answers what was not asked")?;
-    refused(partition.error_code)?;
+    let partition = partition.ok_or("returned no metadata partition")?;
+    check_error(partition.error_code)?;
     Ok(partition)
 }

@@ -13,12 +13,12 @@ pub fn json(cluster: &Cluster) -> Result<String, Failure> {
 /// A headline, the nodes, the partitions in sum, and where something is wrong, what to do.
 pub fn text(cluster: &Cluster) -> String {
     let how = match cluster.problems.len() {
-        0 => "all is well".to_owned(),
+        0 => "healthy".to_owned(),
         count => counted(count, "problem"),
     };
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header([
-        "node", "roles", "address", "state", "leads", "in sync", "metadata",
+        "node", "roles", "address", "state", "leaders", "in ISR", "metadata",
     ]);
     for node in &cluster.nodes {
         table.add_row(row(node, cluster.active_controller));
@@ -30,13 +30,14 @@ pub fn text(cluster: &Cluster) -> String {
     }
     let sum = |of: fn(&Topic) -> usize| cluster.topics.iter().map(of).sum::<usize>();
     let mut text = format!(
-        "Cluster {}: {how}.\n\n{}\n\n{} with {}: {} with a leader, {} with all replicas in sync.",
+        "Cluster id: {}\nStatus: {how}\n\n{}\n\n{}, {}: {} offline, {} under min ISR, {} under-replicated.",
         plain(&cluster.cluster_id),
         table.trim_fmt(),
         counted(cluster.topics.len(), "topic"),
         counted(sum(|topic| topic.partitions), "partition"),
-        sum(|topic| topic.partitions - topic.without_leader),
-        sum(|topic| topic.partitions - topic.under_replicated),
+        sum(|topic| topic.without_leader),
+        sum(|topic| topic.under_min_isr),
+        sum(|topic| topic.under_replicated),
     );
     for same in cluster.problems.chunk_by(|a, b| a.to_do == b.to_do) {
         text.push('\n');
@@ -55,6 +56,7 @@ fn row(node: &Node, active: Option<i32>) -> [String; 7] {
         (false, _) => "controller",
     };
     let state = match node.state {
+        State::Up if !node.full_log_dirs.is_empty() => "DISK FULL",
         State::Up => "up",
         State::Fenced => "fenced",
         State::Unreachable => "UNREACHABLE",
@@ -77,7 +79,7 @@ fn row(node: &Node, active: Option<i32>) -> [String; 7] {
     ]
 }
 
-/// Text of others as a terminal can show it: what would steer the terminal is written out.
+/// Escapes the control characters in text that came from a broker.
 pub fn plain(text: &str) -> String {
     let escaped = text.escape_debug().to_string();
     escaped.replace("\\\"", "\"").replace("\\'", "'")
