@@ -732,6 +732,12 @@ impl Node {
         self.life.leave(cx.now.mono);
     }
 
+    /// Has the broker requested a controlled shutdown that the controller has not granted?
+    #[must_use]
+    pub fn awaits_controlled_shutdown(&self) -> bool {
+        self.life.is_leaving()
+    }
+
     fn shut_down_if_left(&mut self, cx: &mut Cx) {
         let is_over = |until: &Instant| *until <= cx.now.mono || !self.life.is_leaving();
         if self.leaves_until.as_ref().is_some_and(is_over) {

@@ -9,6 +9,7 @@ pub mod caller;
 pub mod consumer;
 pub mod group;
 pub mod leaders;
+pub mod probe;
 pub mod producer;
 pub mod records;
 pub mod session;
@@ -131,6 +132,8 @@ pub enum Client {
     Admin(admin::Admin),
     /// Makes the calls of a script.
     Caller(caller::Caller),
+    /// Tests one broker in the liveness phases.
+    Probe(probe::Probe),
     /// Sends what is no request.
     Stranger(stranger::Stranger),
 }
@@ -144,6 +147,7 @@ impl Client {
             Client::Member(member) => member.happens(cx, event),
             Client::Admin(admin) => admin.happens(cx, event),
             Client::Caller(caller) => caller.happens(cx, event),
+            Client::Probe(probe) => probe.happens(cx, event),
             Client::Stranger(stranger) => stranger.happens(cx, event),
         }
     }
@@ -157,6 +161,7 @@ impl Client {
             Client::Member(member) => member.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
+            Client::Probe(probe) => probe.next_wake(),
             Client::Stranger(stranger) => stranger.next_wake(),
         }
     }
@@ -169,7 +174,7 @@ impl Client {
             Client::Member(member) => member.wind_down(now),
             Client::Admin(admin) => admin.wind_down(now),
             Client::Stranger(stranger) => stranger.wind_down(),
-            Client::Caller(_) => {}
+            Client::Caller(_) | Client::Probe(_) => {}
         }
     }
 
@@ -181,7 +186,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.rests(judge),
             Client::Member(member) => member.rests(judge),
             Client::Admin(admin) => admin.rests(),
-            Client::Caller(_) | Client::Stranger(_) => true,
+            Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
         }
     }
 
@@ -193,6 +198,7 @@ impl Client {
             | Client::Member(_)
             | Client::Admin(_)
             | Client::Caller(_)
+            | Client::Probe(_)
             | Client::Stranger(_) => {}
         }
     }
@@ -206,6 +212,7 @@ impl Client {
             Client::Member(member) => member.name(),
             Client::Admin(admin) => admin.name(),
             Client::Caller(caller) => caller.name(),
+            Client::Probe(probe) => probe.name(),
             Client::Stranger(_) => "a misbehaving client".to_owned(),
         }
     }
@@ -218,6 +225,7 @@ impl Client {
             Client::Member(member) => member.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
+            Client::Probe(probe) => probe.restart(cx),
             Client::Stranger(stranger) => stranger.restart(cx),
         }
     }
@@ -230,7 +238,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.waits_for(),
             Client::Member(member) => member.waits_for(),
             Client::Admin(admin) => admin.waits_for(),
-            Client::Caller(_) | Client::Stranger(_) => String::new(),
+            Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use trialog_core::ids::{NodeId, PartitionIndex};
 
+use super::links::FOR_GOOD;
 use super::node::{newest, sight};
 use super::{Event, Stage, World};
 use crate::check::{About, Checks, Invariant, derived, replicas};
@@ -18,6 +19,9 @@ const PROGRESS_WITHIN: u64 = 60 * SECOND;
 
 /// Clients that have done too little go on for so many nanoseconds at most.
 const CALM: u64 = 60 * SECOND;
+
+/// Whether runs include the liveness phases and the checks of clean stops.
+pub(super) const ENABLED: bool = false;
 
 impl World {
     /// Are the files that are derived from each log as the log is? `stopped`: by a clean stop, after which all are trusted.
@@ -78,38 +82,37 @@ impl World {
         self.judge.audit_flushes(node, &sight);
     }
 
+    /// The random faults end. Only a node whose disk has failed is restarted: a restart would clear whatever is stuck in memory.
     pub(super) fn heal(&mut self) {
-        self.note(|| "HEAL: the faults are over".to_owned());
-        let last = [
-            None,
-            Some(Fault::ProcessCrash),
-            Some(Fault::PowerCut),
-            Some(Fault::PowerCut),
-        ];
-        let last = self.choices.pick(&last, Subsystem::Swarm, 99);
-        self.gone = self.spare_controller();
-        if let Some(gone) = self.gone {
-            self.end_process(gone, Fault::PowerCut, 3600 * SECOND);
+        self.note(|| "HEAL: the random faults are over".to_owned());
+        let keeps_lost =
+            ENABLED && self.is_cluster && self.choices.below(4, Subsystem::Swarm, 705) == 0;
+        self.repair(keeps_lost);
+        match ENABLED && (self.is_cluster || self.machines.len() == 1) {
+            true => self.begin_liveness(),
+            false => self.end_liveness(true),
         }
-        for machine in 0..self.machines.len() {
-            self.heal_machine(machine, last);
-        }
-        let mut out = Outcome::default();
-        for conn in self.net.take_lost() {
-            self.net.reset(self.now, conn, &mut self.choices, &mut out);
-        }
-        self.net.unclog(self.now, &mut out);
-        self.came_of(out);
-        self.stage = Stage::Calm {
-            until: self.now + CALM,
-        };
-        self.look();
     }
 
-    /// A machine is well again; its process starts anew after a last fault, or because it had been hurt.
-    fn heal_machine(&mut self, machine: MachineId, last: Option<Fault>) {
+    /// Repairs all machines and links. `keeps_lost`: silently dropped connections stay that way, and only a timeout can end them.
+    pub(super) fn repair(&mut self, keeps_lost: bool) {
+        for machine in 0..self.machines.len() {
+            self.repair_machine(machine);
+        }
+        let mut out = Outcome::default();
+        self.net.unclog(self.now, &mut out);
+        for conn in self.net.take_lost() {
+            match keeps_lost {
+                true => self.net.lose(conn, FOR_GOOD),
+                false => self.net.reset(self.now, conn, &mut self.choices, &mut out),
+            }
+        }
+        self.came_of(out);
+    }
+
+    fn repair_machine(&mut self, machine: MachineId) {
         let healed = &mut self.machines[machine];
-        // A pause that has begun lasts: what came meanwhile is put off to its end.
+        // A pause that has begun lasts: its events are already scheduled for its end.
         for until in [
             &mut healed.slow_until,
             &mut healed.starved_until,
@@ -120,9 +123,39 @@ impl World {
         healed.failing = None;
         healed.disk.set_full(false);
         healed.disk.mend();
-        if healed.runs() && !healed.stopping {
-            let hurt = healed.hurt.then_some(Fault::ProcessCrash);
-            if let Some(fault) = last.or(hurt) {
+        if healed.runs() && !healed.stopping && healed.hurt {
+            self.end_process(machine, Fault::ProcessCrash, 500 * MILLISECOND);
+        }
+    }
+
+    /// Most runs restart all nodes once more: usually after the clients have finished, or now, under load, if the nodes have `recovered`.
+    pub(super) fn end_liveness(&mut self, recovered: bool) {
+        let faults = [
+            None,
+            Some(Fault::ProcessCrash),
+            Some(Fault::PowerCut),
+            Some(Fault::PowerCut),
+        ];
+        self.last_restart = self.choices.pick(&faults, Subsystem::Swarm, 99);
+        self.gone = self.spare_controller();
+        if let Some(gone) = self.gone {
+            self.end_process(gone, Fault::PowerCut, 3600 * SECOND);
+        }
+        if !ENABLED || recovered && self.choices.below(3, Subsystem::Swarm, 706) == 0 {
+            self.restart_all();
+        }
+        self.stage = Stage::Calm {
+            until: self.now + CALM,
+        };
+        self.look();
+    }
+
+    fn restart_all(&mut self) {
+        let Some(fault) = self.last_restart.take() else {
+            return;
+        };
+        for machine in 0..self.machines.len() {
+            if self.machines[machine].runs() && !self.machines[machine].stopping {
                 self.end_process(machine, fault, 500 * MILLISECOND);
             }
         }
@@ -181,6 +214,9 @@ impl World {
     }
 
     pub(super) fn look(&mut self) {
+        if self.stage == Stage::Liveness {
+            return self.check_liveness();
+        }
         if let Stage::LastRead { deadline } = self.stage
             && deadline <= self.now
         {
@@ -200,7 +236,11 @@ impl World {
             && (!self.is_cluster || self.down().is_none())
             && self.under_replicated().is_none();
         match self.stage {
-            Stage::Safety | Stage::Calm { .. } | Stage::Over => {}
+            Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
+            Stage::Drain { .. } if resting && self.last_restart.is_some() => {
+                self.restart_all();
+                self.wind_down();
+            }
             Stage::Drain { .. } if resting && self.loses_member => self.lose_member(),
             Stage::Drain { .. } if resting => self.read_everything(),
             Stage::LastRead { .. } if resting => {
@@ -301,14 +341,18 @@ impl World {
             deadline: self.now + self.progress_within(),
         };
         let partitions = self.judge.final_partitions();
+        self.add_client(last_reader(partitions));
+        self.schedule(self.now + 20 * MILLISECOND, Event::Look);
+    }
+
+    pub(super) fn add_client(&mut self, new: Client) {
         let client = self.clients.len();
-        self.clients.push(last_reader(partitions));
+        self.clients.push(new);
         self.net
             .add_client(Swarm::link(&mut self.choices, client as u64));
         self.wakes.push(u64::MAX);
         self.conns.push([None; 2]);
         self.doors.push(0);
         self.wake_client(client, 0);
-        self.schedule(self.now + 20 * MILLISECOND, Event::Look);
     }
 }

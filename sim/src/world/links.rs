@@ -11,7 +11,7 @@ use crate::machine::Target;
 use crate::net::{MachineId, Outcome, Party, Way};
 
 /// What is between two nodes has forgotten a connection of theirs until this time: for as long as faults strike.
-const FOR_GOOD: u64 = u64::MAX / 2;
+pub(super) const FOR_GOOD: u64 = u64::MAX / 2;
 
 impl World {
     /// Nothing passes between a machine and another one, in one direction or in both.
@@ -137,7 +137,7 @@ impl World {
         self.count(Fault::WorstMajority.name());
     }
 
-    fn cuts_off(&mut self, machines: [MachineId; 2], until: u64) {
+    pub(super) fn cuts_off(&mut self, machines: [MachineId; 2], until: u64) {
         for machine in machines {
             let cut_off_until = &mut self.machines[machine].cut_off_until;
             *cut_off_until = until.max(*cut_off_until);

@@ -8,8 +8,10 @@ mod clients;
 mod decay;
 mod ending;
 mod failover;
+mod handover;
 mod leadership;
 mod links;
+mod liveness;
 mod node;
 mod replaced;
 mod story;
@@ -122,6 +124,8 @@ impl Ord for Scheduled {
 enum Stage {
     /// Faults strike.
     Safety,
+    /// The cluster must recover and fail over under load.
+    Liveness,
     /// They are over, and clients have done too little for the run to count: they go on for a while.
     Calm { until: u64 },
     /// They are over: clients finish what they began.
@@ -163,6 +167,10 @@ pub(crate) struct World {
     newest: Offset,
     leadership: leadership::Told,
     stage: Stage,
+    liveness: Option<liveness::Liveness>,
+    handovers: handover::Handovers,
+    /// The fault that restarts all nodes once the clients have finished.
+    last_restart: Option<Fault>,
     effects: Effects,
     faults: BTreeMap<&'static str, u64>,
     marks: BTreeMap<Mark, u64>,
@@ -319,6 +327,9 @@ impl World {
             newest: Offset(-1),
             leadership: leadership::Told::new(),
             stage: Stage::Safety,
+            liveness: None,
+            handovers: handover::Handovers::default(),
+            last_restart: None,
             effects: Effects::default(),
             faults: BTreeMap::new(),
             marks: BTreeMap::new(),

@@ -98,6 +98,7 @@ impl World {
                         self.fencing.stepped(node, &mut self.judge);
                     }
                 }
+                self.check_handover(machine);
                 self.schedule_wakeup(machine);
                 self.spring(machine);
                 self.cut_off_heir(machine);

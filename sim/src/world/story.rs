@@ -335,6 +335,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::Consumer(_)
         | Client::Member(_)
         | Client::Admin(_)
+        | Client::Probe(_)
         | Client::Stranger(_) => {
             unreachable!("the clients of a script are its callers")
         }

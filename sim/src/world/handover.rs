@@ -1,0 +1,126 @@
+//! Checks clean stops.
+//!
+//! A broker never abandons a controlled shutdown that is making progress. In a healthy cluster a stop leaves no write gap: the node
+//! serves until every broker knows the new leaders, and the voters elect its successor without waiting for their fetch timeout.
+
+use std::collections::BTreeMap;
+
+use trialog_core::mark::Mark;
+use trialog_core::node::Node;
+
+use super::World;
+use crate::check::Invariant;
+use crate::client::{MILLISECOND, SECOND};
+use crate::net::MachineId;
+
+/// A broker waits 5 s for progress, by a clock that may run 0.05% fast. In nanoseconds.
+const STALL_TIMEOUT: u64 = 5 * SECOND - 3 * MILLISECOND;
+
+/// The stops in progress.
+#[derive(Debug, Default)]
+pub(super) struct Handovers {
+    /// By machine and incarnation: how many ISRs its broker has yet to leave, and since when.
+    progress: BTreeMap<(MachineId, u64), (usize, u64)>,
+    /// The node that is stopping in a healthy cluster and still serves.
+    graceful: Option<MachineId>,
+    /// The same if it was the quorum leader and has no successor yet, with the number of fetch timeouts before its stop.
+    resigning: Option<(MachineId, u64)>,
+}
+
+impl World {
+    /// The node of `machine` is about to be stopped in a healthy cluster. Timeouts may still expire where the hardware is that slow.
+    pub(super) fn expect_handover(&mut self, machine: MachineId) {
+        let work = self.work_bound();
+        let leads = self
+            .active_controller()
+            .is_some_and(|(active, _)| active == machine);
+        let is_fast = work < self.timeout("controller.quorum.fetch.timeout.ms");
+        self.handovers.graceful = (work < STALL_TIMEOUT).then_some(machine);
+        self.handovers.resigning = (leads && is_fast).then(|| (machine, self.fetch_timeouts()));
+    }
+
+    /// The node of `machine` has made a step.
+    pub(super) fn check_handover(&mut self, machine: MachineId) {
+        let problem = self.unannounced_resignation().or_else(|| {
+            let is_stopping =
+                super::ending::ENABLED && self.is_cluster && self.machines[machine].stopping;
+            is_stopping.then(|| {
+                self.abandoned_shutdown(machine)
+                    .or_else(|| self.write_gap(machine))
+            })?
+        });
+        if let Some(message) = problem {
+            self.judge.violate(Invariant::Progress, message);
+        }
+    }
+
+    fn abandoned_shutdown(&mut self, machine: MachineId) -> Option<String> {
+        let node = self.machines[machine]
+            .node()
+            .filter(|node| node.awaits_controlled_shutdown())?;
+        let (id, key) = (
+            i32::try_from(machine + 1).ok()?,
+            (machine, self.machines[machine].life),
+        );
+        if !node.is_ready() {
+            let idle = self.now - self.handovers.progress.remove(&key)?.1;
+            let ms = idle / MILLISECOND;
+            return (idle < STALL_TIMEOUT).then(|| {
+                format!(
+                    "broker {id} gave up its controlled shutdown {ms} ms after the last progress"
+                )
+            });
+        }
+        if node.image().brokers.get(&id)?.in_controlled_shutdown {
+            let partitions = node.image().topics.partitions_after(None);
+            let remaining = partitions
+                .filter(|(.., partition)| partition.isr.contains(&id))
+                .count();
+            let progress = self
+                .handovers
+                .progress
+                .entry(key)
+                .or_insert((remaining, self.now));
+            if remaining < progress.0 {
+                *progress = (remaining, self.now);
+            }
+        }
+        None
+    }
+
+    fn write_gap(&mut self, machine: MachineId) -> Option<String> {
+        let stopped = &self.machines[machine];
+        self.handovers
+            .graceful
+            .take_if(|graceful| *graceful == machine && !stopped.serves())?;
+        let id = i32::try_from(machine + 1).ok()?;
+        if stopped.node().is_some_and(Node::awaits_controlled_shutdown) {
+            return Some(format!(
+                "the controlled shutdown of broker {id} timed out in a healthy cluster"
+            ));
+        }
+        (0..self.brokers).filter(|other| *other != machine).find_map(|other| {
+            let topics = &self.machines[other].node()?.image().topics;
+            let (topic, index, _) = topics.partitions_after(None).find(|(.., partition)| partition.isr.contains(&id) && partition.isr.len() > 1)?;
+            Some(format!(
+                "broker {id} stopped serving in a healthy cluster while broker {} still had it in the ISR of {}-{index}",
+                other + 1,
+                topics.by_id(topic)?.name
+            ))
+        })
+    }
+
+    fn unannounced_resignation(&mut self) -> Option<String> {
+        let (stopped, before) = self.handovers.resigning?;
+        self.active_controller()
+            .filter(|(active, _)| *active != stopped)?;
+        self.handovers.resigning = None;
+        (self.fetch_timeouts() > before).then(|| {
+            format!("node {} led the quorum and stopped cleanly, but its successor was elected only after a fetch timeout", stopped + 1)
+        })
+    }
+
+    fn fetch_timeouts(&self) -> u64 {
+        self.marks.get(&Mark::LeaderLost).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,215 @@
+//! The liveness phases. They follow the random faults, while the clients' load continues and before any node is restarted.
+//!
+//! First the cluster must recover on its own. Then a tolerable set of nodes fails and stays that way until the others have taken over.
+//! After the repair the cluster must recover again. Each phase has two [`Goal`]s with deadlines, and ends as soon as both are reached.
+
+mod bounds;
+mod goals;
+mod outage;
+
+use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::wire::batch::Compression;
+
+use super::node::newest;
+use super::{Event, Stage, World};
+use crate::check::{About, Invariant};
+use crate::choice::Subsystem;
+use crate::client::probe::{Probe, Targets};
+use crate::client::{Client, MILLISECOND};
+use crate::machine::Machine;
+use crate::net::MachineId;
+use outage::Outage;
+
+/// How often the current goal is checked, in nanoseconds.
+const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
+
+/// What the cluster must achieve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    /// There is an active controller, the nodes have its metadata, and leaders and ISRs match the set of working brokers.
+    Converge,
+    /// Every partition that has enough working replicas serves a write and a read, or an offset commit.
+    Serve,
+}
+
+/// The current phase and goal.
+#[derive(Debug)]
+pub(super) struct Liveness {
+    /// Outages still to come, the next one last.
+    plan: Vec<Outage>,
+    /// `None` during a recovery.
+    outage: Option<Outage>,
+    victims: Vec<MachineId>,
+    goal: Goal,
+    next_goal: Option<Goal>,
+    /// When the goal's time began to count.
+    since: u64,
+    /// The quorum epoch when the phase began.
+    epoch: Option<LeaderEpoch>,
+    /// The active controller's epoch, and the end of its log when it was first seen. The nodes must see that offset committed.
+    metadata_end: Option<(LeaderEpoch, Offset)>,
+    /// The nodes have done their part of [`Goal::Converge`], and the partitions remain.
+    nodes_converged: bool,
+    /// Partitions that have not reached the goal. It only shrinks, so an admin's later changes add no demand.
+    pending: Targets,
+}
+
+impl World {
+    pub(super) fn begin_liveness(&mut self) {
+        for broker in (1..).take(self.brokers) {
+            let producer = self.judge.add_producer(false, false, Compression::None);
+            self.add_client(Client::Probe(Probe::new(broker, producer)));
+        }
+        let mut plan = Vec::new();
+        if self.is_cluster {
+            if self.choices.below(2, Subsystem::Swarm, 700) == 0 {
+                plan.push(Outage::Stopped);
+            }
+            plan.push(self.choices.pick(&Outage::FAILURES, Subsystem::Swarm, 701));
+        }
+        self.stage = Stage::Liveness;
+        self.begin_phase(plan, None);
+    }
+
+    fn begin_phase(&mut self, plan: Vec<Outage>, outage: Option<Outage>) {
+        let epoch = self
+            .active_controller()
+            .map(|(_, node)| node.quorum().epoch());
+        let (outage, victims) = outage.map(|outage| self.begin_outage(outage)).unzip();
+        // A broker notices a full disk only when it writes.
+        let (goal, next_goal) = match outage {
+            Some(Outage::DiskFull | Outage::ReserveGone) => (Goal::Serve, Goal::Converge),
+            _ => (Goal::Converge, Goal::Serve),
+        };
+        self.begin_goal(Liveness {
+            plan,
+            outage,
+            victims: victims.unwrap_or_default(),
+            goal,
+            next_goal: Some(next_goal),
+            since: self.now,
+            epoch,
+            metadata_end: None,
+            nodes_converged: false,
+            pending: Targets::new(),
+        });
+    }
+
+    fn begin_goal(&mut self, mut state: Liveness) {
+        self.note(|| format!("LIVENESS {:?} {}", state.goal, state.situation()));
+        state.since = self.now;
+        if state.goal == Goal::Serve {
+            state.pending = self.all_partitions();
+            self.assign_probes(&state);
+        }
+        self.keep_checking(state);
+    }
+
+    fn keep_checking(&mut self, state: Liveness) {
+        self.liveness = Some(state);
+        self.schedule(self.now + CHECK_INTERVAL, Event::Look);
+    }
+
+    pub(super) fn check_liveness(&mut self) {
+        let Some(mut state) = self.liveness.take() else {
+            return;
+        };
+        // The last faults take their time: a machine is still off, paused or stopping.
+        let is_held = |machine: &Machine| {
+            !machine.runs() || machine.stopping || machine.paused_until > self.now
+        };
+        if state.outage.is_none() && self.machines.iter().any(is_held) {
+            state.since = self.now;
+            return self.keep_checking(state);
+        }
+        let Some((about, unmet)) = self.unmet(&mut state) else {
+            return self.goal_reached(state);
+        };
+        let bound = self.bound(&state);
+        if self.now < state.since + bound {
+            return self.keep_checking(state);
+        }
+        let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
+        if needs_replication && !state.pending.is_empty() && self.replication_is_throttled() {
+            // The load may exceed what the followers may fetch. They must still catch up once it ends, without a restart.
+            self.note(|| format!("LIVENESS is undecided under this load: {unmet}"));
+            state.pending.clear();
+            self.assign_probes(&state);
+            self.end_outage(&state);
+            return self.end_liveness(false);
+        }
+        let (ms, situation) = (bound / MILLISECOND, state.situation());
+        let message = format!("timed out after {ms} ms {situation}: {unmet}");
+        self.judge.violate_of(about, Invariant::Progress, message);
+    }
+
+    fn goal_reached(&mut self, mut state: Liveness) {
+        self.assign_probes(&state);
+        if let Some(goal) = state.next_goal.take() {
+            state.goal = goal;
+            return self.begin_goal(state);
+        }
+        self.end_outage(&state);
+        if state.outage.is_some() {
+            return self.begin_phase(state.plan, None);
+        }
+        match state.plan.pop() {
+            Some(outage) => self.begin_phase(state.plan, Some(outage)),
+            None => self.end_liveness(true),
+        }
+    }
+
+    /// Gives the pending partitions to the probes of all brokers that may serve.
+    fn assign_probes(&mut self, state: &Liveness) {
+        let timeout = self.write_bound(state);
+        let is_probe = |client: &usize| matches!(self.clients[*client], Client::Probe(_));
+        let probes: Vec<usize> = (0..self.clients.len()).filter(is_probe).collect();
+        for (machine, client) in probes.into_iter().enumerate() {
+            let targets = match state.is_absent(machine) {
+                true => Targets::new(),
+                false => state.pending.clone(),
+            };
+            let ((), acts) = self.with_client(client, |client, cx| {
+                if let Client::Probe(probe) = client {
+                    probe.assign(cx, targets, timeout);
+                }
+            });
+            self.act(client, acts, false);
+            self.wake_client(client, 0);
+        }
+    }
+
+    /// The partitions of the clients' topics and of the offsets topic.
+    fn all_partitions(&self) -> Targets {
+        let mut all = Targets::new();
+        for topic in newest(&self.machines)
+            .into_iter()
+            .flat_map(|image| image.topics.iter())
+        {
+            for index in topic.partitions.keys() {
+                let dir = format!("{}-{index}", topic.name);
+                if let About::Partition(tp, _) = self.judge.about_dir(&dir, None) {
+                    all.insert((topic.id, *index), Some(tp));
+                } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
+                    all.insert((topic.id, *index), None);
+                }
+            }
+        }
+        all
+    }
+}
+
+impl Liveness {
+    /// Is the machine out of the other nodes' reach?
+    fn is_absent(&self, machine: MachineId) -> bool {
+        self.victims.contains(&machine) && self.outage.is_some_and(Outage::removes_node)
+    }
+
+    fn situation(&self) -> String {
+        let nodes: Vec<usize> = self.victims.iter().map(|machine| machine + 1).collect();
+        match self.outage {
+            Some(outage) => format!("with {} on nodes {nodes:?}", outage.name()),
+            None => "without faults".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! How long a goal may take: the sum of the timeouts that can expire on the way, and of the time for the work. All in nanoseconds.
+
+use super::outage::SLOW_LINK;
+use super::{Goal, Liveness, Outage};
+use crate::client::{MILLISECOND, SECOND, probe};
+use crate::world::World;
+
+/// A chain of operations takes at most this many typical latencies. One operation in 64 takes up to 45 of them.
+const CHAIN: u64 = 100;
+/// The typical latency of the slowest link that a seed draws.
+const LINK_LATENCY: u64 = 8 * MILLISECOND;
+/// A slow disk multiplies its latencies by this.
+const SLOW_DISK: u64 = 20;
+/// Election timeouts are random, so a split vote rarely repeats.
+const ELECTION_ROUNDS: u64 = 4;
+/// The longest backoff before a node reconnects.
+const RECONNECT: u64 = SECOND;
+/// A node retries a write to a full disk for this long before it withdraws from the cluster.
+const FULL_DISK_RETRIES: u64 = 3 * SECOND;
+/// No batch of the workload is larger, in bytes.
+const BATCH_BYTES: i64 = 25_000;
+
+impl World {
+    pub(super) fn bound(&self, state: &Liveness) -> u64 {
+        let work = self.work_during(state);
+        let session = self.timeout("broker.session.timeout.ms");
+        let heartbeat = self.timeout("broker.heartbeat.interval.ms");
+        let detection = match (state.outage, state.goal) {
+            // A previous incarnation's session, and a connection or request that the last faults left hanging.
+            (None, _) if self.is_cluster => {
+                session
+                    + self.timeout("socket.connection.setup.timeout.max.ms")
+                    + self.timeout("replica.socket.timeout.ms")
+            }
+            (Some(Outage::ReserveGone), _) => FULL_DISK_RETRIES + session,
+            (Some(Outage::DiskFull | Outage::Stopped), _) | (_, Goal::Serve) => 0,
+            (_, Goal::Converge) => session,
+        };
+        // A new controller gives every broker a new session.
+        let active = self
+            .active_controller()
+            .filter(|(machine, _)| !state.is_absent(*machine));
+        let election =
+            match active.is_some_and(|(_, node)| Some(node.quorum().epoch()) == state.epoch) {
+                true => 0,
+                false => self.election_bound() + session + work,
+            };
+        let backoff = self.timeout("replica.fetch.backoff.ms");
+        let action = match state.goal {
+            // The commit of the change, and its replay on the brokers.
+            Goal::Converge if state.outage.is_some() => 2 * work,
+            // Log recovery, registration, catching up, and the ISR change.
+            Goal::Converge => backoff + 4 * work,
+            // One round of the probe may time out just before the partition is ready.
+            Goal::Serve => {
+                backoff
+                    + self.timeout("offsets.commit.timeout.ms")
+                    + probe::BACKOFF
+                    + 2 * (self.write_bound(state) + work)
+            }
+        };
+        detection + election + heartbeat + RECONNECT + action
+    }
+
+    /// How long a write with `acks=all` may wait for its followers.
+    pub(super) fn write_bound(&self, state: &Liveness) -> u64 {
+        let lag = match state.outage {
+            // The leader looks for lagging followers twice in this time.
+            Some(Outage::Slow) => self.timeout("replica.lag.time.max.ms") * 3 / 2,
+            _ => 0,
+        };
+        lag + self.timeout("replica.fetch.wait.max.ms") + self.work_during(state)
+    }
+
+    /// Is a follower limited to about one batch for each fetch?
+    pub(super) fn replication_is_throttled(&self) -> bool {
+        let limits = [
+            "replica.fetch.max.bytes",
+            "replica.fetch.response.max.bytes",
+        ];
+        self.is_cluster
+            && limits
+                .iter()
+                .any(|name| self.machines[0].property(name) < BATCH_BYTES)
+    }
+
+    /// The time for a chain of disk operations, jobs and messages through all machines, when no timeout has to expire.
+    pub(in crate::world) fn work_bound(&self) -> u64 {
+        let paces = self.machines.iter().map(|machine| machine.pace);
+        let typical = paces.map(|pace| pace.disk + pace.sync + pace.work + pace.piece);
+        CHAIN * (typical.sum::<u64>() + LINK_LATENCY)
+    }
+
+    /// A property in milliseconds, which all nodes share.
+    pub(in crate::world) fn timeout(&self, name: &str) -> u64 {
+        self.machines[0].property(name).unsigned_abs() * MILLISECOND
+    }
+
+    fn work_during(&self, state: &Liveness) -> u64 {
+        let slow = state
+            .victims
+            .iter()
+            .filter(|_| state.outage == Some(Outage::Slow));
+        let paces = slow.map(|victim| self.machines[*victim].pace);
+        let extra = paces.map(|pace| SLOW_DISK * (pace.disk + pace.sync) + SLOW_LINK);
+        self.work_bound() + CHAIN * extra.sum::<u64>()
+    }
+
+    fn election_bound(&self) -> u64 {
+        let round = 2 * self.timeout("controller.quorum.election.timeout.ms")
+            + self.timeout("controller.quorum.election.backoff.max.ms");
+        self.timeout("controller.quorum.fetch.timeout.ms") + ELECTION_ROUNDS * round
+    }
+}

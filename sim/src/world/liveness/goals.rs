@@ -1,0 +1,152 @@
+//! What a goal demands of the nodes and of each partition.
+
+use trialog_core::ids::PartitionIndex;
+use trialog_core::metadata::{Image, Partition, Resource};
+use trialog_core::node::Node;
+
+use super::{Goal, Liveness, Outage};
+use crate::check::{About, TopicState, Tp};
+use crate::client::Client;
+use crate::client::probe::{PartitionId, Probe};
+use crate::machine::machine_of;
+use crate::net::MachineId;
+use crate::world::World;
+use crate::world::node::newest;
+
+impl World {
+    /// The quorum leader of the highest epoch.
+    pub(in crate::world) fn active_controller(&self) -> Option<(MachineId, &Node)> {
+        let machines = self.machines.iter().enumerate();
+        let nodes = machines.filter_map(|(id, machine)| Some((id, machine.node()?)));
+        let leaders = nodes.filter(|(_, node)| node.quorum().is_leading());
+        leaders.max_by_key(|(_, node)| node.quorum().epoch())
+    }
+
+    /// Drops the partitions that have reached the goal, and describes the first demand that is still unmet.
+    pub(super) fn unmet(&mut self, state: &mut Liveness) -> Option<(About, String)> {
+        // ISRs count only once every broker's registration or fencing is in the metadata.
+        if state.goal == Goal::Converge && !state.nodes_converged {
+            if let Some(unmet) = self.unconverged_node(state) {
+                return Some((About::Node, unmet));
+            }
+            state.nodes_converged = true;
+            state.pending = self.all_partitions();
+        }
+        let image = newest(&self.machines)?;
+        let pending = state.pending.iter();
+        let done = pending.filter(|(id, tp)| !self.is_pending(state, image, **id, **tp));
+        for id in done.map(|(id, _)| *id).collect::<Vec<_>>() {
+            state.pending.remove(&id);
+            for client in &mut self.clients {
+                if let Client::Probe(probe) = client {
+                    probe.remove(id);
+                }
+            }
+        }
+        let (id, tp) = state.pending.iter().max_by_key(|(_, tp)| tp.is_some())?;
+        let partition = image.topics.partition(id.0, id.1)?;
+        let what = match (state.goal, state.outage) {
+            (Goal::Serve, _) => "is not served",
+            (Goal::Converge, Some(_)) => "has not failed over",
+            (Goal::Converge, None) => "has not recovered its leader and ISR",
+        };
+        let mut facts = vec![format!(
+            "{}-{} {what} (leader {}, ISR {:?}, ELR {:?}, replicas {:?})",
+            image.topics.by_id(id.0)?.name,
+            id.1,
+            partition.leader,
+            partition.isr,
+            partition.elr,
+            partition.replicas
+        )];
+        facts.extend(self.probes().filter_map(|probe| probe.failure(*id)));
+        Some((tp.map_or(About::Node, About::from), facts.join("; ")))
+    }
+
+    fn unconverged_node(&self, state: &mut Liveness) -> Option<String> {
+        let active = self.active_controller();
+        let Some((_, controller)) = active.filter(|(machine, _)| !state.is_absent(*machine)) else {
+            return Some("there is no active controller".to_owned());
+        };
+        let (image, quorum) = (controller.image(), controller.quorum());
+        let now = (quorum.epoch(), quorum.next_offset());
+        let (epoch, end) = state
+            .metadata_end
+            .filter(|(epoch, _)| *epoch == now.0)
+            .unwrap_or(now);
+        state.metadata_end = Some((epoch, end));
+        self.machines
+            .iter()
+            .enumerate()
+            .zip(1..)
+            .find_map(|((at, machine), id)| {
+                let (is_victim, is_unfenced) = (state.victims.contains(&at), image.is_unfenced(id));
+                let is_current = machine.node().map(Node::quorum).is_some_and(|quorum| {
+                    quorum.epoch() == epoch && quorum.high_watermark() >= end
+                });
+                let problem = match () {
+                    () if state.is_absent(at) && is_unfenced => "is not fenced",
+                    () if machine.runs() && machine.stopping => "has not stopped",
+                    () if is_victim && !is_unfenced => return None,
+                    () if !machine.serves() => "does not serve",
+                    () if at < self.brokers && !is_unfenced => "is fenced",
+                    () if !is_current => "lacks the active controller's metadata",
+                    () => return None,
+                };
+                Some(format!("node {id} {problem}"))
+            })
+    }
+
+    fn is_pending(&self, state: &Liveness, image: &Image, id: PartitionId, tp: Option<Tp>) -> bool {
+        let Some(partition) = image.topics.partition(id.0, id.1) else {
+            return false;
+        };
+        // Probes commit offsets of the first topic. The end of the run checks the partitions that have a corrupt replica.
+        let exists = self.judge.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
+        if !exists || tp.is_some_and(|tp| self.judge.is_rotten(tp)) {
+            return false;
+        }
+        let works = |id: &i32| machine_of(*id).is_some_and(|at| !state.victims.contains(&at));
+        let can_fail_over = partition.isr.iter().chain(&partition.elr).any(works);
+        match (state.goal, state.outage) {
+            (_, Some(_)) if !can_fail_over => false,
+            (Goal::Converge, None) => {
+                !self.is_led(id, partition) || partition.isr.len() < partition.replicas.len()
+            }
+            (Goal::Converge, Some(outage)) => {
+                outage.removes_node()
+                    && !(self.is_led(id, partition) && partition.isr.iter().all(works))
+            }
+            // No timeout replaces a slow leader that sends its heartbeats.
+            (Goal::Serve, Some(Outage::Slow)) if !works(&partition.leader.0) => false,
+            (Goal::Serve, _) => {
+                let working = partition.replicas.iter().filter(|id| works(id)).count();
+                working >= self.min_isr(image, id).min(partition.replicas.len())
+                    && !self.probes().any(|probe| probe.was_served(id))
+            }
+        }
+    }
+
+    /// Does the leader in the metadata know that it leads, and has it opened the log?
+    fn is_led(&self, (topic, index): PartitionId, partition: &Partition) -> bool {
+        let node = machine_of(partition.leader.0).and_then(|at| self.machines.get(at)?.node());
+        let replica = node.and_then(|node| node.partitions().find(topic, PartitionIndex(index)));
+        replica.is_some_and(|replica| replica.leads() && replica.is_open())
+    }
+
+    fn min_isr(&self, image: &Image, (topic, _): PartitionId) -> usize {
+        const NAME: &str = "min.insync.replicas";
+        let of_topic = image.topics.by_id(topic).and_then(|topic| {
+            let configs = image.config(&Resource::topic(topic.name.clone()));
+            configs.get(NAME)?.parse().ok()
+        });
+        of_topic.unwrap_or_else(|| usize::try_from(self.machines[0].property(NAME)).unwrap_or(1))
+    }
+
+    fn probes(&self) -> impl Iterator<Item = &Probe> {
+        self.clients.iter().filter_map(|client| match client {
+            Client::Probe(probe) => Some(probe),
+            _ => None,
+        })
+    }
+}
