@@ -159,6 +159,12 @@ define! {
     TrustUncleanStart,
     ClaimFormerEpoch,
     TrustWholeLogs,
+    TrustCopiedDirectory,
+    TruncateCommitted,
+    KeepWipedReplicaOffline,
+    AdmitClone,
+    ServeFirstDuplicate,
+    KeepUnreadableLog,
 
     // failover
     LeadWithoutMajority,

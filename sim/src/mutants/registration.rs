@@ -13,4 +13,22 @@ bank! {
     /// lost something, and died before it registered. (KIP-966.)
     TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
+
+    /// A broker that was restored from a file copy registers with its previous epoch. It stays eligible, and leads without the newer records.
+    TrustCopiedDirectory: on 3 [Lost],
+
+    /// A follower truncates below its high watermark for a cleanly elected leader whose disk was rolled back.
+    TruncateCommitted: on 3 [HighWatermarkRegressed],
+
+    /// The only replica of a partition stays assigned to a log directory that was wiped, so the partition never has a leader again.
+    KeepWipedReplicaOffline: on 3 [Progress],
+
+    /// The controller takes any broker with known directory ids for a restart, so a clone replaces the running original.
+    AdmitClone: on 3 [Fencing],
+
+    /// Of two logs of one partition the broker serves the one in the first log directory, whichever the metadata names. (KIP-858.)
+    ServeFirstDuplicate: on 1 [Lost, Damaged, InconsistentOffset, HighWatermarkRegressed],
+
+    /// An unreadable log of a deleted topic keeps its directory name, so the log of a later topic with that name cannot be created.
+    KeepUnreadableLog: on 1 [Progress],
 }
