@@ -91,9 +91,13 @@ impl Controller {
             unclean: leaves,
             ..Leaving::default()
         };
+        let may_lead_now = !was_there && !is_lost && partition.leader == NodeId::NONE;
         if let Some(mut change) = self.placed(topic, partition, (sender, directory), &leaving) {
             (change.topic_id, change.partition_id) = (topic, index);
             records.extend(self.write(vec![change.into()]));
+        }
+        if may_lead_now {
+            self.elect();
         }
         ErrorCode::NONE
     }

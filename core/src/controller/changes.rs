@@ -75,6 +75,31 @@ impl Controller {
         self.next(partition, &Leaving::default(), &rules)
     }
 
+    /// The last resort of an operator's unclean election: the last leader's broker is back without that log directory, and leads with an empty log.
+    pub(super) fn elected_empty(
+        &self,
+        topic: Uuid,
+        partition: &Partition,
+    ) -> Option<PartitionChangeRecord> {
+        let (([last], []) | ([], [last])) = (&partition.isr[..], &partition.last_known_elr[..])
+        else {
+            return None;
+        };
+        if !partition.elr.is_empty() || !self.image.is_active(*last) {
+            return None;
+        }
+        let mut next = partition.clone();
+        let position = next.replicas.iter().position(|id| id == last)?;
+        *next.directories.get_mut(position)? = Uuid::UNASSIGNED;
+        next.isr.clear();
+        let rules = Rules {
+            election: Election::Unclean,
+            ..self.rules(topic)
+        };
+        next.elect(&rules, |id| id == *last);
+        self.difference(partition, &next)
+    }
+
     fn next(
         &self,
         partition: &Partition,
@@ -166,8 +191,10 @@ impl Controller {
         self.difference(partition, &next)
     }
 
-    /// Replicas in a log directory whose place a new one took are copied anew, into the directory that has the fewest. But not one that has what
-    /// nobody else has: an operator may still bring it back.
+    /// Moves the replicas of a replaced log directory to the directory with the fewest, where they are replicated again.
+    ///
+    /// The only replica of a partition restarts empty, as in Kafka. Its broker chooses the directory, and waits if one has failed that may hold
+    /// the log. The last electable one of several replicas stays offline: as an empty leader it would truncate the others.
     fn replace_directories(&self, next: &mut Partition, leaving: &Leaving) {
         let Some(directories) = &leaving.replaced_by else {
             return;
@@ -184,7 +211,11 @@ impl Controller {
                 .chain(last_known)
                 .peekable();
             let is_gone = |own: &Uuid| own.names_directory() && !directories.contains(own);
-            if leaving.brokers.contains(id)
+            if let [directory] = next.directories.as_mut_slice()
+                && is_gone(directory)
+            {
+                *directory = Uuid::UNASSIGNED;
+            } else if leaving.brokers.contains(id)
                 && complete.peek().is_some()
                 && !complete.any(|own| own == id)
                 && let Some(directory) = next.directories.get_mut(at).filter(|own| is_gone(own))

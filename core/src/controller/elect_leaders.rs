@@ -109,6 +109,10 @@ impl Controller {
             ));
         }
         let change = self.elected(topic.id, partition, election);
+        let change = match (change, election) {
+            (None, Election::Unclean) => self.elected_empty(topic.id, partition),
+            (change, _) => change,
+        };
         let change = change.ok_or(unavailable)?;
         Ok(PartitionChangeRecord {
             topic_id: topic.id,

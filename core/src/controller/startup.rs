@@ -137,7 +137,9 @@ impl Controller {
 
     /// Somebody may be able to lead where nobody could.
     pub(super) fn elect(&mut self) {
-        self.jobs.push_back(Job::Elect(None));
+        if self.jobs.back() != Some(&Job::Elect(None)) {
+            self.jobs.push_back(Job::Elect(None));
+        }
     }
 
     /// Has everything been written that a change of controllers and brokers asks for?
@@ -196,7 +198,12 @@ impl Controller {
                         let concerned = leaving.concerns(partition);
                         let change = concerned
                             .then(|| mutants.instead(rule, change(&leaving), || change(&trusted)));
-                        change.flatten()
+                        let mut change = change.flatten()?;
+                        change.directories.take_if(|_| {
+                            partition.replicas.len() == 1
+                                && mutants.has(Mutant::KeepWipedReplicaOffline)
+                        });
+                        Some(change)
                     });
                     (records, last.map(|last| Job::StepDown(leaving, Some(last))))
                 }

@@ -65,6 +65,7 @@ mod segment;
 mod shutdown;
 mod start;
 mod store;
+mod topic_marker;
 mod transactions;
 mod truncation;
 

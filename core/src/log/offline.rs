@@ -12,6 +12,12 @@ use super::start::METADATA_TOPIC;
 use super::store::{Continue, LogStore};
 
 impl LogStore {
+    /// Has any log directory failed since the node started?
+    #[must_use]
+    pub fn has_failed_directory(&self) -> bool {
+        self.dirs.iter().any(|directory| directory.failed.is_some())
+    }
+
     /// Takes one log out of service.
     pub(super) fn take_offline(&mut self, cx: &mut Cx<'_>, id: LogId, message: String) {
         let Some(log) = self.log_mut(id) else {

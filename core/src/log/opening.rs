@@ -29,6 +29,7 @@ use super::removal::{DELETE_SUFFIX, left_name};
 use super::segment::{Segment, file_name, name};
 use super::start::{METADATA_TOPIC, parse_log_name};
 use super::store::{LogStore, Wait};
+use super::topic_marker;
 use super::transactions::TRANSACTION_INDEX;
 use super::truncation::{self, Cut, TRUNCATION, Truncation};
 
@@ -321,6 +322,8 @@ impl LogStore {
             .min();
         for entry in opening.entries.iter().filter(|entry| !entry.dir) {
             let text = entry.name.as_str();
+            // `partition.metadata` overrides the marker, if the log can be read that far.
+            log.topic_id = topic_marker::parse(&entry.name).unwrap_or(log.topic_id);
             let is_snapshot_of_metadata = text.contains(".checkpoint");
             if is_snapshot_of_metadata {
                 log.checkpoints.push(entry.name.clone());
@@ -553,19 +556,8 @@ impl LogStore {
         let truncations = log.truncations;
         let key = (topic_id, log.partition);
         let dir = log.dir;
-        if let Some(twin) = self.by_topic.get(&key).copied() {
-            // Whichever was read first: the same one must serve after the next start.
-            let second = id.max(twin);
-            let message = format!(
-                "{} holds a partition that another directory holds too. Move one of them away and restart",
-                self.log_path(second)
-            );
-            self.take_offline(cx, second, message);
-            if second == id {
-                return;
-            }
-        }
-        self.by_topic.insert(key, id);
+        // If several log directories hold the partition, all their logs are opened, and the metadata decides later.
+        self.by_topic.entry(key).or_insert(id);
         let proven = self.dirs[dir]
             .start
             .as_mut()

@@ -15,6 +15,7 @@ use super::plan::{CheckpointKind, Then, may, must};
 use super::segment::{Segment, file_name, name};
 use super::start::METADATA_TOPIC;
 use super::store::{LogStore, Timer, Wait};
+use super::topic_marker;
 use super::truncation::{Noted, TRUNCATION};
 
 /// Entries that are removed at a time.
@@ -109,7 +110,7 @@ impl LogStore {
 
     /// Makes the directory of a new log and its first files.
     fn make(&mut self, cx: &mut Cx<'_>, id: LogId) {
-        let meta_file = self.fresh_file();
+        let (meta_file, marker_file) = (self.fresh_file(), self.fresh_file());
         let Some(log) = self.log_mut(id) else { return };
         let (dir, handle, topic_id) = (log.dir, log.handle, log.topic_id);
         let truncations = log.truncations;
@@ -152,6 +153,14 @@ impl LogStore {
             // The segment holds nothing yet: the round that promises its first batch syncs it.
             vec![self.sync_file(dir, meta_file)],
         ];
+        if topic_id != Uuid::METADATA_TOPIC {
+            stages[1].push(must(DiskOp::Create {
+                dir: handle,
+                name: topic_marker::name(topic_id),
+                file: marker_file,
+            }));
+            stages[2].push(must(DiskOp::Close { file: marker_file }));
+        }
         // Before `partition.metadata` has its name: from then on a start holds the log to what the frontier files prove.
         if truncations > 0 {
             let noted = Noted {
@@ -253,8 +262,32 @@ impl LogStore {
         }
     }
 
-    /// By everything else that the node knows, a log is the partition of this topic, and its `partition.metadata` is damaged: it is that
-    /// partition's, and offline, so that no empty log takes its place.
+    /// Renames to `-stray` a log whose partition is served from another log directory.
+    pub fn set_aside_duplicate(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        let path = self.log_path(id);
+        let Some(log) = self.log_mut(id) else { return };
+        log.stray = true;
+        let renamed = removed_name(cx, id, log);
+        self.delete_moved(cx, id);
+        let message = format!(
+            "{path} duplicates a partition that this broker serves from another log directory. It is set aside as {renamed}: remove it if you do not need it"
+        );
+        self.note(cx, Level::Warn, message);
+    }
+
+    /// Takes two logs of one partition offline, because either could be the outdated one.
+    pub fn reject_duplicates(&mut self, cx: &mut Cx<'_>, logs: [LogId; 2]) {
+        let [first, second] = logs.map(|id| self.log_path(id));
+        let message = format!(
+            "{first} and {second} hold the same partition, and the metadata names neither log directory. Move the outdated one away and restart the node"
+        );
+        for id in logs {
+            self.take_offline(cx, id, message.clone());
+        }
+    }
+
+    /// Makes `id` the log of its partition in topic `topic_id`. If its `partition.metadata` says otherwise, that file is corrupt: the log goes
+    /// offline, and no empty log takes its place.
     pub fn claim(&mut self, cx: &mut Cx<'_>, id: LogId, topic_id: Uuid) {
         let path = self.log_path(id);
         let Some(log) = self.log_mut(id) else { return };
@@ -264,6 +297,9 @@ impl LogStore {
             self.by_topic.remove(&(told, partition));
         }
         self.by_topic.insert((topic_id, partition), id);
+        if told == topic_id {
+            return;
+        }
         let message = format!(
             "{path}/partition.metadata is damaged: it has the topic id {told}, but the metadata has {topic_id}. Correct the id in the file, check the disk, and restart"
         );

@@ -1,6 +1,6 @@
 //! Where the replicas of this broker are, if the metadata says otherwise: above all that one is lost, so that another broker leads. KIP-858.
 //!
-//! Only for partitions of several replicas: of the others nobody else can lead.
+//! The only replica of a partition is never reported as lost, because no other broker could lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -125,7 +125,7 @@ impl Node {
         let known = rooms.image.topics.partition(topic, index)?;
         let view = rooms.store.view(log)?;
         // Of a directory that fails the controller hears as a whole.
-        if known.replicas.len() < 2 || !rooms.store.directory_online(view.dir) {
+        if !rooms.store.directory_online(view.dir) {
             return None;
         }
         let actual = match (view.offline, view.online) {
@@ -138,6 +138,9 @@ impl Node {
             // It is being opened.
             (None, false) => return None,
         };
+        if actual == Uuid::LOST && known.replicas.len() < 2 {
+            return None;
+        }
         (known.directory(rooms.node)? != actual).then_some((actual, topic, index))
     }
 

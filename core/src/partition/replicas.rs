@@ -4,8 +4,12 @@
 //! missing, deletes what no topic has any more, and begins the epochs that this node leads. Goes on in pieces, so that a step
 //! stays short with many partitions.
 
+mod placement;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+
+use placement::Source;
 
 use super::Partitions;
 use super::leader::{Assignment, GivenUp, Partition};
@@ -13,7 +17,7 @@ use crate::config::{Config, LogConfig};
 use crate::event::{Event, Level};
 use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::Cx;
-use crate::log::{self, LogStore, LogView, NewLog, StoreConfig};
+use crate::log::{self, LogStore, NewLog, StoreConfig};
 use crate::metadata::{Delta, Image, OFFSETS_TOPIC, Resource, Topic};
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::Str;
@@ -120,7 +124,7 @@ impl Replicas {
             if let Some((id, index)) = self.next_removed() {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {
-                self.compare(cx, store, image, LogId(log));
+                placement::reconcile(cx, store, image, self.node, LogId(log));
             } else if let Some(at) = self.next_changed() {
                 self.assign(cx, &mut properties, store, partitions, at, &mut released);
             } else if let Some((id, index)) = self.next_configured(image, cx.mutants) {
@@ -206,44 +210,6 @@ impl Replicas {
         }
     }
 
-    /// A log that no topic has is set aside. One whose deletion a crash cut short is none: replay has told of the deletion.
-    fn compare(&self, cx: &mut Cx, store: &mut LogStore, image: &Image, log: LogId) {
-        let Some(view) = store.view(log) else {
-            return;
-        };
-        let at = (view.topic_id, view.partition.0);
-        let ours = image.topics.partition(at.0, at.1);
-        let ours = ours.is_some_and(|partition| partition.replicas.contains(&self.node.0));
-        let known = store.find(at.0, view.partition) == Some(log);
-        if let Some(topic) = self.topic_of_damaged(store, image, view, cx.mutants) {
-            return store.claim(cx, log, topic);
-        }
-        if !ours && known && at.0 != Uuid::METADATA_TOPIC {
-            store.set_aside(cx, log);
-        }
-    }
-
-    /// The topic that a log must be of, though `partition.metadata` names none, or one whose id differs in a single character. No two ids are
-    /// so much alike by chance: a topic that was made anew under the same name has another.
-    fn topic_of_damaged(
-        &self,
-        store: &LogStore,
-        image: &Image,
-        view: LogView<'_>,
-        mutants: &mut Mutants,
-    ) -> Option<Uuid> {
-        let topic = image.topics.by_name(view.topic)?;
-        let state = topic.partitions.get(&view.partition.0)?;
-        let is_free = store.find(topic.id, view.partition).is_none();
-        if !is_free || !state.replicas.contains(&self.node.0) {
-            return None;
-        }
-        let (told, known) = (view.topic_id.to_string(), topic.id.to_string());
-        let differences = told.chars().zip(known.chars()).filter(|(a, b)| a != b);
-        let is_damaged = view.topic_id == Uuid::ZERO || differences.count() == 1;
-        (is_damaged && !mutants.has(Mutant::TrustPartitionMetadata)).then_some(topic.id)
-    }
-
     fn assign(
         &mut self,
         cx: &mut Cx,
@@ -309,35 +275,16 @@ impl Replicas {
             return;
         }
         let (properties, least) = properties.of(&topic.name, cx.mutants);
-        let found = store.find(id, index);
-        let log = match found {
-            Some(log) => {
+        let Some(source) = placement::locate(cx, store, self.node, topic, index) else {
+            return;
+        };
+        let log = match source {
+            Source::Found(log) => {
                 store.configure(log, properties);
                 log
             }
-            None => {
-                let directory = state.directory(self.node).filter(Uuid::names_directory);
-                // The operator has moved a damaged replica away: the broker copies it again, if nobody counts on it.
-                let complete = [&state.isr, &state.elr, &state.last_known_elr];
-                let is_spare = !complete.iter().any(|set| set.contains(&self.node.0));
-                let directory = directory.filter(|own| *own != Uuid::LOST || !is_spare);
-                let dir = directory.and_then(|directory| store.directory_of(directory));
-                match directory {
-                    Some(id) if dir.is_none() => {
-                        let place =
-                            format!("is assigned to log directory {id}, which is not in log.dirs");
-                        return lost(cx, &topic.name, index, &place);
-                    }
-                    None if store.unknown_directory() => {
-                        return lost(
-                            cx,
-                            &topic.name,
-                            index,
-                            "may be in the log directory that failed at startup",
-                        );
-                    }
-                    _ => {}
-                }
+            Source::Create(dir) => {
+                placement::warn_if_records_lost(cx, topic, index, state);
                 if index.0 == 0 && properties.compact {
                     kept_whole(cx, &topic.name);
                 }
@@ -357,7 +304,7 @@ impl Replicas {
         let mut partition = Partition::new(self.node, name, id, index, log, assignment);
         partition.configure(least);
         partitions.insert(partition);
-        if found.is_some() {
+        if matches!(source, Source::Found(_)) {
             self.open(cx, store, partitions, log);
         }
     }
@@ -456,13 +403,6 @@ fn kept_whole(cx: &mut Cx, topic: &Str) {
         level: Level::Warn,
         message,
     });
-}
-
-/// A replica whose log directory is not here is not replaced by an empty one: it may come back.
-fn lost(cx: &mut Cx, topic: &Str, index: PartitionIndex, place: &str) {
-    let log = format!("{topic}-{index}");
-    let message = format!("{log} {place}. Restore the directory and restart, or delete the topic");
-    cx.out.event(Event::PartitionOffline { log, message });
 }
 
 /// The properties of topics' logs: a topic's are resolved once for all its partitions in a row.

@@ -178,12 +178,12 @@ fn a_registration_tells_whether_records_may_be_lost() {
     }
 }
 
-/// A new disk takes the place of another one: the replicas there are copied anew. What nobody else has may still be on the old one.
+/// A new disk takes the place of another one: the replicas there are copied anew. A partition with no other replica restarts empty.
 #[test]
 fn replicas_move_to_the_disk_that_took_the_place_of_their_own() {
     let mut world = World::with_elr("2");
     world.assign("s", &[3]);
-    let (old, new) = (Uuid([113; 16]), Uuid([200; 16]));
+    let new = Uuid([200; 16]);
     let registration = Registration {
         node_id: NodeId(3),
         log_dirs: vec![new],
@@ -195,16 +195,15 @@ fn replicas_move_to_the_disk_that_took_the_place_of_their_own() {
         let topic = world.committed.topics.by_name(name).expect("created");
         topic.partitions[&0].directory(NodeId(3))
     };
-    assert_eq!((directories("t"), directories("s")), (Some(new), Some(old)));
+    assert_eq!(
+        (directories("t"), directories("s")),
+        (Some(new), Some(Uuid::UNASSIGNED))
+    );
     assert_eq!(world.all(), (1, vec![1, 2], vec![]));
     world.controller.unfence(NodeId(3));
     world.settle();
     let sole = world.committed.topics.by_name("s").expect("created");
-    assert_eq!(
-        sole.partitions[&0].leader,
-        NodeId::NONE,
-        "it would lead with nothing"
-    );
+    assert_eq!(sole.partitions[&0].leader, NodeId(3));
 }
 
 #[test]
