@@ -258,6 +258,10 @@ impl Groups {
         let Some(group) = self.consumer_group_mut(name) else {
             return false;
         };
+        // The timer may be left from an earlier group of this name.
+        if group.expressions.search.is_none() {
+            return false;
+        }
         let Some(found) = group.expressions.go_on(turn.image) else {
             self.resolve_later(turn, name);
             return false;

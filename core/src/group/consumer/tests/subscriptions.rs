@@ -169,3 +169,21 @@ fn the_first_assignor_of_the_broker_is_taken_where_nobody_votes() {
     fleet.settle();
     assert_eq!(fleet.all_owned(), ["t:0 u:0", "t:1 u:1"]);
 }
+
+#[test]
+fn partitions_move_when_a_slowly_resolved_expression_matches_nothing() {
+    let mut fleet = Fleet::new(&[], &[("shared", 2)]);
+    for number in 0..300 {
+        fleet.bench.create_topic(format!("t{number:03}").leak(), 1);
+    }
+    fleet.join("by-name", &["shared"]);
+    fleet.join_matching("by-regex", "sh.*");
+    fleet.settle();
+    assert_eq!(fleet.consumers["by-name"].owned.len(), 1);
+    let member = fleet.consumers.get_mut("by-regex").expect("a member");
+    member.regex = Some("none".into());
+    member.missed_answer = true;
+    fleet.beat("by-regex");
+    fleet.settle();
+    assert_eq!(fleet.consumers["by-name"].owned.len(), 2);
+}
