@@ -862,6 +862,17 @@ impl Node {
         &self.rooms.groups
     }
 
+    /// The trace of the group coordinator, for the simulator.
+    pub fn group_trace(&mut self) -> &mut crate::coordinator::Trace<Groups> {
+        self.rooms.groups.trace()
+    }
+
+    /// The configuration in effect, including dynamic changes.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.rooms.config
+    }
+
     /// The partitions, with their high watermarks.
     #[must_use]
     pub fn partitions(&self) -> &Partitions {

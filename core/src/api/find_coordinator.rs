@@ -6,6 +6,7 @@ use super::{Api, Asked, Rooms};
 use crate::coordinator::partition_for;
 use crate::io::Cx;
 use crate::metadata::OFFSETS_TOPIC;
+use crate::mutant::Mutant;
 use crate::wire::find_coordinator_response::Coordinator;
 use crate::wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
 
@@ -39,7 +40,13 @@ impl Api {
         let found = rooms.coordinator_of(asked, &request.key, request);
         let response = FindCoordinatorResponse {
             error_code: found.error_code,
-            error_message: found.error_message,
+            // Kafka sends the name of the error code on success.
+            error_message: match found.error_code {
+                ErrorCode::NONE if !cx.mutants.has(Mutant::OmitCoordinatorMessage) => {
+                    Some("NONE".into())
+                }
+                _ => found.error_message,
+            },
             node_id: found.node_id,
             host: found.host,
             port: found.port,

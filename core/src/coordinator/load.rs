@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Coordinator, Machine, Record, TRY_AGAIN, World, note};
+use super::{Cause, Committed, Coordinator, Machine, Record, TRY_AGAIN, TraceEvent, World, note};
 use crate::ids::{LogId, Offset, PartitionIndex};
 use crate::io::{Cx, Effect, Token};
 use crate::log::{ReadError, ReadId, ReadOutcome, Records};
@@ -233,8 +233,21 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         shard.load = None;
+        shard.committed = Some(Committed::new(shard.machine.clone()));
+        self.trace.push(|| {
+            let end = world
+                .store
+                .view(shard.log)
+                .map_or(shard.end, |view| view.end);
+            let last_epoch = world.store.epoch_at(shard.log, Offset(end.0 - 1));
+            TraceEvent::Loaded {
+                partition: index,
+                last_epoch,
+                end,
+            }
+        });
         let removed = std::mem::take(&mut shard.removed);
-        self.turn(cx, world, index, |machine, turn| {
+        self.turn(cx, world, index, Cause::Loaded, |machine, turn| {
             machine.resume(turn);
             if !removed.is_empty() && !turn.mutants.has(Mutant::ForgetDeletionWhileLoading) {
                 machine.on_topics(turn, &[], &removed);

@@ -3,10 +3,16 @@
 //! Owns the life of each machine: it is loaded when this node begins to lead the partition and released when it no longer does; its
 //! records are appended, its answers are held until they are committed, and it is loaded anew if an append is lost. Goes on in
 //! bounded pieces. Knows nothing of what a machine decides on: groups use it, transactions will.
+//!
+//! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait:
+//! they use the committed state.
 
+mod committed;
+mod invariants;
 mod load;
 mod renewal;
 mod timers;
+mod trace;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,9 +34,11 @@ use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use crate::wire::{ErrorCode, Str};
 use crate::work::ValidBatch;
 
+use committed::{Committed, Write};
 use load::Load;
 use renewal::Renewal;
 pub use timers::Timers;
+pub use trace::{Cause, Trace, TraceEvent};
 pub use turn::{Record, Turn, Waiter};
 
 /// So many things that are due a machine does in one step.
@@ -41,9 +49,9 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 /// What decides: the state of one partition, and what is asked of it.
 pub trait Machine: Clone + Debug + Default + PartialEq {
     /// What is asked.
-    type Request: Debug;
+    type Request: Clone + Debug;
     /// Who asks.
-    type Asked: Debug;
+    type Asked: Clone + Debug;
     /// What is answered.
     type Response: Clone + Debug + PartialEq;
 
@@ -54,6 +62,26 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
         asked: Self::Asked,
         request: Self::Request,
     );
+    /// Whether [`Machine::read`] serves the request.
+    fn is_read(request: &Self::Request) -> bool;
+    /// Responds at once from `self`, the committed state. `latest` also has the uncommitted writes, and state that is never written.
+    fn read(
+        &self,
+        latest: &Self,
+        turn: &mut Turn<Self::Response>,
+        asked: Self::Asked,
+        request: Self::Request,
+    );
+    /// For the trace: responses that describe the state that `request` is about, or all state.
+    fn inspect(
+        &self,
+        turn: &Turn<Self::Response>,
+        request: Option<&Self::Request>,
+    ) -> Vec<Self::Response>;
+    /// Panics if an invariant of the state is violated.
+    fn check(&self);
+    /// Replaces a response whose records were not committed in time.
+    fn time_out(response: Self::Response) -> Self::Response;
     /// The answer that says `error` and nothing else.
     fn refuse(request: &Self::Request, error: ErrorCode) -> Self::Response;
     /// What became of an answer whose records are lost.
@@ -109,6 +137,9 @@ pub struct Coordinator<M: Machine> {
     /// Shards that can go on writing their state anew.
     renewing: BTreeSet<PartitionIndex>,
     timers: Timers<PartitionIndex>,
+    /// The deadline of the oldest held response of each shard.
+    write_timeouts: Timers<PartitionIndex>,
+    trace: Trace<M>,
     /// Answers that may leave.
     answers: VecDeque<(Waiter, M::Response)>,
     /// How many random ids were drawn.
@@ -127,13 +158,23 @@ struct Shard<M: Machine> {
     /// How far it is loaded; `None`: it serves.
     load: Option<Load>,
     machine: M,
+    /// `None` until the first load ends. Serves reads during a reload, which may wait for replication.
+    committed: Option<Committed<M>>,
     /// One past the last record that the state holds.
     end: Offset,
     /// Answers that wait until everything below an offset is committed, in that order.
-    held: VecDeque<(Offset, Vec<(Waiter, M::Response)>)>,
+    held: VecDeque<Held<M::Response>>,
     /// Topics that went while the state was loading.
     removed: Vec<Str>,
     renewal: Renewal,
+}
+
+/// The responses of one turn, which wait until the high watermark reaches `end`.
+#[derive(Clone, Debug, PartialEq)]
+struct Held<R> {
+    end: Offset,
+    deadline: Instant,
+    replies: Vec<(Waiter, R)>,
 }
 
 impl<M: Machine> Coordinator<M> {
@@ -150,6 +191,8 @@ impl<M: Machine> Coordinator<M> {
             loading: BTreeSet::new(),
             renewing: BTreeSet::new(),
             timers: Timers::default(),
+            write_timeouts: Timers::default(),
+            trace: Trace::default(),
             answers: VecDeque::new(),
             drawn: 0,
             compare: false,
@@ -166,6 +209,43 @@ impl<M: Machine> Coordinator<M> {
         asked: M::Asked,
         request: M::Request,
     ) {
+        let shard = self.shards.get_mut(&partition);
+        let replica = shard
+            .as_ref()
+            .and_then(|shard| world.partitions.of(shard.log));
+        let high_watermark = replica.map_or(Offset(0), Partition::high_watermark);
+        self.trace.push_image(world.image);
+        self.trace.push(|| TraceEvent::Request {
+            partition,
+            high_watermark,
+            context: asked.clone(),
+            request: request.clone(),
+        });
+        if let Some(shard) = shard
+            && let Some(committed) = &mut shard.committed
+            && M::is_read(&request)
+            && (shard.end <= high_watermark || !cx.mutants.has(Mutant::HoldGroupReads))
+        {
+            let visible = cx
+                .mutants
+                .instead(Mutant::ReadUncommittedGroups, high_watermark, || shard.end);
+            committed.advance(visible);
+            let latest = match shard.load {
+                None => &shard.machine,
+                Some(_) => &committed.machine,
+            };
+            let mut turn = Turn::new(
+                cx.now,
+                world.image,
+                world.config,
+                cx.mutants,
+                cx.out,
+                cx.rng,
+                &mut self.drawn,
+            );
+            committed.machine.read(latest, &mut turn, asked, request);
+            return self.answers.extend(turn.replies);
+        }
         let error = match self.shards.get(&partition) {
             Some(shard) if shard.load.is_none() => None,
             Some(_) if cx.mutants.has(Mutant::ServeWhileLoading) => None,
@@ -174,7 +254,7 @@ impl<M: Machine> Coordinator<M> {
         };
         match error {
             Some(error) => self.answers.push_back((waiter, M::refuse(&request, error))),
-            None => self.turn(cx, world, partition, |machine, turn| {
+            None => self.turn(cx, world, partition, Cause::Request, |machine, turn| {
                 machine.handle(turn, asked, request);
             }),
         }
@@ -182,7 +262,15 @@ impl<M: Machine> Coordinator<M> {
 
     /// The next answer that may leave.
     pub fn next_answer(&mut self) -> Option<(Waiter, M::Response)> {
-        self.answers.pop_front()
+        let (waiter, response) = self.answers.pop_front()?;
+        self.trace
+            .push(|| TraceEvent::Response(waiter, response.clone()));
+        Some((waiter, response))
+    }
+
+    /// The trace, which is off until the simulator enables it.
+    pub fn trace(&mut self) -> &mut Trace<M> {
+        &mut self.trace
     }
 
     /// The partitions whose machines serve or load.
@@ -209,6 +297,7 @@ impl<M: Machine> Coordinator<M> {
         cx: &mut Cx,
         world: &mut World,
         index: PartitionIndex,
+        cause: Cause,
         act: impl FnOnce(&mut M, &mut Turn<M::Response>),
     ) {
         let Some(shard) = self.shards.get_mut(&index) else {
@@ -224,6 +313,8 @@ impl<M: Machine> Coordinator<M> {
             &mut self.drawn,
         );
         act(&mut shard.machine, &mut turn);
+        self.trace
+            .push_decision(index, cause, &shard.machine, &mut turn);
         let (records, replies) = (turn.records, turn.replies);
         match shard.machine.next_timer() {
             Some(due) => self.timers.set(index, due),
@@ -247,12 +338,26 @@ impl<M: Machine> Coordinator<M> {
         };
         if !records.is_empty() {
             shard.renewal.written += renewal::size(&records);
-            let batch = Ok::<_, Never>(batch(records, cx.now.wall.0));
+            let batch = Ok::<_, Never>(batch(&records, cx.now.wall.0));
             let (store, partitions) = (&mut *world.store, &*world.partitions);
             let origin = Origin::Client;
             match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
-                Ok(appended) => shard.end = appended.last.next(),
+                Ok(appended) => {
+                    let end = appended.last.next();
+                    shard.end = end;
+                    if let Some(committed) = &mut shard.committed {
+                        committed.appended(end, Write::Records(records));
+                    }
+                    self.trace.push(|| TraceEvent::Appended {
+                        partition: index,
+                        end,
+                    });
+                }
                 Err(refusal) => {
+                    self.trace.push(|| TraceEvent::AppendFailed {
+                        partition: index,
+                        from: shard.end,
+                    });
                     let error = refused(&refusal);
                     let replies = replies.into_iter();
                     let failed = replies.map(|(waiter, own)| (waiter, M::fail(own, error)));
@@ -272,11 +377,46 @@ impl<M: Machine> Coordinator<M> {
         if replies.is_empty() {
             // Nobody waits.
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
-            shard.held.push_back((shard.end, replies));
+            let timeout_ms = world.config.int("offsets.commit.timeout.ms");
+            let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
+            shard.held.push_back(Held {
+                end: shard.end,
+                deadline,
+                replies,
+            });
+            self.schedule_write_timeout(index);
         } else {
             self.answers.extend(replies);
         }
         self.look_after(world, index);
+    }
+
+    fn schedule_write_timeout(&mut self, index: PartitionIndex) {
+        match self.shards.get(&index).and_then(|shard| shard.held.front()) {
+            Some(oldest) => self.write_timeouts.set(index, oldest.deadline),
+            None => {
+                self.write_timeouts.cancel(&index);
+            }
+        }
+    }
+
+    /// Fails the responses that have waited for `offsets.commit.timeout.ms`.
+    fn time_out_writes(&mut self, cx: &mut Cx) {
+        while let Some(index) = self.write_timeouts.take_due(cx.now.mono) {
+            let Some(shard) = self.shards.get_mut(&index) else {
+                continue;
+            };
+            if cx.mutants.has(Mutant::NeverTimeOutGroupWrites) {
+                for held in &mut shard.held {
+                    held.deadline = cx.now.mono + Duration::from_secs(3600);
+                }
+            } else if let Some(held) = shard.held.pop_front() {
+                let replies = held.replies.into_iter();
+                self.answers
+                    .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));
+            }
+            self.schedule_write_timeout(index);
+        }
     }
 
     /// The marker of a transaction was appended to a log, which ends at `end` now. A machine that is being loaded comes to it by itself.
@@ -287,11 +427,22 @@ impl<M: Machine> Coordinator<M> {
         producer: ProducerId,
         commit: bool,
     ) {
-        let index = self.by_log.get(&log);
-        let shard = index.and_then(|index| self.shards.get_mut(index));
-        if let Some(shard) = shard.filter(|shard| shard.load.is_none()) {
+        let Some(index) = self.by_log.get(&log).copied() else {
+            return;
+        };
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        if let Some(committed) = &mut shard.committed {
+            committed.appended(end, Write::Marker { producer, commit });
+        }
+        if shard.load.is_none() {
             shard.machine.end_transaction(producer, commit);
             shard.end = end;
+            self.trace.push(|| TraceEvent::Appended {
+                partition: index,
+                end,
+            });
         }
     }
 
@@ -303,14 +454,17 @@ impl<M: Machine> Coordinator<M> {
         let Some(shard) = self.shards.get_mut(index) else {
             return;
         };
-        while let Some((end, replies)) = shard.held.pop_front() {
-            if !partition.is_acknowledged(Acks::All, end, cx.mutants) {
-                shard.held.push_front((end, replies));
+        if let Some(committed) = &mut shard.committed {
+            committed.advance(partition.high_watermark());
+        }
+        while let Some(held) = shard.held.pop_front() {
+            if !partition.is_acknowledged(Acks::All, held.end, cx.mutants) {
+                shard.held.push_front(held);
                 break;
             }
-            self.answers.extend(replies);
+            self.answers.extend(held.replies);
             let next = shard.held.front();
-            let may_leave = next.is_some_and(|(end, _)| *end <= partition.high_watermark());
+            let may_leave = next.is_some_and(|held| held.end <= partition.high_watermark());
             if may_leave && cx.mutants.has(Mutant::AnswerOneAtATime) {
                 break;
             }
@@ -322,6 +476,7 @@ impl<M: Machine> Coordinator<M> {
         if shard.renewal.is_durable(partition.high_watermark()) {
             self.renewing.insert(*index);
         }
+        self.schedule_write_timeout(*index);
     }
 
     /// Appends to a log from `from` on are lost: their answers fail, and the state is what the log says.
@@ -332,10 +487,18 @@ impl<M: Machine> Coordinator<M> {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
-        let lost = shard.held.partition_point(|(end, _)| *end <= from);
+        self.trace.push(|| TraceEvent::AppendFailed {
+            partition: index,
+            from,
+        });
+        if let Some(committed) = &mut shard.committed {
+            committed.truncate(from);
+        }
+        let lost = shard.held.partition_point(|held| held.end <= from);
         let lost = shard.held.split_off(lost);
+        self.schedule_write_timeout(index);
         let error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-        let failed = lost.into_iter().flat_map(|(_, replies)| replies);
+        let failed = lost.into_iter().flat_map(|held| held.replies);
         self.answers
             .extend(failed.map(|(waiter, own)| (waiter, M::fail(own, error))));
         self.load_anew(cx, world, index);
@@ -410,11 +573,18 @@ impl<M: Machine> Coordinator<M> {
                 epoch,
                 load: Some(Load::First),
                 machine: M::default(),
+                committed: None,
                 end: Offset(0),
                 held: VecDeque::new(),
                 removed: Vec::new(),
                 renewal: Renewal::of_log(size),
             };
+            self.trace.push_image(world.image);
+            self.trace.push(|| TraceEvent::Elected {
+                partition: index,
+                log,
+                epoch,
+            });
             self.shards.insert(index, shard);
             self.by_log.insert(log, index);
             self.loading.insert(index);
@@ -427,9 +597,12 @@ impl<M: Machine> Coordinator<M> {
         let error = ErrorCode::NOT_COORDINATOR;
         self.release(cx, world, index, error);
         self.loading.remove(&index);
+        self.write_timeouts.cancel(&index);
+        self.trace
+            .push(|| TraceEvent::Resigned { partition: index });
         if let Some(shard) = self.shards.remove(&index) {
             self.by_log.remove(&shard.log);
-            let held = shard.held.into_iter().flat_map(|(_, replies)| replies);
+            let held = shard.held.into_iter().flat_map(|held| held.replies);
             self.answers
                 .extend(held.map(|(waiter, own)| (waiter, M::fail(own, error))));
         }
@@ -446,10 +619,14 @@ impl<M: Machine> Coordinator<M> {
     /// Committed metadata has changed.
     pub fn on_topics(&mut self, cx: &mut Cx, world: &mut World, changed: &[Str], removed: &[Str]) {
         let all: Vec<PartitionIndex> = self.partitions().collect();
+        if !all.is_empty() && !removed.is_empty() {
+            self.trace
+                .push(|| TraceEvent::TopicsDeleted(removed.to_vec()));
+        }
         for index in all {
             match self.shards.get_mut(&index) {
                 Some(shard) if shard.load.is_some() => shard.removed.extend_from_slice(removed),
-                Some(_) => self.turn(cx, world, index, |machine, turn| {
+                Some(_) => self.turn(cx, world, index, Cause::Topics, |machine, turn| {
                     machine.on_topics(turn, changed, removed);
                 }),
                 None => {}
@@ -460,11 +637,17 @@ impl<M: Machine> Coordinator<M> {
     /// When a machine wants to be woken.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        self.timers.next().map(|due| (due, Wake::Groups))
+        let due = self
+            .timers
+            .next()
+            .into_iter()
+            .chain(self.write_timeouts.next());
+        due.min().map(|due| (due, Wake::Groups))
     }
 
     /// Lets machines do what is due.
     pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut World) {
+        self.time_out_writes(cx);
         while let Some(index) = self.timers.take_due(cx.now.mono) {
             match self.shards.get_mut(&index) {
                 Some(shard) if shard.load == Some(Load::Failed) => {
@@ -473,7 +656,7 @@ impl<M: Machine> Coordinator<M> {
                     self.loading.insert(index);
                 }
                 Some(shard) if shard.load.is_none() => {
-                    self.turn(cx, world, index, |machine, turn| {
+                    self.turn(cx, world, index, Cause::Timer, |machine, turn| {
                         let mut left = DUE_AT_ONCE;
                         while left > 0 && machine.on_timer(turn) {
                             left -= 1;
@@ -504,8 +687,8 @@ pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
     PartitionIndex(hash.checked_abs().unwrap_or(0) % partitions)
 }
 
-fn batch(records: Vec<Record>, timestamp: i64) -> ValidBatch {
-    let records = records.into_iter().map(|record| RecordToWrite {
+fn batch(records: &[Record], timestamp: i64) -> ValidBatch {
+    let records = records.iter().cloned().map(|record| RecordToWrite {
         timestamp,
         key: Some(record.key),
         value: record.value,

@@ -7,6 +7,7 @@ mod admin;
 pub mod classic;
 pub mod consumer;
 pub mod offsets;
+mod reads;
 pub mod refused;
 
 use std::collections::BTreeMap;
@@ -152,19 +153,12 @@ impl Groups {
                 self.consumer_group_heartbeat(turn, asked, request);
             }
             Request::OffsetCommit(request) => self.commit_offsets(turn, asked, request),
-            Request::OffsetFetch {
-                group,
-                require_stable,
-            } => self.fetch_offsets(turn, asked, group, require_stable),
             Request::OffsetDelete(request) => self.delete_offsets(turn, asked, request),
-            Request::DescribeGroup(group) => self.describe_group(turn, asked, group),
-            Request::ConsumerGroupDescribe(group) => {
-                self.describe_consumer_group(turn, asked, group);
-            }
             Request::DeleteGroup(group) => self.delete_group(turn, asked, group),
-            Request::ListGroups { states, types } => {
-                self.list_groups(turn, asked, &states, &types);
-            }
+            Request::OffsetFetch { .. }
+            | Request::DescribeGroup(_)
+            | Request::ConsumerGroupDescribe(_)
+            | Request::ListGroups { .. } => self.read(self, turn, asked, request),
         }
     }
 }
@@ -389,6 +383,40 @@ impl Machine for Groups {
     fn handle(&mut self, turn: &mut Turn, asked: Asked, request: Request) {
         Groups::handle(self, turn, asked, request);
     }
+    fn is_read(request: &Request) -> bool {
+        request.is_read()
+    }
+
+    fn read(&self, latest: &Groups, turn: &mut Turn, asked: Asked, request: Request) {
+        Groups::read(self, latest, turn, asked, request);
+    }
+
+    fn inspect(&self, turn: &Turn, request: Option<&Request>) -> Vec<Response> {
+        Groups::inspect(self, turn, request.and_then(Request::group_id))
+    }
+
+    fn check(&self) {
+        for (name, group) in &self.groups {
+            match group {
+                Group::Classic(group) => group.check(name, &self.timers),
+                Group::Consumer(group) => group.check(name),
+            }
+        }
+        assert!(
+            self.timers.when(&Timer::ExpireOffsets).is_some(),
+            "offset expiry is not scheduled"
+        );
+    }
+
+    fn time_out(response: Response) -> Response {
+        let error = match response {
+            // Consumers before Kafka 3.9 do not retry an OffsetFetch after COORDINATOR_NOT_AVAILABLE.
+            Response::OffsetFetch(_) => ErrorCode::NOT_COORDINATOR,
+            _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        };
+        response.fail(error)
+    }
+
     fn refuse(request: &Request, error: ErrorCode) -> Response {
         request.refuse(error)
     }

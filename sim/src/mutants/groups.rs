@@ -62,4 +62,43 @@ bank! {
     /// The retention of the offsets of a group without members runs from their commit, and not from when the last member left.
     /// (KIP-211.) Who comes back after a short while finds no offset.
     ExpireFromLastCommit: on 1 [CommittedOffset],
+
+    /// A response waits for replication without a timeout. OffsetCommit hangs while a follower is unreachable.
+    NeverTimeOutGroupWrites: on 3 [Late],
+
+    /// OffsetFetch and descriptions wait for the uncommitted writes of all groups in the partition.
+    HoldGroupReads: on 1 [Late, GroupModel],
+
+    /// OffsetFetch and descriptions show writes that may still be lost.
+    ReadUncommittedGroups: on 1 [GroupModel],
+
+    /// A successful FindCoordinator v1 to v3 lacks the error message `NONE`.
+    OmitCoordinatorMessage: on 1 [Protocol],
+
+    /// A member that heartbeats but never sends SyncGroup stays in its group.
+    SkipSyncTimeout: on 1 [GroupModel],
+
+    /// A follower that repeats its JoinGroup unchanged causes a rebalance.
+    RebalanceOnRepeatedJoin: on 1 [GroupModel],
+
+    /// A classic group ignores `group.max.size`.
+    ExceedGroupMaxSize: on 1 [GroupModel],
+
+    /// SyncGroup accepts any generation.
+    AcceptStaleSync: on 1 [GroupModel],
+
+    /// A member that heartbeats but never revokes a partition stays in its group.
+    SkipRevocationTimeout: on 1 [GroupModel],
+
+    /// The uniform assignor ignores the previous assignment, and moves partitions without need.
+    AssignFromScratch: on 1 [GroupModel],
+
+    /// OffsetCommit accepts any member epoch, for any partition.
+    AcceptStaleMemberEpoch: on 1 [GroupModel],
+
+    /// A committed offset loses its leader epoch.
+    DropOffsetLeaderEpoch: on 1 [GroupModel],
+
+    /// OffsetDelete removes offsets of a topic that the group is subscribed to.
+    DeleteSubscribedOffsets: on 1 [GroupModel],
 }

@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 24] = [
+const LEFT_OUT: [&str; 25] = [
     // They weaken what acks=all promises, so only one topic draws them.
     "flush.",
     "log.flush.interval.",
@@ -23,6 +23,7 @@ const LEFT_OUT: [&str; 24] = [
     // They are drawn with the groups, whose judge goes by them.
     "group.",
     "offset.metadata.max.bytes",
+    "offsets.commit.timeout.ms",
     "offsets.retention.",
     // No topic has segments as small as these may be: theirs could not be created.
     "offsets.topic.segment.bytes",

@@ -8,6 +8,7 @@ mod groups_faults;
 mod java;
 mod kcat;
 mod kill;
+mod offsets_timeout;
 mod power;
 mod python;
 #[cfg(feature = "librdkafka")]

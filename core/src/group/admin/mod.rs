@@ -52,7 +52,8 @@ impl Group {
 
 impl Groups {
     pub(super) fn list_groups(
-        &mut self,
+        &self,
+        latest: &Groups,
         turn: &mut Turn,
         asked: Asked,
         states: &[Str],
@@ -65,7 +66,11 @@ impl Groups {
             (states.is_empty() || states.iter().any(is_state))
                 && (types.is_empty() || types.iter().any(is_type))
         };
-        let groups = self.groups.iter().filter(|(_, group)| passes(group));
+        let groups = self
+            .groups
+            .iter()
+            .map(|(name, group)| (name, latest.visible(name, group)));
+        let groups = groups.filter(|(_, group)| passes(group));
         let listed = groups.map(|(name, group)| ListedGroup {
             group_id: name.clone(),
             protocol_type: Str::from(group.protocol_type().to_string()),
@@ -76,7 +81,7 @@ impl Groups {
         turn.reply(asked.waiter, Response::ListGroups(Ok(listed.collect())));
     }
 
-    pub(super) fn describe_group(&mut self, turn: &mut Turn, asked: Asked, name: Str) {
+    pub(super) fn describe_group(&self, latest: &Groups, turn: &mut Turn, asked: Asked, name: Str) {
         let unknown = |message: String| {
             let dead = DescribedGroup {
                 group_id: name.clone(),
@@ -92,7 +97,8 @@ impl Groups {
                 ..dead
             }
         };
-        let described = match self.groups.get(&name) {
+        let committed = self.groups.get(&name);
+        let described = match committed.map(|group| latest.visible(&name, group)) {
             Some(Group::Classic(group)) => group.describe(&name),
             Some(Group::Consumer(_)) => unknown(format!("Group {name} is not a classic group.")),
             None => unknown(format!("Group {name} not found.")),

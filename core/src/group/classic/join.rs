@@ -106,7 +106,8 @@ impl GroupTurn<'_, '_> {
     fn join(&mut self, asked: &Asked, request: &JoinGroupRequest) {
         let to = Joining::of(asked);
         let id = &request.member_id;
-        if !self.has_seat(id) || !self.has_room(request) {
+        let is_full = !self.has_seat(id) && !self.turn.mutants.has(Mutant::ExceedGroupMaxSize);
+        if is_full || !self.has_room(request) {
             refuse_join(self.turn, to, Str::EMPTY, ErrorCode::GROUP_MAX_SIZE_REACHED);
             if self.drop_pending(id) {
                 self.complete_if_all_joined();
@@ -206,7 +207,7 @@ impl GroupTurn<'_, '_> {
             // By joining, a leader asks for a rebalance: topics may have changed, which no member's protocols show.
             State::Stable => is_leader || !self.group.has_same_protocols(id, request),
         };
-        if is_rebalance {
+        if is_rebalance || self.turn.mutants.has(Mutant::RebalanceOnRepeatedJoin) {
             let older = self.group.update(id, request, Some(to));
             self.supersede(older, id);
             self.rebalance();

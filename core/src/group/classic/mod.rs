@@ -5,6 +5,7 @@
 //! are written; one that a restart interrupts begins anew. KIP-62, KIP-134, KIP-345, KIP-394, KIP-814.
 
 mod describe;
+mod invariants;
 mod join;
 mod leave;
 mod member;

@@ -182,7 +182,7 @@ impl GroupTurn<'_, '_> {
     /// Who has joined and not asked for its assignment in time, is out.
     pub(super) fn on_sync_over(&mut self) {
         let missing = std::mem::take(&mut self.group.unsynced);
-        if missing.is_empty() {
+        if missing.is_empty() || self.turn.mutants.has(Mutant::SkipSyncTimeout) {
             return;
         }
         for id in missing {

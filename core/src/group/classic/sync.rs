@@ -103,10 +103,12 @@ impl GroupTurn<'_, '_> {
         }
     }
 
-    fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
+    fn check_sync(&mut self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         let instance = request.group_instance_id.as_deref();
         self.group.check_member(&request.member_id, instance)?;
-        if request.generation_id != self.group.generation {
+        if request.generation_id != self.group.generation
+            && !self.turn.mutants.has(Mutant::AcceptStaleSync)
+        {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         let differs =

@@ -16,7 +16,7 @@ const CONSUMER: i8 = 1;
 
 impl Groups {
     pub(in crate::group) fn describe_consumer_group(
-        &mut self,
+        &self,
         turn: &mut Turn,
         asked: Asked,
         group: Str,
@@ -43,7 +43,7 @@ impl Groups {
 }
 
 impl ConsumerGroup {
-    fn described(&self, name: &Str, turn: &Turn) -> DescribedGroup {
+    pub(in crate::group) fn described(&self, name: &Str, turn: &Turn) -> DescribedGroup {
         let members = self.members.iter();
         DescribedGroup {
             group_id: name.clone(),

@@ -12,6 +12,7 @@ mod describe;
 mod embedded;
 mod expressions;
 mod heartbeat;
+mod invariants;
 mod member;
 mod membership;
 mod migration;
@@ -27,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Asked, Group, Groups, Timer as GroupTimer, Turn};
 use crate::ids::Uuid;
+use crate::mutant::Mutant;
 use crate::wire::{ErrorCode, Str};
 
 use expressions::Expressions;
@@ -228,6 +230,10 @@ impl Groups {
 
     pub(super) fn on_consumer_timer(&mut self, turn: &mut Turn, timer: Timer) {
         match timer {
+            Timer::Member {
+                what: Awaited::Revocation,
+                ..
+            } if turn.mutants.has(Mutant::SkipRevocationTimeout) => {}
             Timer::Member { group, member, .. } => self.fence_members(turn, &group, &[member]),
             Timer::Resolve { group } => self.go_on_resolving(turn, &group),
         }

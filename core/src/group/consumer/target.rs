@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::group::{Groups, Turn};
 use crate::ids::Uuid;
 use crate::metadata::Image;
+use crate::mutant::Mutant;
 use crate::wire::Str;
 
 impl Groups {
@@ -39,7 +40,8 @@ impl Groups {
         }
         let epoch = group.epoch;
         let assignor = group.assignor(turn.config);
-        for (member, target) in group.changed_targets(assignor, turn.image) {
+        let is_sticky = assignor == Assignor::Range || !turn.mutants.has(Mutant::AssignFromScratch);
+        for (member, target) in group.changed_targets(assignor, is_sticky, turn.image) {
             self.put_target(turn, name, &member, &target);
         }
         self.put_assignment(turn, name, epoch, now);
@@ -62,13 +64,18 @@ impl ConsumerGroup {
     }
 
     /// The members whose target is another one than before.
-    fn changed_targets(&self, assignor: Assignor, image: &Image) -> Vec<(Str, Target)> {
+    fn changed_targets(
+        &self,
+        assignor: Assignor,
+        is_sticky: bool,
+        image: &Image,
+    ) -> Vec<(Str, Target)> {
         let mut subscriptions = Subscriptions::default();
         let subscribers = self.members.iter().map(|(id, member)| Subscriber {
             id,
             instance: member.subscription.instance.as_ref(),
             topics: subscriptions.topics(&member.subscription, &self.expressions, image),
-            before: self.targets.get(id),
+            before: self.targets.get(id).filter(|_| is_sticky),
         });
         let group = Group {
             subscribers: subscribers.collect(),

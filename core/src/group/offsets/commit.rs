@@ -178,6 +178,11 @@ impl Groups {
             }
             Some(Group::Consumer(group)) => {
                 match group.check_commit(member, instance, generation, version) {
+                    Err(ErrorCode::STALE_MEMBER_EPOCH)
+                        if turn.mutants.has(Mutant::AcceptStaleMemberEpoch) =>
+                    {
+                        Ok(())
+                    }
                     // A member that has not heard of its newest epoch may commit what has been its own all the while. (KIP-1251.)
                     Err(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::ILLEGAL_GENERATION) => topics
                         .iter()
@@ -202,7 +207,10 @@ impl Groups {
             let error = if is_too_large(turn, own.committed_metadata.as_ref()) {
                 ErrorCode::OFFSET_METADATA_TOO_LARGE
             } else {
-                let value = value(turn, request, topic.topic_id, own);
+                let mut value = value(turn, request, topic.topic_id, own);
+                value.leader_epoch =
+                    turn.mutants
+                        .instead(Mutant::DropOffsetLeaderEpoch, value.leader_epoch, || -1);
                 let version = version(&value);
                 let key = key(&request.group_id, &topic.name, own.partition_index);
                 self.put(turn, key, Some((value.into(), version)));

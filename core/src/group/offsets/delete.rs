@@ -2,6 +2,7 @@
 
 use super::super::{Asked, Group, Groups, Response, Turn};
 use super::key;
+use crate::mutant::Mutant;
 use crate::wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use crate::wire::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -84,7 +85,12 @@ impl Groups {
         topic: &Str,
         partition: i32,
     ) -> ErrorCode {
-        if self.groups.get(group).is_some_and(|own| own.reads(topic)) {
+        if self
+            .groups
+            .get(group)
+            .is_some_and(|group| group.reads(topic))
+            && !turn.mutants.has(Mutant::DeleteSubscribedOffsets)
+        {
             return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
         }
         if self.offsets.has_committed(group, topic, partition)

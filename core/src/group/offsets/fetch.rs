@@ -17,13 +17,24 @@ const TOPIC_IDS: i16 = 10;
 
 impl Groups {
     pub(in super::super) fn fetch_offsets(
-        &mut self,
+        &self,
         turn: &mut Turn,
         asked: Asked,
         request: OffsetFetchRequestGroup,
         require_stable: bool,
     ) {
         let with_ids = asked.version >= TOPIC_IDS;
+        let response = self.fetched(turn, request, with_ids, require_stable);
+        turn.reply(asked.waiter, Response::OffsetFetch(response));
+    }
+
+    pub(in super::super) fn fetched(
+        &self,
+        turn: &Turn,
+        request: OffsetFetchRequestGroup,
+        with_ids: bool,
+        require_stable: bool,
+    ) -> OffsetFetchResponseGroup {
         let (topics, error_code) = match (self.check_fetch(&request), &request.topics) {
             (Err(error), _) => (Vec::new(), error),
             (Ok(()), Some(topics)) => {
@@ -35,13 +46,12 @@ impl Groups {
                 (topics, ErrorCode::NONE)
             }
         };
-        let response = OffsetFetchResponseGroup {
+        OffsetFetchResponseGroup {
             group_id: request.group_id,
             topics,
             error_code,
             ..Default::default()
-        };
-        turn.reply(asked.waiter, Response::OffsetFetch(response));
+        }
     }
 
     /// May the member fetch? A group that does not exist has no offsets, which is no error.
