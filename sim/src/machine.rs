@@ -9,7 +9,9 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use trialog_core::config::{Config, ConfigErrors, Roles};
+use trialog_core::coordinator::Trace;
 use trialog_core::format::Format;
+use trialog_core::group::Groups;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{Boot, DiskError, Effects, Input, ListenerBoot, LogDirBoot, Wake};
 use trialog_core::log::Sizes;
@@ -444,6 +446,11 @@ impl Machine {
                 .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
             said.unwrap_or_else(|| "a panic without a message".to_owned())
         })
+    }
+
+    /// The trace of the group coordinator, while the node runs.
+    pub fn group_trace(&mut self) -> Option<&mut Trace<Groups>> {
+        self.node.as_mut().map(Node::group_trace)
     }
 
     /// When and why the node wants to be woken, in simulated time.

@@ -53,6 +53,8 @@ pub enum Invariant {
     GroupSkip,
     /// A static member is fenced only when another one has its instance id.
     GroupFenced,
+    /// Each response of a group coordinator, and each change of a group, is the one that the reference model predicts.
+    GroupModel,
     /// What clients see of the metadata, the image and the state of groups equal the replay of their logs.
     Replay,
     /// Progress after the faults end.
@@ -94,6 +96,7 @@ impl Invariant {
             Invariant::CommittedOffset => "committed-offset",
             Invariant::GroupSkip => "group-skip",
             Invariant::GroupFenced => "group-fenced",
+            Invariant::GroupModel => "group-model",
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",

@@ -8,6 +8,7 @@
 
 mod about;
 mod configured;
+pub mod coordinator;
 pub mod derived;
 mod door;
 pub(crate) mod fencing;

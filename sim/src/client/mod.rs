@@ -128,6 +128,8 @@ pub enum Client {
     Consumer(consumer::Consumer),
     /// Reads partitions that its group gives it.
     Member(Box<group::GroupConsumer>),
+    /// Misbehaves in a group, and sends every group API.
+    GroupFuzzer(Box<group::fuzzer::GroupFuzzer>),
     /// Creates, grows and deletes.
     Admin(admin::Admin),
     /// Makes the calls of a script.
@@ -145,6 +147,7 @@ impl Client {
             Client::Producer(producer) => producer.happens(cx, event),
             Client::Consumer(consumer) => consumer.happens(cx, event),
             Client::Member(member) => member.happens(cx, event),
+            Client::GroupFuzzer(fuzzer) => fuzzer.happens(cx, event),
             Client::Admin(admin) => admin.happens(cx, event),
             Client::Caller(caller) => caller.happens(cx, event),
             Client::Probe(probe) => probe.happens(cx, event),
@@ -159,6 +162,7 @@ impl Client {
             Client::Producer(producer) => producer.next_wake(),
             Client::Consumer(consumer) => consumer.next_wake(),
             Client::Member(member) => member.next_wake(),
+            Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
             Client::Probe(probe) => probe.next_wake(),
@@ -172,6 +176,7 @@ impl Client {
             Client::Producer(producer) => producer.wind_down(now),
             Client::Consumer(consumer) => consumer.wind_down(now),
             Client::Member(member) => member.wind_down(now),
+            Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
             Client::Stranger(stranger) => stranger.wind_down(),
             Client::Caller(_) | Client::Probe(_) => {}
@@ -185,6 +190,7 @@ impl Client {
             Client::Producer(producer) => producer.rests(judge),
             Client::Consumer(consumer) => consumer.rests(judge),
             Client::Member(member) => member.rests(judge),
+            Client::GroupFuzzer(_) => true,
             Client::Admin(admin) => admin.rests(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
         }
@@ -196,6 +202,7 @@ impl Client {
             Client::Consumer(consumer) => consumer.settle_for_less(judge),
             Client::Producer(_)
             | Client::Member(_)
+            | Client::GroupFuzzer(_)
             | Client::Admin(_)
             | Client::Caller(_)
             | Client::Probe(_)
@@ -210,6 +217,7 @@ impl Client {
             Client::Producer(producer) => producer.name(),
             Client::Consumer(consumer) => consumer.name(),
             Client::Member(member) => member.name(),
+            Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
             Client::Admin(admin) => admin.name(),
             Client::Caller(caller) => caller.name(),
             Client::Probe(probe) => probe.name(),
@@ -223,6 +231,7 @@ impl Client {
             Client::Producer(producer) => producer.restart(cx),
             Client::Consumer(consumer) => consumer.restart(cx),
             Client::Member(member) => member.restart(cx),
+            Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
             Client::Probe(probe) => probe.restart(cx),
@@ -237,6 +246,7 @@ impl Client {
             Client::Producer(producer) => producer.waits_for(),
             Client::Consumer(consumer) => consumer.waits_for(),
             Client::Member(member) => member.waits_for(),
+            Client::GroupFuzzer(_) => String::new(),
             Client::Admin(admin) => admin.waits_for(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),
         }

@@ -191,6 +191,17 @@ impl<T> Session<T> {
         self.send(cx, version, body, Some(Some(tag)))
     }
 
+    /// Sends a request in a given version.
+    pub fn request_in<R: Request>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        version: i16,
+        body: &R,
+        tag: T,
+    ) -> bool {
+        self.send(cx, version, body, Some(Some(tag)))
+    }
+
     /// Sends a request whose answer may take `longer` than others.
     pub fn request_patiently<R: Request>(
         &mut self,

@@ -5,6 +5,7 @@
 
 mod ambush;
 mod clients;
+mod coordinators;
 mod decay;
 mod ending;
 mod failover;
@@ -29,6 +30,7 @@ use trialog_core::mutant::Mutant;
 use trialog_core::work::{self, Job};
 
 use crate::Options;
+use crate::check::coordinator::Coordinators;
 use crate::check::fencing::Fencing;
 use crate::check::quorum::Quorum;
 use crate::check::replicas::Replicas;
@@ -159,6 +161,7 @@ pub(crate) struct World {
     replicas: Replicas,
     compares_replicas: bool,
     fencing: Fencing,
+    coordinators: Coordinators,
     /// So many machines, from the first on, are brokers.
     brokers: usize,
     /// Do the nodes vote in one quorum?
@@ -321,6 +324,7 @@ impl World {
             replicas: Replicas::default(),
             compares_replicas: false,
             fencing: Fencing::default(),
+            coordinators: Coordinators::default(),
             judge,
             quorum: Quorum::default(),
             is_cluster: false,

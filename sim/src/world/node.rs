@@ -63,6 +63,9 @@ impl World {
         }
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
+        if stepped.is_ok() {
+            self.check_coordinator(machine);
+        }
         for event in effects.events.drain(..) {
             self.told(machine, &event);
         }

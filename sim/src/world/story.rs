@@ -334,6 +334,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         Client::Producer(_)
         | Client::Consumer(_)
         | Client::Member(_)
+        | Client::GroupFuzzer(_)
         | Client::Admin(_)
         | Client::Probe(_)
         | Client::Stranger(_) => {

@@ -6,6 +6,7 @@
 
 pub mod assignor;
 mod classic;
+pub mod fuzzer;
 mod lookup;
 mod modern;
 mod work;
@@ -576,7 +577,9 @@ impl GroupConsumer {
             }
             // It hears of its new epoch with the next heartbeat.
             ErrorCode::STALE_MEMBER_EPOCH => self.next_heartbeat = cx.now,
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::UNRELEASED_INSTANCE_ID => {
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::UNRELEASED_INSTANCE_ID
+            | ErrorCode::GROUP_MAX_SIZE_REACHED => {
                 self.not_before = cx.now + 200 * MILLISECOND;
             }
             ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => {

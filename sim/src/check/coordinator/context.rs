@@ -1,0 +1,169 @@
+//! The inputs and outputs of one step of the model.
+//!
+//! The protocol leaves a few choices to the coordinator: new member ids, target assignments, and when to resolve a regular expression.
+//! The model reads these from the coordinator's decision and validates them. It predicts everything else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use trialog_core::config::Config;
+use trialog_core::coordinator::{Record, Waiter};
+use trialog_core::group::Response;
+use trialog_core::metadata::{Image, Resource};
+use trialog_core::time::{Instant, Now};
+use trialog_core::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
+
+use super::outcome::{Outcome, Partitions, described_partitions};
+
+/// What the coordinator did in one turn.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Decision<'a> {
+    pub records: &'a [Record],
+    pub responses: &'a [(Waiter, Response)],
+    /// Descriptions and offsets of the groups afterwards.
+    pub state: &'a [Response],
+}
+
+pub(super) struct Context<'a> {
+    /// The node's clocks, so that deadlines are exact despite drift and pauses.
+    pub now: Now,
+    pub image: &'a Image,
+    pub config: &'a Config,
+    pub decision: Decision<'a>,
+    /// The group that the model is working on.
+    pub group: Str,
+    /// The responses that this step must produce.
+    pub expected: BTreeMap<Waiter, Outcome>,
+    /// The step changed state that must survive a failover.
+    pub must_write: bool,
+    /// Why a choice of the coordinator is invalid.
+    pub invalid_choice: Option<String>,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn new(now: Now, image: &'a Image, config: &'a Config) -> Context<'a> {
+        Context {
+            now,
+            image,
+            config,
+            decision: Decision::default(),
+            group: Str::EMPTY,
+            expected: BTreeMap::new(),
+            must_write: false,
+            invalid_choice: None,
+        }
+    }
+
+    pub(super) fn after(&self, ms: impl Into<i64>) -> Instant {
+        self.now.mono + Duration::from_millis(ms.into().max(0).unsigned_abs())
+    }
+
+    pub(super) fn respond(&mut self, waiter: Waiter, outcome: Outcome) {
+        self.expected.insert(waiter, outcome);
+    }
+
+    /// Fails a waiting request, if there is one.
+    pub(super) fn reject(&mut self, waiter: Option<Waiter>, error: ErrorCode) {
+        self.expected
+            .extend(waiter.map(|waiter| (waiter, Outcome::Code(error))));
+    }
+
+    pub(super) fn limit(&self, name: &str) -> usize {
+        usize::try_from(self.config.int(name)).unwrap_or(0)
+    }
+
+    /// A `group.` property of the broker, unless the group overrides it.
+    pub(super) fn setting(&self, name: &str) -> i64 {
+        let resource = Resource {
+            kind: Resource::GROUP,
+            name: self.group.clone(),
+        };
+        let value = self
+            .image
+            .config(&resource)
+            .get(name.trim_start_matches("group."));
+        value
+            .and_then(|value| value.parse().ok())
+            .unwrap_or_else(|| self.config.int(name))
+    }
+
+    /// Whether the migration policy allows an "upgrade" or a "downgrade".
+    pub(super) fn allows(&self, direction: &str) -> bool {
+        let policy = self.config.text("group.consumer.migration.policy");
+        policy.eq_ignore_ascii_case(direction) || policy.eq_ignore_ascii_case("bidirectional")
+    }
+
+    /// The id that the coordinator generated for a request. If it generated none, or reused one, the placeholder causes a mismatch.
+    pub(super) fn new_member_id(&self, waiter: Waiter, is_used: impl Fn(&Str) -> bool) -> Str {
+        let responses = self
+            .decision
+            .responses
+            .iter()
+            .filter(|(to, _)| *to == waiter);
+        let mut sources = responses
+            .map(|(_, response)| response)
+            .chain(self.decision.state);
+        let is_new = |id: &&Str| !id.is_empty() && !is_used(id);
+        let id = sources.find_map(|source| match source {
+            Response::JoinGroup(join) => Some(&join.member_id).filter(is_new),
+            Response::ConsumerGroupHeartbeat(heartbeat) => {
+                heartbeat.member_id.as_ref().filter(is_new)
+            }
+            Response::DescribeGroup(group) => group
+                .members
+                .iter()
+                .map(|member| &member.member_id)
+                .find(is_new),
+            _ => None,
+        });
+        id.cloned().unwrap_or_else(|| "(a new member id)".into())
+    }
+
+    /// The coordinator's description of the group after the turn.
+    pub(super) fn description(&self) -> Option<&'a Response> {
+        self.decision
+            .state
+            .iter()
+            .find(|response| described_group(response) == Some(&self.group))
+    }
+
+    pub(super) fn target_of(&self, id: &Str) -> Partitions {
+        let Some(Response::ConsumerGroupDescribe(group)) = self.description() else {
+            return Partitions::new();
+        };
+        let member = group.members.iter().find(|member| member.member_id == *id);
+        member
+            .map(|member| described_partitions(&member.target_assignment))
+            .unwrap_or_default()
+    }
+
+    /// The regular expressions of the group that the coordinator resolved in this turn, with their topics.
+    pub(super) fn resolved_regexes(&self) -> Vec<(Str, BTreeSet<Str>)> {
+        let resolved = self.decision.records.iter().filter_map(|record| {
+            let key = GroupRecordKey::decode(record.key.clone()).ok()?;
+            let (value, _) = key.decode_value(record.value.clone()?).ok()?;
+            match (key, value) {
+                (
+                    GroupRecordKey::ConsumerGroupRegularExpression(key),
+                    GroupRecordValue::ConsumerGroupRegularExpression(value),
+                ) if key.group_id == self.group => {
+                    Some((key.regular_expression, value.topics.into_iter().collect()))
+                }
+                _ => None,
+            }
+        });
+        resolved.collect()
+    }
+}
+
+pub(super) fn described_group(response: &Response) -> Option<&Str> {
+    match response {
+        Response::DescribeGroup(group) => Some(&group.group_id),
+        Response::ConsumerGroupDescribe(group) => Some(&group.group_id),
+        _ => None,
+    }
+}
+
+pub(super) fn require(condition: bool, error: ErrorCode) -> Result<(), ErrorCode> {
+    if condition { Ok(()) } else { Err(error) }
+}

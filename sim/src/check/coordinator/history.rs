@@ -1,0 +1,81 @@
+//! The state of the model after each batch of one offsets partition, whichever node appended it.
+//!
+//! A coordinator that loads a log must continue from the state after its last batch. A read must show the state at the high watermark.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::wire::Str;
+
+use super::group::Group;
+
+pub(super) type Groups = BTreeMap<Str, Group>;
+
+/// Identifies one state of the partition; `None` is the empty log.
+pub(super) type Version = Option<usize>;
+
+#[derive(Clone, Debug)]
+struct Batch {
+    previous: Version,
+    epoch: LeaderEpoch,
+    end: Offset,
+    /// The groups that may differ from the previous version.
+    changed: Vec<(Str, Group)>,
+}
+
+/// A tree of batches: a truncated log continues on another branch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct History {
+    batches: Vec<Batch>,
+}
+
+impl History {
+    pub(super) fn append(
+        &mut self,
+        previous: Version,
+        epoch: LeaderEpoch,
+        end: Offset,
+        changed: Vec<(Str, Group)>,
+    ) -> Version {
+        self.batches.push(Batch {
+            previous,
+            epoch,
+            end,
+            changed,
+        });
+        Some(self.batches.len() - 1)
+    }
+
+    /// The version of a log whose last batch has this epoch and end. After a lost append the newest such batch counts.
+    pub(super) fn find(&self, epoch: LeaderEpoch, end: Offset) -> Option<Version> {
+        if end == Offset(0) {
+            return Some(None);
+        }
+        // A log whose records are all deleted no longer knows the epoch of its last batch.
+        let matches = |batch: &Batch| {
+            batch.end == end && (batch.epoch == epoch || epoch == LeaderEpoch::NONE)
+        };
+        self.batches.iter().rposition(matches).map(Some)
+    }
+
+    /// The last ancestor of `version` that ends at or below `offset`.
+    pub(super) fn rewind(&self, version: Version, offset: Offset) -> Version {
+        self.ancestors(version)
+            .find(|index| self.batches[*index].end <= offset)
+    }
+
+    pub(super) fn groups(&self, version: Version) -> BTreeMap<&Str, &Group> {
+        let mut groups = BTreeMap::new();
+        for (name, group) in self
+            .ancestors(version)
+            .flat_map(|index| &self.batches[index].changed)
+        {
+            groups.entry(name).or_insert(group);
+        }
+        groups
+    }
+
+    fn ancestors(&self, version: Version) -> impl Iterator<Item = usize> {
+        std::iter::successors(version, |index| self.batches[*index].previous)
+    }
+}

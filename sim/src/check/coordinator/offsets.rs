@@ -1,0 +1,230 @@
+//! The model of a group's committed offsets: commits, fetches, deletion and expiry. KIP-211, KIP-496.
+
+use trialog_core::ids::Uuid;
+use trialog_core::metadata::Topic;
+use trialog_core::wire::offset_fetch_request::OffsetFetchRequestGroup;
+use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, Str};
+
+use super::classic::{Classic, State};
+use super::context::{Context, require};
+use super::group::{Group, Kind};
+use super::outcome::{ByPartition, Fetched, Outcome};
+
+/// OffsetCommit and OffsetFetch name topics by id from this version on.
+const TOPIC_IDS_SINCE: i16 = 10;
+
+#[derive(Clone, Debug)]
+pub(super) struct StoredOffset {
+    value: Fetched,
+    topic_id: Uuid,
+    committed_at_ms: i64,
+    /// From the retention time in OffsetCommit v2 to v4.
+    expires_at_ms: Option<i64>,
+}
+
+impl Group {
+    pub(super) fn commit(
+        &mut self,
+        cx: &mut Context,
+        version: i16,
+        request: &OffsetCommitRequest,
+    ) -> Outcome {
+        let (mut unknown, mut known, mut writes) =
+            (ByPartition::new(), ByPartition::new(), ByPartition::new());
+        let now_ms = cx.now.wall.0;
+        for sent in &request.topics {
+            let topic = find_topic(cx, version, &sent.name, sent.topic_id);
+            for partition in &sent.partitions {
+                let key = (
+                    topic.map_or(&sent.name, |topic| &topic.name).clone(),
+                    partition.partition_index,
+                );
+                let metadata = partition.committed_metadata.clone().unwrap_or_default();
+                match topic {
+                    Err(error) => unknown.insert(key, error),
+                    Ok(topic) if !topic.partitions.contains_key(&key.1) => {
+                        unknown.insert(key, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                    }
+                    Ok(_) if metadata.len() > cx.limit("offset.metadata.max.bytes") => {
+                        known.insert(key, ErrorCode::OFFSET_METADATA_TOO_LARGE)
+                    }
+                    Ok(topic) => {
+                        let offset = StoredOffset {
+                            value: (
+                                partition.committed_offset,
+                                partition.committed_leader_epoch,
+                                metadata,
+                            ),
+                            topic_id: topic.id,
+                            committed_at_ms: now_ms,
+                            expires_at_ms: (request.retention_time_ms != -1)
+                                .then(|| now_ms + request.retention_time_ms),
+                        };
+                        writes.insert(key.clone(), offset);
+                        known.insert(key, ErrorCode::NONE)
+                    }
+                };
+            }
+        }
+        let admitted = match &mut self.kind {
+            _ if known.is_empty() => Ok(()),
+            Kind::Absent if request.generation_id_or_member_epoch < 0 => Ok(()),
+            Kind::Absent if version >= 9 => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Kind::Absent => Err(ErrorCode::ILLEGAL_GENERATION),
+            Kind::Classic(group) => group.admit_commit(cx, request),
+            Kind::Consumer(group) => {
+                let partitions = writes
+                    .iter()
+                    .map(|((_, index), offset)| (offset.topic_id, *index));
+                group.admit_commit(version, request, &partitions.collect())
+            }
+        };
+        match admitted {
+            Err(error) => known.values_mut().for_each(|code| *code = error),
+            Ok(()) if writes.is_empty() => {}
+            Ok(()) => {
+                cx.must_write = true;
+                self.offsets.extend(writes);
+                if matches!(self.kind, Kind::Absent) {
+                    self.kind = Kind::Classic(Classic::default());
+                }
+            }
+        }
+        known.extend(unknown);
+        Outcome::PartitionCodes(known)
+    }
+
+    pub(super) fn fetch(
+        &self,
+        cx: &Context,
+        version: i16,
+        request: &OffsetFetchRequestGroup,
+    ) -> Result<Outcome, ErrorCode> {
+        if let Kind::Consumer(group) = &self.kind
+            && (request.member_id.is_some() || request.member_epoch >= 0)
+        {
+            let member = request
+                .member_id
+                .as_ref()
+                .and_then(|id| group.members.get(id));
+            member
+                .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
+                .check_epoch(request.member_epoch)?;
+        }
+        let mut all = self.visible_offsets(cx);
+        let Some(topics) = &request.topics else {
+            all.retain(|(name, _), _| {
+                version < TOPIC_IDS_SINCE || cx.image.topics.id(name).is_some()
+            });
+            return Ok(Outcome::Offsets(all));
+        };
+        let mut offsets = ByPartition::new();
+        for sent in topics {
+            let topic = find_topic(cx, version, &sent.name, sent.topic_id);
+            for index in &sent.partition_indexes {
+                let key = (
+                    topic.map_or(&sent.name, |topic| &topic.name).clone(),
+                    *index,
+                );
+                let fetched = match topic {
+                    Err(error @ ErrorCode::UNKNOWN_TOPIC_ID) => Err(error),
+                    _ => all.get(&key).cloned().unwrap_or(Ok((-1, -1, Str::EMPTY))),
+                };
+                offsets.insert(key, fetched);
+            }
+        }
+        Ok(Outcome::Offsets(offsets))
+    }
+
+    /// Leaves out the offsets of an earlier topic of the same name. The record of an offset with its own expiry has no topic id.
+    pub(super) fn visible_offsets(&self, cx: &Context) -> ByPartition<Result<Fetched, ErrorCode>> {
+        let visible = self.offsets.iter().filter(|((name, _), offset)| {
+            offset.expires_at_ms.is_some()
+                || cx
+                    .image
+                    .topics
+                    .id(name)
+                    .is_none_or(|id| id == offset.topic_id)
+        });
+        visible
+            .map(|(key, offset)| (key.clone(), Ok(offset.value.clone())))
+            .collect()
+    }
+
+    pub(super) fn delete_offsets(
+        &mut self,
+        cx: &mut Context,
+        request: &OffsetDeleteRequest,
+    ) -> Result<Outcome, ErrorCode> {
+        match &self.kind {
+            Kind::Absent => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Kind::Classic(group) => require(
+                group.has_consumers() || self.is_empty(),
+                ErrorCode::NON_EMPTY_GROUP,
+            )?,
+            Kind::Consumer(_) => {}
+        }
+        let mut codes = ByPartition::new();
+        for sent in &request.topics {
+            let topic = cx.image.topics.by_name(&sent.name);
+            for partition in &sent.partitions {
+                let key = (sent.name.clone(), partition.partition_index);
+                let code = if !topic.is_some_and(|topic| topic.partitions.contains_key(&key.1)) {
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                } else if is_subscribed(&self.kind, &sent.name) {
+                    ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
+                } else {
+                    cx.must_write |= self.offsets.remove(&key).is_some();
+                    ErrorCode::NONE
+                };
+                codes.insert(key, code);
+            }
+        }
+        Ok(Outcome::PartitionCodes(codes))
+    }
+
+    /// Removes expired offsets, and then the group if it has neither members nor offsets.
+    pub(super) fn expire_offsets(&mut self, cx: &Context) {
+        let empty_since_ms = match &self.kind {
+            Kind::Classic(group) if !group.protocol_type.is_empty() => match group.state {
+                State::Empty => Some(group.empty_since_ms),
+                State::Stable if group.has_consumers() => None,
+                _ => return,
+            },
+            _ => None,
+        };
+        let retention_ms = cx.config.int("offsets.retention.minutes") * 60_000;
+        self.offsets.retain(|(topic, _), offset| {
+            let default_ms = empty_since_ms.unwrap_or(offset.committed_at_ms) + retention_ms;
+            cx.now.wall.0 < offset.expires_at_ms.unwrap_or(default_ms)
+                || is_subscribed(&self.kind, topic)
+        });
+        if self.offsets.is_empty() && self.is_empty() {
+            self.kind = Kind::Absent;
+        }
+    }
+}
+
+fn is_subscribed(kind: &Kind, topic: &Str) -> bool {
+    match kind {
+        Kind::Absent => false,
+        Kind::Classic(group) => group.is_subscribed(topic),
+        Kind::Consumer(group) => group.topics().any(|name| name == topic),
+    }
+}
+
+fn find_topic<'a>(
+    cx: &Context<'a>,
+    version: i16,
+    name: &str,
+    id: Uuid,
+) -> Result<&'a Topic, ErrorCode> {
+    match version {
+        TOPIC_IDS_SINCE.. => cx.image.topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+        _ => cx
+            .image
+            .topics
+            .by_name(name)
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+    }
+}

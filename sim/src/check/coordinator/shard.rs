@@ -1,0 +1,244 @@
+//! The model of one offsets partition on its leader: applies each turn to the groups, and compares the result with the coordinator's.
+
+use std::collections::BTreeSet;
+
+use trialog_core::coordinator::Cause;
+use trialog_core::group::{Asked, Request, Response};
+use trialog_core::ids::{LeaderEpoch, LogId, Offset};
+use trialog_core::time::Instant;
+use trialog_core::wire::{ErrorCode, Str};
+
+use super::context::{Context, described_group, require};
+use super::group::{Group, Kind};
+use super::history::{Groups, History, Version};
+use super::outcome::{Description, Outcome};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Phase {
+    Loading,
+    Serving,
+    /// Loading again after a failed append. Reads continue.
+    Reloading,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Shard {
+    pub log: LogId,
+    pub epoch: LeaderEpoch,
+    pub phase: Phase,
+    /// The log end offset, which the high watermark must reach before a response leaves.
+    pub end: Offset,
+    /// Deleted topics whose offsets the next turn must remove.
+    pub deleted_topics: BTreeSet<Str>,
+    groups: Groups,
+    version: Version,
+    /// Groups that the last turn may have changed.
+    touched: Vec<Str>,
+    next_expiry: Instant,
+}
+
+impl Shard {
+    pub(super) fn new(log: LogId, epoch: LeaderEpoch) -> Shard {
+        Shard {
+            log,
+            epoch,
+            phase: Phase::Loading,
+            end: Offset(0),
+            deleted_topics: BTreeSet::new(),
+            groups: Groups::new(),
+            version: None,
+            touched: Vec::new(),
+            next_expiry: Instant(0),
+        }
+    }
+
+    pub(super) fn load(&mut self, history: &History, version: Version, end: Offset) {
+        let groups = history.groups(version).into_iter();
+        self.groups = groups
+            .map(|(name, group)| (name.clone(), group.clone()))
+            .collect();
+        (self.phase, self.version, self.end) = (Phase::Serving, version, end);
+    }
+
+    pub(super) fn appended(&mut self, history: &mut History, end: Offset) {
+        let changed = self.touched.drain(..).map(|name| {
+            let group = self.groups[&name].clone();
+            (name, group)
+        });
+        self.version = history.append(self.version, self.epoch, end, changed.collect());
+        self.end = end;
+    }
+
+    pub(super) fn append_failed(&mut self, history: &History, from: Offset) {
+        self.version = history.rewind(self.version, from);
+        if self.phase == Phase::Serving {
+            self.phase = Phase::Reloading;
+        }
+    }
+
+    /// The next timeout, and its group unless it is the expiry of offsets.
+    pub(super) fn next_deadline(&self) -> Option<(Instant, Option<&Str>)> {
+        let groups = self
+            .groups
+            .iter()
+            .filter_map(|(name, group)| Some((group.next_deadline()?, Some(name))));
+        groups
+            .chain([(self.next_expiry, None)])
+            .min()
+            .filter(|_| self.phase == Phase::Serving)
+    }
+
+    pub(super) fn handle(&mut self, cx: &mut Context, from: &Asked, request: &Request) {
+        self.touched = vec![cx.group.clone()];
+        let group = self.groups.entry(cx.group.clone()).or_default();
+        if let Err(error) = group.handle(cx, from, request) {
+            cx.respond(from.waiter, Outcome::Code(error));
+        }
+    }
+
+    /// A turn that no request caused.
+    pub(super) fn advance(&mut self, cx: &mut Context, history: &mut History, cause: Cause) {
+        let deleted = std::mem::take(&mut self.deleted_topics);
+        let next_expiry = cx.after(cx.config.int("offsets.retention.check.interval.ms"));
+        if cause == Cause::Loaded {
+            self.next_expiry = next_expiry;
+            self.drop_compacted(cx, history);
+        }
+        let now = cx.now.mono;
+        let expires = self.next_expiry <= now && (cause == Cause::Timer || !deleted.is_empty());
+        for (name, group) in &mut self.groups {
+            cx.group = name.clone();
+            group
+                .offsets
+                .retain(|(topic, _), _| !deleted.contains(topic));
+            match cause {
+                Cause::Loaded => group.resume(cx),
+                Cause::Timer => {
+                    group.adopt_regexes(cx);
+                    group.time_out(cx, now.min(self.next_expiry));
+                }
+                Cause::Request | Cause::Topics => {}
+            }
+            if expires {
+                group.expire_offsets(cx);
+            }
+            if cause == Cause::Timer {
+                group.time_out(cx, now);
+            }
+        }
+        if expires {
+            self.next_expiry = next_expiry;
+        }
+        self.touched = self.groups.keys().cloned().collect();
+    }
+
+    /// A group that only ever had offsets exists after a load as long as the log holds one of its outdated records. That differs from
+    /// replica to replica, so the model follows the coordinator.
+    fn drop_compacted(&mut self, cx: &mut Context, history: &mut History) {
+        self.touched.clear();
+        for (name, group) in &mut self.groups {
+            cx.group = name.clone();
+            if group.has_no_records() && cx.description().is_none() {
+                group.kind = Kind::Absent;
+                self.touched.push(name.clone());
+            }
+        }
+        if !self.touched.is_empty() {
+            self.appended(history, self.end);
+        }
+    }
+
+    /// Compares the members and offsets of the groups after a turn. On an error, `cx.group` is the group that differs.
+    pub(super) fn compare(&self, cx: &mut Context) -> Result<(), String> {
+        let state = cx.decision.state;
+        if let Some(unknown) = state
+            .iter()
+            .filter_map(described_group)
+            .find(|name| !self.groups.contains_key(*name))
+        {
+            cx.group = unknown.clone();
+            return Err("the group exists, but no request created it".to_owned());
+        }
+        let absent = || Outcome::Code(ErrorCode::GROUP_ID_NOT_FOUND);
+        for name in &self.touched {
+            cx.group = name.clone();
+            let group = &self.groups[name];
+            let expected = group.describe(cx).map_or_else(absent, Outcome::Described);
+            let difference = expected.difference(cx.description().map_or_else(absent, Outcome::of)).or_else(|| {
+                let offsets = state.iter().find(|response| matches!(response, Response::OffsetFetch(group) if group.group_id == *name))?;
+                Outcome::Offsets(group.visible_offsets(cx)).difference(Outcome::of(offsets))
+            });
+            if let Some(difference) = difference {
+                return Err(format!("wrong state: {difference}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The response to a read: the state at the high watermark. The members of a classic group are not versioned, as in Kafka's
+    /// `ClassicGroup.stateAsString(committedOffset)` and `GroupMetadataManager.describeGroups`.
+    pub(super) fn read(
+        &self,
+        cx: &Context,
+        history: &History,
+        high_watermark: Offset,
+        version: i16,
+        request: &Request,
+    ) -> Result<Outcome, ErrorCode> {
+        let committed = history.groups(history.rewind(self.version, high_watermark));
+        let describe = |name: &Str| {
+            let group = committed.get(name)?;
+            let latest = self
+                .groups
+                .get(name)
+                .filter(|_| self.phase == Phase::Serving);
+            match (&group.kind, latest.map(|group| &group.kind)) {
+                (Kind::Classic(_), Some(Kind::Classic(latest))) => Some(latest.describe()),
+                (Kind::Classic(group), _) => Some(group.restored().describe()),
+                _ => group.describe(cx),
+            }
+        };
+        let described = match request {
+            Request::OffsetFetch { group: request, .. } => {
+                return committed
+                    .get(&cx.group)
+                    .unwrap_or(&&Group::default())
+                    .fetch(cx, version, request);
+            }
+            Request::ListGroups { states, types } => {
+                let passes = |filter: &[Str], value: &str| {
+                    filter.is_empty()
+                        || filter
+                            .iter()
+                            .any(|wanted| wanted.eq_ignore_ascii_case(value))
+                };
+                let rows = committed.keys().filter_map(|name| {
+                    let group = describe(name)?;
+                    let (kind, protocol_type) = match group.epochs {
+                        Some(_) => ("consumer", "consumer".into()),
+                        None => ("classic", group.protocol_type),
+                    };
+                    (passes(states, &group.state) && passes(types, kind))
+                        .then(|| [(*name).clone(), kind.into(), protocol_type, group.state])
+                });
+                return Ok(Outcome::Listed(rows.collect()));
+            }
+            Request::DescribeGroup(name) => {
+                let dead = (version < 6).then(|| Description {
+                    state: "Dead".into(),
+                    ..Description::default()
+                });
+                describe(name)
+                    .filter(|group| group.epochs.is_none())
+                    .or(dead)
+            }
+            _ => {
+                require(!cx.group.is_empty(), ErrorCode::INVALID_GROUP_ID)?;
+                describe(&cx.group).filter(|group| group.epochs.is_some())
+            }
+        };
+        described
+            .map(Outcome::Described)
+            .ok_or(ErrorCode::GROUP_ID_NOT_FOUND)
+    }
+}

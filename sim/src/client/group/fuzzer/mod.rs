@@ -1,0 +1,311 @@
+//! An unreliable group member that also acts as an operator. It sends every group API in every version, and reads no records.
+//!
+//! It follows the protocol often enough for its group to stabilize. In between it hangs, keeps heartbeating while it ignores a
+//! rebalance, restarts, changes protocol and subscription, and uses stale epochs or the ids of other members. The model in
+//! [`check::coordinator`](crate::check::coordinator) knows the right response to each request, so this client checks only what the
+//! API layer adds.
+
+mod admin;
+mod membership;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_core::ids::Uuid;
+use trialog_core::wire::{
+    ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str,
+};
+
+use crate::check::{GroupNo, Invariant, TopicNo};
+use crate::client::session::{Happened, Profile, Session};
+use crate::client::{Cx, MILLISECOND, SECOND, group_name, number_in};
+use crate::net::ToClient;
+pub use admin::METADATA_MAX_BYTES;
+use membership::Membership;
+
+/// The group that all fuzzers join. They use the next number for a group without members.
+const GROUP: GroupNo = 8;
+/// In the last fifth of each period all fuzzers leave, so that their group can be deleted, expire or change its type.
+const PERIOD: u64 = 20 * SECOND;
+
+/// What the fuzzers of a run have in common.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Of four incarnations, so many use the classic protocol on average.
+    pub classic_share: u64,
+    /// The usual subscription.
+    pub topics: Vec<TopicNo>,
+    /// Each kind of misbehaviour affects about one request in so many.
+    pub rarity: u64,
+}
+
+/// How a request identifies its member.
+#[derive(Clone, Debug, Default)]
+struct Identity {
+    member: Str,
+    instance: Option<Str>,
+    /// The generation or member epoch.
+    epoch: i32,
+}
+
+/// See the module documentation.
+#[derive(Clone, Debug)]
+pub struct GroupFuzzer {
+    settings: Settings,
+    session: Session<ApiKey>,
+    coordinator: Option<i32>,
+    /// The id and partition count of each topic.
+    topics: BTreeMap<TopicNo, (Uuid, i32)>,
+    membership: Option<Membership>,
+    /// Recent identities of other members and of earlier incarnations.
+    seen: Vec<Identity>,
+    /// The request in flight has a wrong identity, so its response says nothing about the membership.
+    is_forged: bool,
+    next_request: u64,
+    next_metadata: u64,
+    stopped: bool,
+}
+
+fn one_in(cx: &mut Cx<'_>, count: u64) -> bool {
+    cx.below(count, 1) == 0
+}
+
+fn pick<T: Clone>(cx: &mut Cx<'_>, options: &[T]) -> T {
+    options[usize::try_from(cx.below(options.len() as u64, 2)).unwrap_or(0)].clone()
+}
+
+/// The latest version for half of the requests, else any from `min` on.
+fn pick_version(cx: &mut Cx<'_>, api: ApiKey, min: i16) -> i16 {
+    let latest = api.latest_stable_version();
+    let all: Vec<i16> = (min.max(*api.versions().start())..=latest).collect();
+    if one_in(cx, 2) {
+        latest
+    } else {
+        pick(cx, &all)
+    }
+}
+
+fn pick_instance(cx: &mut Cx<'_>) -> Str {
+    format!("instance-{}", cx.below(4, 3)).into()
+}
+
+fn decode<R: Request>(cx: &mut Cx<'_>, version: i16, frame: Bytes) -> Option<R::Response> {
+    Session::<ApiKey>::decode::<R>(cx, version, frame)
+}
+
+impl GroupFuzzer {
+    /// A fuzzer that starts at once.
+    #[must_use]
+    pub fn new(settings: Settings, profile: Profile) -> GroupFuzzer {
+        GroupFuzzer {
+            settings,
+            session: Session::new(profile),
+            coordinator: None,
+            topics: BTreeMap::new(),
+            membership: None,
+            seen: vec![Identity {
+                member: "unknown".into(),
+                instance: None,
+                epoch: 1,
+            }],
+            is_forged: false,
+            next_request: 0,
+            next_metadata: 0,
+            stopped: false,
+        }
+    }
+
+    pub(in crate::client) fn wind_down(&mut self) {
+        self.stopped = true;
+    }
+
+    pub(in crate::client) fn restart(&mut self, cx: &mut Cx<'_>) {
+        self.session.restart(cx);
+        self.end_membership();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.session.is_up() && self.session.in_flight() == 0
+    }
+
+    pub(in crate::client) fn next_wake(&self) -> u64 {
+        match (self.stopped, self.is_idle()) {
+            (true, _) => u64::MAX,
+            (false, true) => self.next_request,
+            (false, false) => self.session.next_wake(),
+        }
+    }
+
+    pub(in crate::client) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for happened in self.session.happens(cx, event) {
+            match happened {
+                Happened::Up => {}
+                Happened::Lost(_) => self.coordinator = None,
+                Happened::Answer {
+                    tag,
+                    version,
+                    frame,
+                } => {
+                    let error = self.on_response(cx, tag, version, frame);
+                    if matches!(
+                        error,
+                        Some(ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE)
+                    ) {
+                        self.coordinator = None;
+                    }
+                    let pause_max = if self.misbehaves(cx, 4) {
+                        6 * SECOND
+                    } else {
+                        400 * MILLISECOND
+                    };
+                    self.next_request = cx.now + cx.below(pause_max, 4);
+                }
+            }
+        }
+        if !self.stopped && self.is_idle() && self.next_request <= cx.now {
+            self.send_next(cx);
+        }
+    }
+
+    /// `factor` makes one kind of misbehaviour rarer than the others.
+    fn misbehaves(&self, cx: &mut Cx<'_>, factor: u64) -> bool {
+        one_in(cx, self.settings.rarity * factor)
+    }
+
+    fn send<R: Request>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R) {
+        self.session.request_in(cx, version, request, R::API);
+    }
+
+    fn send_next(&mut self, cx: &mut Cx<'_>) {
+        self.is_forged = false;
+        if self.next_metadata <= cx.now {
+            self.next_metadata = cx.now
+                + if self.topics.is_empty() {
+                    SECOND
+                } else {
+                    5 * SECOND
+                };
+            return self.send(
+                cx,
+                12,
+                &MetadataRequest {
+                    topics: None,
+                    ..Default::default()
+                },
+            );
+        }
+        let Some(coordinator) = self.coordinator else {
+            let version = pick_version(cx, ApiKey::FindCoordinator, 0);
+            let mut request = FindCoordinatorRequest::default();
+            match version {
+                ..4 => request.key = group_name(GROUP).into(),
+                _ => request.coordinator_keys.push(group_name(GROUP).into()),
+            }
+            return self.send(cx, version, &request);
+        };
+        if cx.nodes > 1 && self.session.go_to(cx, coordinator) {
+            return;
+        }
+        let is_break = cx.now % PERIOD >= PERIOD / 5 * 4;
+        match cx.below(10, 5) {
+            _ if self.membership.is_some() && (is_break || self.misbehaves(cx, 6)) => {
+                self.leave(cx)
+            }
+            0 | 1 => self.commit(cx),
+            2 => self.fetch(cx),
+            3 => self.administer(cx),
+            _ if is_break => self.administer(cx),
+            _ => self.participate(cx),
+        }
+    }
+
+    /// Returns the error code, if it may be about the coordinator.
+    fn on_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        api: ApiKey,
+        version: i16,
+        frame: Bytes,
+    ) -> Option<ErrorCode> {
+        match api {
+            ApiKey::Metadata => {
+                let topics = decode::<MetadataRequest>(cx, version, frame)?
+                    .topics
+                    .into_iter();
+                let topics = topics.filter_map(|topic| {
+                    Some((
+                        number_in(&topic.name?)?,
+                        (topic.topic_id, i32::try_from(topic.partitions.len()).ok()?),
+                    ))
+                });
+                self.topics = topics.collect();
+                None
+            }
+            ApiKey::FindCoordinator => {
+                let response = decode::<FindCoordinatorRequest>(cx, version, frame)?;
+                let first = response.coordinators.first();
+                let (error, node) = first
+                    .map_or((response.error_code, response.node_id), |first| {
+                        (first.error_code, first.node_id)
+                    });
+                self.coordinator = (error == ErrorCode::NONE).then_some(node);
+                let text = response.error_message.as_deref();
+                if error == ErrorCode::NONE && (1..4).contains(&version) && text != Some("NONE") {
+                    cx.judge.violate(Invariant::Protocol, format!("FindCoordinator v{version} succeeded with the message {text:?}, not NONE"));
+                }
+                None
+            }
+            ApiKey::JoinGroup
+            | ApiKey::SyncGroup
+            | ApiKey::Heartbeat
+            | ApiKey::ConsumerGroupHeartbeat => self.on_member_response(cx, api, version, frame),
+            _ => self.on_admin_response(cx, api, version, frame),
+        }
+    }
+
+    fn remember(&mut self, identity: Identity) {
+        self.seen.insert(0, identity);
+        self.seen.truncate(6);
+    }
+
+    fn end_membership(&mut self) {
+        if let Some(membership) = self.membership.take() {
+            self.remember(membership.identity);
+        }
+    }
+
+    /// The group for the next request: sometimes the one without members, or an invalid one.
+    fn group_id(&mut self, cx: &mut Cx<'_>) -> Str {
+        if !self.misbehaves(cx, 4) {
+            return group_name(GROUP).into();
+        }
+        self.is_forged = true;
+        if one_in(cx, 4) {
+            Str::EMPTY
+        } else {
+            group_name(GROUP + 1).into()
+        }
+    }
+
+    /// The identity for the next request, which is sometimes wrong.
+    fn identity(&mut self, cx: &mut Cx<'_>) -> Identity {
+        let anonymous = Identity {
+            epoch: -1,
+            ..Identity::default()
+        };
+        let mut identity = self
+            .membership
+            .as_ref()
+            .map_or(anonymous.clone(), |membership| membership.identity.clone());
+        if self.misbehaves(cx, 1) {
+            self.is_forged = true;
+            match cx.below(8, 6) {
+                0 => identity = anonymous,
+                1 | 2 => identity = pick(cx, &self.seen),
+                3 => identity.instance = Some(pick_instance(cx)),
+                _ => identity.epoch += pick(cx, &[-3, -2, -1, -1, -1, 1]),
+            }
+        }
+        identity
+    }
+}
