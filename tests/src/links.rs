@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
+use std::time::Duration;
 
 /// A request's client id stands behind its length, API key, version and correlation id.
 const CLIENT_ID_AT: usize = 12;
@@ -29,6 +30,7 @@ struct State {
 #[derive(Default)]
 struct Now {
     cut_off: Option<usize>,
+    delayed: Option<(usize, Duration)>,
     over: bool,
 }
 
@@ -58,6 +60,11 @@ impl Links {
     /// Nothing passes any more between `node` and the others.
     pub fn cut_off(&self, node: usize) {
         self.state.now().cut_off = Some(node);
+    }
+
+    /// From now on, bytes to and from `node` take `delay` longer.
+    pub fn delay(&self, node: usize, delay: Duration) {
+        self.state.now().delayed = Some((node, delay));
     }
 
     /// Everything passes again, what has waited first.
@@ -122,6 +129,10 @@ fn relay(state: &Arc<State>, mut from: TcpStream, to: usize, port: u16) -> io::R
 fn carry(state: &State, ends: [usize; 2], mut from: TcpStream, mut into: TcpStream) {
     let mut bytes = vec![0; 64 << 10];
     while let Ok(count @ 1..) = from.read(&mut bytes) {
+        let delayed = state.now().delayed;
+        if let Some((_, delay)) = delayed.filter(|(node, _)| ends.contains(node)) {
+            thread::sleep(delay);
+        }
         if !state.passes(ends) || into.write_all(&bytes[..count]).is_err() {
             break;
         }
@@ -143,7 +154,6 @@ fn node_of(client_id: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
 

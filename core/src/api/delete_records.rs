@@ -1,11 +1,11 @@
 //! DeleteRecords, versions 0 to 2: moves the start of a log up (KIP-107).
 //!
-//! Owns a request from its arrival to its answer: a partition is answered when its new start is durable. Never removes a
+//! Owns a request from its arrival to its answer: a partition is answered when its new start is durable on all live replicas. Never removes a
 //! byte: the log does, when whole segments lie before the start.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::sync_wait::Deferred;
 use super::{Api, Asked, Rooms, Waiting};
 use crate::controller::is_internal_topic;
 use crate::ids::{LogId, Offset, PartitionIndex, RequestId};
@@ -19,9 +19,6 @@ use crate::wire::{DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Str};
 
 /// "Up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
-/// So long a request waits for the disk at least. Its timeout is meant for replicas: in Kafka a single one is done at once, and clients ask with a
-/// timeout of 0.
-const DISK_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A request that waits for durable starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,16 +44,45 @@ impl Api {
         asked: Asked,
         request: DeleteRecordsRequest,
     ) {
+        let mut logs = Vec::new();
+        for topic in &request.topics {
+            for wanted in &topic.partitions {
+                if let Ok(log) = rooms.log_of(&topic.name, PartitionIndex(wanted.partition_index))
+                    && let Some(partition) = rooms.partitions.of(log)
+                    && (wanted.offset == HIGH_WATERMARK
+                        || wanted.offset > partition.high_watermark().0)
+                {
+                    logs.push(log);
+                }
+            }
+        }
+        self.run_after_syncs(rooms, cx, asked, Deferred::DeleteRecords(request), logs);
+    }
+
+    /// Moves the log start offsets. The logs in `timed_out` were not synced in time.
+    pub(super) fn delete_records(
+        &mut self,
+        rooms: &mut Rooms,
+        cx: &mut Cx,
+        asked: Asked,
+        request: DeleteRecordsRequest,
+        deadline: Instant,
+        timed_out: &BTreeSet<LogId>,
+    ) {
         let mut wait = DeleteRecordsWait {
             asked,
-            deadline: cx.now.mono + super::millis(request.timeout_ms).max(DISK_PATIENCE),
+            deadline,
             response: DeleteRecordsResponse::default(),
             open: BTreeSet::new(),
         };
         for (topic, offsets) in last_mentions(request) {
             let mut partitions = Vec::with_capacity(offsets.len());
             for (index, offset) in offsets {
-                let deletion = rooms.delete_records(cx, &topic, index, offset, asked.id);
+                let deletion = match rooms.log_of(&topic, index) {
+                    Ok(log) if timed_out.contains(&log) => Err(ErrorCode::REQUEST_TIMED_OUT),
+                    Ok(log) => rooms.delete_records(cx, &topic, log, offset, asked.id),
+                    Err(error) => Err(error),
+                };
                 let (low_watermark, error_code) = match deletion {
                     Ok(Deletion::Done(start)) => (start.0, ErrorCode::NONE),
                     Ok(Deletion::Later(log)) => {
@@ -89,7 +115,7 @@ impl Api {
     /// A partition's start is durable where `request` wanted it, or the partition is lost to it.
     pub(super) fn start_moved(
         &mut self,
-        rooms: &Rooms,
+        rooms: &mut Rooms,
         cx: &mut Cx,
         request: RequestId,
         log: LogId,
@@ -97,9 +123,11 @@ impl Api {
         let Some(Waiting::DeleteRecords(wait)) = self.requests.get_mut(&request) else {
             return;
         };
-        let outcome = match rooms.partitions.of(log) {
+        let outcome = match rooms.partitions.of_mut(log) {
             None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            Some(partition) => partition.usable(None).map(|()| partition.durable_start()),
+            Some(partition) => partition
+                .usable(None)
+                .map(|()| partition.report_low_watermark(&rooms.image, cx.mutants)),
         };
         while let Some(place) = wait.open.range((log, 0, 0)..).next().copied() {
             let (of, topic, partition) = place;
@@ -172,11 +200,10 @@ impl Rooms {
         &mut self,
         cx: &mut Cx,
         topic: &Str,
-        index: PartitionIndex,
+        log: LogId,
         offset: i64,
         request: RequestId,
     ) -> Result<Deletion, ErrorCode> {
-        let log = self.log_of(topic, index)?;
         if is_internal_topic(topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -201,8 +228,9 @@ impl Rooms {
         if to < Offset(0) || to > high_watermark {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
-        if to <= partition.durable_start() {
-            return Ok(Deletion::Done(partition.tells_start()));
+        let low_watermark = partition.report_low_watermark(&self.image, cx.mutants);
+        if to <= low_watermark {
+            return Ok(Deletion::Done(low_watermark));
         }
         partition.await_start(to, request);
         if let Err(error) = self.store.delete_records(cx, log, to) {

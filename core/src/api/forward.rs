@@ -14,12 +14,13 @@ use super::dispatch::changes_metadata;
 use super::{Api, Asked, Queued, Rooms};
 use crate::ids::{NodeId, RequestId};
 use crate::io::{CloseWhy, Cx, Room, Wake};
+use crate::mutant::Mutant;
 use crate::peer::{Failure, Peers};
 use crate::time::Instant;
 use crate::wire::{
     AllocateProducerIdsRequest, ApiKey, CreateTopicsRequest, DefaultPrincipalData, EncodeError,
-    EnvelopeRequest, EnvelopeResponse, ErrorCode, Message, Parts, Reader, RequestHeader, Str,
-    response_frame,
+    EnvelopeRequest, EnvelopeResponse, ErrorCode, InitProducerIdResponse, Message, Parts, Reader,
+    RequestHeader, Str, response_frame,
 };
 
 /// So long a request is asked again and again; the client has given up by then.
@@ -27,6 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// So long one attempt waits for its answer: what is between the nodes may have forgotten their connection. Nothing that a controller decides on
 /// takes as long.
 const ATTEMPT: Duration = Duration::from_secs(10);
+/// InitProducerId waits this long for a block of producer ids, then gets COORDINATOR_LOAD_IN_PROGRESS. Kafka returns that error without waiting.
+const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two attempts.
 const AGAIN: Duration = Duration::from_millis(50);
 /// So many requests wait for the controller at most; further ones end their connections.
@@ -56,8 +59,8 @@ struct Forwarded {
 pub(super) struct Forwards {
     peers: Peers<Sent>,
     requests: BTreeMap<RequestId, Forwarded>,
-    /// Producers that wait for a block of ids.
-    idless: VecDeque<Queued>,
+    /// Producers that wait for a block of ids, each with its deadline.
+    idless: VecDeque<(Instant, Queued)>,
     /// A block was asked for.
     asked_ids: bool,
     /// Topics were asked for: whoever needs another asks again.
@@ -77,6 +80,8 @@ impl Forwards {
 
     pub(super) fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let again = self.requests.values().filter_map(|own| own.again_at).min();
+        let expiry = self.idless.front().map(|(deadline, _)| *deadline);
+        let again = again.into_iter().chain(expiry).min();
         let again = again.map(|at| (at, Wake::ControllerTimeout));
         again.into_iter().chain(self.peers.next_wakeup()).min()
     }
@@ -185,8 +190,31 @@ impl Api {
 
     /// A producer needs an id, and the block of this broker is used up.
     pub(super) fn wait_for_ids(&mut self, rooms: &Rooms, cx: &mut Cx, request: Queued) {
-        self.forwards.idless.push_back(request);
+        let deadline = cx.now.mono + PRODUCER_IDS_TIMEOUT;
+        self.forwards.idless.push_back((deadline, request));
         self.ask_for_ids(rooms, cx);
+    }
+
+    fn expire_id_waits(&mut self, rooms: &Rooms, cx: &mut Cx) {
+        while self
+            .forwards
+            .idless
+            .front()
+            .is_some_and(|(deadline, _)| *deadline <= cx.now.mono)
+            && let Some((_, request)) = self.forwards.idless.pop_front()
+        {
+            if cx.mutants.has(Mutant::AwaitProducerIdsForever) {
+                self.wait_for_ids(rooms, cx, request);
+                continue;
+            }
+            let response = InitProducerIdResponse {
+                error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                producer_id: -1,
+                producer_epoch: -1,
+                ..Default::default()
+            };
+            self.reply(cx, request.asked, &response);
+        }
     }
 
     fn ask_for_ids(&mut self, rooms: &Rooms, cx: &mut Cx) {
@@ -224,7 +252,7 @@ impl Api {
                     if let Some(block) = block.filter(|own| own.error_code == ErrorCode::NONE) {
                         let (first, len) = (block.producer_id_start, block.producer_id_len);
                         self.producer_ids.take_block(first, len);
-                        for request in std::mem::take(&mut self.forwards.idless) {
+                        for (_, request) in std::mem::take(&mut self.forwards.idless) {
                             self.dispatch(rooms, cx, request);
                         }
                     }
@@ -288,8 +316,10 @@ impl Api {
             }
         }
         if rooms.controller.is_active() {
-            self.queue.extend(std::mem::take(&mut self.forwards.idless));
+            let waiting = self.forwards.idless.drain(..);
+            self.queue.extend(waiting.map(|(_, request)| request));
         } else {
+            self.expire_id_waits(rooms, cx);
             self.ask_for_ids(rooms, cx);
         }
     }

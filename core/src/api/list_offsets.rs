@@ -3,9 +3,10 @@
 //! Owns a request from its arrival to its answer; some lookups must read from disk. Without tiered storage nothing was ever moved: the
 //! timestamps that ask about it find nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::connection::Answer;
+use super::sync_wait::Deferred;
 use super::{Api, Asked, READ_COMMITTED, Rooms, Waiting};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use crate::io::Cx;
@@ -92,6 +93,32 @@ impl Api {
             let response = all_failed(request, ErrorCode::UNKNOWN_SERVER_ERROR);
             return self.reply(cx, asked, &response);
         }
+        let mut logs = Vec::new();
+        for topic in request
+            .topics
+            .iter()
+            .filter(|_| request.replica_id == CONSUMER)
+        {
+            for partition in &topic.partitions {
+                if matches!(partition.timestamp, LATEST | MAX_TIMESTAMP | 0..) {
+                    logs.extend(
+                        rooms.log_of(&topic.name, PartitionIndex(partition.partition_index)),
+                    );
+                }
+            }
+        }
+        self.run_after_syncs(rooms, cx, asked, Deferred::ListOffsets(request), logs);
+    }
+
+    /// Looks up the offsets. The logs in `timed_out` were not synced in time.
+    pub(super) fn list_offsets(
+        &mut self,
+        rooms: &mut Rooms,
+        cx: &mut Cx,
+        asked: Asked,
+        request: ListOffsetsRequest,
+        timed_out: &BTreeSet<LogId>,
+    ) {
         let reader = (isolation_of(&request), request.replica_id);
         let mut mentions: BTreeMap<(Str, i32), u32> = BTreeMap::new();
         for topic in &request.topics {
@@ -115,8 +142,13 @@ impl Api {
             for partition in topic.partitions {
                 let index = PartitionIndex(partition.partition_index);
                 let mentioned = mentions.remove(&(topic.name.clone(), index.0));
+                let has_timed_out = !timed_out.is_empty()
+                    && rooms
+                        .log_of(&topic.name, index)
+                        .is_ok_and(|log| timed_out.contains(&log));
                 let found = match mentioned {
                     None => continue,
+                    Some(1) if has_timed_out => Err(ErrorCode::REQUEST_TIMED_OUT),
                     Some(1) => rooms.list_offset(
                         cx,
                         asked.version,

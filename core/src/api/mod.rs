@@ -46,6 +46,7 @@ mod replica_fetch;
 mod rooms;
 mod sasl;
 pub mod served;
+mod sync_wait;
 mod unregister_broker;
 pub mod update_features;
 mod waking;
@@ -144,6 +145,8 @@ enum Waiting {
     Produce(produce::ProduceWait),
     /// For data, or for reads of the disk.
     Fetch(fetch::FetchWait),
+    /// For the sync of earlier appends.
+    Sync(sync_wait::SyncWait),
     /// For lookups on disk.
     ListOffsets(list_offsets::ListOffsetsWait),
     /// For durable starts.
@@ -406,6 +409,7 @@ impl Api {
                 Waiting::Fetch(wait) => wait.describe(out),
                 Waiting::ListOffsets(wait) => wait.describe(out),
                 Waiting::DeleteRecords(wait) => wait.describe(out),
+                Waiting::Sync(wait) => wait.describe(out),
                 Waiting::Markers(wait) => wait.describe(out),
                 Waiting::Groups(wait) => wait.describe(out),
                 Waiting::Listing(wait) => wait.describe(out),

@@ -1,6 +1,8 @@
 //! What is special about the fetch of a follower: it reads what is not committed yet, waits for appends rather than for the high watermark, and tells how
 //! much it has synced. KIP-903.
 
+use std::time::Duration;
+
 use super::{READ_COMMITTED, Rooms};
 use crate::ids::{LogId, NodeId};
 use crate::io::Cx;
@@ -94,8 +96,21 @@ impl Rooms {
         else {
             return false;
         };
-        let moved = partition.on_fetched(id, told, cx.now.mono, cx.mutants);
+        partition.on_fetched(id, told, cx.now.mono, cx.mutants);
         self.partitions.note_progress(log);
-        moved
+        self.review_followers(cx, log)
+    }
+
+    /// Decides which followers the leader of `log` waits for. True if the high watermark moved.
+    pub(super) fn review_followers(&mut self, cx: &mut Cx, log: LogId) -> bool {
+        let lag = || {
+            Duration::from_millis(
+                u64::try_from(self.config.int("replica.lag.time.max.ms")).unwrap_or(0),
+            )
+        };
+        let partition = self.partitions.of_mut(log);
+        partition.is_some_and(|partition| {
+            partition.review_followers(&self.image, cx.now.mono, lag, cx.mutants)
+        })
     }
 }

@@ -7,6 +7,9 @@ use crate::mutant::Mutant;
 use crate::partition::{GivenUp, Waiter};
 use crate::time::Instant;
 
+/// The most partitions that one call of [`Api::review_follower_waits`] looks at.
+const REVIEWS_AT_ONCE: usize = 256;
+
 impl Api {
     /// The metadata log is committed up to `offset`, and the image has it.
     pub fn on_committed(&mut self, cx: &mut Cx, offset: Offset) {
@@ -34,11 +37,16 @@ impl Api {
         };
         let waiting = partition.on_written(end);
         let fetches: Vec<RequestId> = partition.watchers(true).collect();
+        let has_sessions = partition.sessions(true).next().is_some();
         for waiter in waiting {
             self.let_go(rooms, cx, waiter, log);
         }
         for request in fetches {
             self.wake_fetch(rooms, cx, request, log);
+        }
+        if has_sessions && cx.mutants.has(Mutant::SkipFollowerWakeup) {
+            self.mark_sessions(rooms, log, true);
+            return;
         }
         self.wake_sessions(rooms, cx, log, true);
     }
@@ -52,6 +60,22 @@ impl Api {
         if partition.on_durable(end) {
             self.on_high_watermark(rooms, cx, log);
         }
+        self.wake_sync_waits(rooms, cx, log);
+    }
+
+    /// Ends waits for followers that have lagged, been fenced or been removed. True if it looked at any partition.
+    pub fn review_follower_waits(&mut self, rooms: &mut Rooms, cx: &mut Cx) -> bool {
+        let mut reviewed = 0;
+        while reviewed < REVIEWS_AT_ONCE
+            && let Some(log) = rooms.partitions.next_wait_to_review()
+        {
+            reviewed += 1;
+            if rooms.review_followers(cx, log) {
+                self.on_high_watermark(rooms, cx, log);
+            }
+            self.on_deleted(rooms, cx, log);
+        }
+        reviewed > 0
     }
 
     /// The high watermark of a partition has moved: whoever waited for it goes on.
@@ -109,6 +133,7 @@ impl Api {
                 }
             }
         }
+        self.wake_sync_waits(rooms, cx, log);
     }
 
     /// A partition has failed, is gone or has another leader: nobody needs to wait for it.
@@ -123,6 +148,7 @@ impl Api {
             self.let_go(rooms, cx, waiter, log);
             if let Waiter::Request(request) = waiter {
                 self.start_moved(rooms, cx, request, log);
+                self.end_sync_wait(rooms, cx, request, log);
             }
         }
         for request in given_up.fetches {
@@ -156,7 +182,7 @@ impl Api {
         let Some(partition) = rooms.partitions.of_mut(log) else {
             return;
         };
-        let mut waiting = partition.deleted();
+        let mut waiting = partition.deleted(&rooms.image, cx.mutants);
         if waiting.len() > 1 && cx.mutants.has(Mutant::WakeOneDeletion) {
             waiting.truncate(1);
         }
@@ -176,6 +202,7 @@ impl Api {
                 Some(Waiting::Produce(wait)) => self.expire_produce(rooms, cx, wait),
                 Some(Waiting::Fetch(wait)) => self.expire_fetch(rooms, cx, wait),
                 Some(Waiting::DeleteRecords(wait)) => self.expire_delete_records(rooms, cx, wait),
+                Some(Waiting::Sync(wait)) => self.run_deferred(rooms, cx, wait),
                 Some(Waiting::Markers(wait)) => self.expire_markers(rooms, cx, wait),
                 Some(Waiting::Quorum(wait)) => self.expire_quorum_fetch(rooms, cx, wait),
                 Some(Waiting::Logs(wait)) => self.answer_creation(cx, id, wait),

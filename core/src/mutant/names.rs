@@ -77,6 +77,9 @@ define! {
     WakeOneDeletion,
     KeepWaiterOfLostAppend,
     AcknowledgeDuplicateAtOnce,
+    ListOffsetsBeforeSync,
+    DeleteRecordsBeforeSync,
+    AwaitProducerIdsForever,
 
     // groups
     RenewWithoutSome,
@@ -167,6 +170,9 @@ define! {
     ServeOlderEpoch,
     IgnoreEpochOfSameLeader,
     CommitByNewMinimum,
+    OutrunJoiningFollower,
+    DeleteOnIsrOnly,
+    SkipFollowerWakeup,
 
     // registration
     TrustUncleanStart,

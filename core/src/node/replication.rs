@@ -8,9 +8,9 @@ use crate::event::Level;
 use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::{Cx, Wake};
 use crate::mark::Mark;
-use crate::metadata::Image;
 use crate::mutant::Mutant;
 use crate::partition::Partition;
+use crate::partition::eligibility::Eligibility;
 use crate::time::Instant;
 use crate::wire::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, ErrorCode};
@@ -69,7 +69,9 @@ impl Node {
         for log in moved {
             api.on_high_watermark(rooms, cx, log);
         }
-        any | self.keep_in_sync(cx) | self.tell_directories(cx)
+        any | self.keep_in_sync(cx)
+            | self.api.review_follower_waits(&mut self.rooms, cx)
+            | self.tell_directories(cx)
     }
 
     /// True if the controller is this node and has written something.
@@ -149,7 +151,8 @@ impl Node {
             let Some(partition) = rooms.partitions.of_mut(log) else {
                 continue;
             };
-            let able = |id: NodeId, epoch: i64| may_join(image, id, epoch);
+            let brokers = Eligibility::of(image, partition);
+            let able = |id, epoch| brokers.may_join(id, epoch);
             let start = rooms.store.view(log).map_or(Offset(0), |view| view.start);
             let Some(isr) = partition.propose(now, lag, start, cx.mutants, able) else {
                 continue;
@@ -290,14 +293,4 @@ fn asked_for(partition: &Partition, isr: &[(NodeId, i64)]) -> PartitionData {
         partition_epoch: assignment.partition_epoch,
         ..Default::default()
     }
-}
-
-/// May a broker be in sync, if it fetched under the registration `epoch`? One that was registered anew since may have lost what it had.
-fn may_join(image: &Image, id: NodeId, epoch: i64) -> bool {
-    let broker = image.brokers.get(&id.0);
-    broker.is_some_and(|broker| {
-        !broker.fenced
-            && !broker.in_controlled_shutdown
-            && [broker.broker_epoch, -1].contains(&epoch)
-    })
 }

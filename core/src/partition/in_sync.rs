@@ -29,6 +29,12 @@ struct Seen {
     leader_end: Offset,
     /// When it last had everything that the leader had.
     caught_up_at: Instant,
+    /// `caught_up_at` comes from fetches of the follower's present incarnation. A broker that restarts with an empty disk must not
+    /// hold back the high watermark because its previous incarnation was caught up.
+    has_caught_up: bool,
+    /// The follower is outside the ISR, caught up and eligible, so the high watermark waits for it. Otherwise a follower that is slower than the
+    /// ISR would never reach the high watermark under steady writes.
+    is_joining: bool,
 }
 
 /// What a leader knows of its followers since its epoch began.
@@ -73,26 +79,66 @@ impl InSync {
             Some(seen) => seen.caught_up_at,
             None => self.since,
         };
+        let same_incarnation = before.filter(|seen| seen.told.broker_epoch == told.broker_epoch);
+        let has_caught_up = told.end >= end
+            || same_incarnation
+                .is_some_and(|seen| seen.has_caught_up || told.end >= seen.leader_end);
         let seen = Seen {
             told,
             at: now,
             leader_end: end,
             caught_up_at,
+            has_caught_up,
+            is_joining: false,
         };
         self.seen.insert(from, seen);
     }
 
-    /// How far the slowest of `isr` and of those who may join it has come; `None` if one of them was not heard of in this epoch.
+    /// Decides which followers the high watermark waits for besides the ISR. `may_join` takes a follower and its broker epoch.
+    pub(super) fn update_joining(
+        &mut self,
+        now: Instant,
+        lag: Duration,
+        may_join: impl Fn(NodeId, i64) -> bool,
+    ) {
+        for (id, seen) in &mut self.seen {
+            seen.is_joining = seen.has_caught_up
+                && now.since(seen.caught_up_at) <= lag
+                && may_join(*id, seen.told.broker_epoch);
+        }
+    }
+
+    /// The metadata has changed the replicas or the ISR, which was `former_isr`. A follower that left the ISR must catch up again.
+    pub(super) fn reassign(&mut self, replicas: &[NodeId], former_isr: &[NodeId], isr: &[NodeId]) {
+        self.proposed = None;
+        self.seen.retain(|id, _| replicas.contains(id));
+        for (id, seen) in &mut self.seen {
+            seen.is_joining &= !isr.contains(id);
+            seen.has_caught_up &= isr.contains(id) || !former_isr.contains(id);
+        }
+    }
+
+    /// True if the high watermark waits for a follower outside the ISR.
+    pub(super) fn has_joining(&self) -> bool {
+        self.seen.values().any(|seen| seen.is_joining)
+    }
+
+    /// The least synced offset of the maximal ISR and the joining followers; `None` if one of them has not fetched in this epoch.
     pub(super) fn least_end(&self, leader: NodeId, isr: &[NodeId]) -> Option<Offset> {
-        let others = self.others(leader, isr);
+        let joining = self.seen.iter().filter(|(_, seen)| seen.is_joining);
+        let others = self.others(leader, isr).chain(joining.map(|(id, _)| *id));
         let mut ends = others.map(|id| self.seen.get(&id).map(|seen| seen.told.end));
         ends.try_fold(Offset(i64::MAX), |least, end| Some(least.min(end?)))
     }
 
-    /// Where the copies of `isr` and of those who may join it start for good, the one that starts first; `None` if one of them was not heard of in
-    /// this epoch.
-    pub(super) fn least_start(&self, leader: NodeId, isr: &[NodeId]) -> Option<Offset> {
-        let others = self.others(leader, isr);
+    /// The least durable log start offset of the maximal ISR and the `live` followers; `None` if one of them has not fetched in this epoch.
+    pub(super) fn least_start(
+        &self,
+        leader: NodeId,
+        isr: &[NodeId],
+        live: impl Iterator<Item = NodeId>,
+    ) -> Option<Offset> {
+        let others = self.others(leader, isr).chain(live);
         let mut starts = others.map(|id| self.seen.get(&id).map(|seen| seen.told.start));
         starts.try_fold(Offset(i64::MAX), |least, start| Some(least.min(start?)))
     }
@@ -234,6 +280,30 @@ mod tests {
             again, None,
             "it has all committed records, but is still stuck"
         );
+    }
+
+    #[test]
+    fn the_high_watermark_waits_for_a_follower_only_while_it_is_caught_up_and_eligible() {
+        let mut followers = InSync::default();
+        let limit = |followers: &mut InSync, seconds, eligible| {
+            followers.update_joining(at(seconds), LAG, |_, _| eligible);
+            followers
+                .least_end(NodeId(1), &[NodeId(1)])
+                .filter(|end| end.0 < i64::MAX)
+        };
+        followers.fetched(NodeId(2), told(0), Offset(12), at(1));
+        assert_eq!(limit(&mut followers, 1, true), None, "far behind");
+        followers.fetched(NodeId(2), told(12), Offset(15), at(2));
+        assert_eq!(limit(&mut followers, 2, false), None, "fenced");
+        assert_eq!(limit(&mut followers, 31, true), Some(Offset(12)));
+        assert_eq!(limit(&mut followers, 32, true), None, "silent");
+        followers.fetched(NodeId(2), told(15), Offset(15), at(33));
+        let wiped = Told {
+            broker_epoch: 8,
+            ..told(0)
+        };
+        followers.fetched(NodeId(2), wiped, Offset(15), at(34));
+        assert_eq!(limit(&mut followers, 34, true), None, "restarted empty");
     }
 
     #[test]

@@ -7,8 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::eligibility::Eligibility;
 use super::in_sync::{InSync, Look, Told};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, RequestId, Uuid};
+use crate::metadata::Image;
 use crate::mutant::{Mutant, Mutants};
 use crate::time::Instant;
 use crate::wire::{ErrorCode, Str};
@@ -116,6 +118,8 @@ pub struct Partition {
     sessions: BTreeMap<i32, bool>,
     /// Requests that wait for the log start to be durable at an offset, by request.
     deletes: BTreeMap<RequestId, Offset>,
+    /// Requests that wait for this node to sync its log up to an offset.
+    awaiting_sync: BTreeMap<RequestId, Offset>,
 }
 
 impl Partition {
@@ -153,6 +157,7 @@ impl Partition {
             fetches: BTreeMap::new(),
             sessions: BTreeMap::new(),
             deletes: BTreeMap::new(),
+            awaiting_sync: BTreeMap::new(),
         }
     }
 
@@ -169,7 +174,8 @@ impl Partition {
         self.min_insync_replicas = least;
         let led = self.leads() && self.assignment.leader_epoch == assignment.leader_epoch;
         if assignment.partition_epoch != self.assignment.partition_epoch {
-            self.in_sync.settle();
+            self.in_sync
+                .reassign(&assignment.replicas, &self.assignment.isr, &assignment.isr);
         }
         self.assignment = assignment;
         let begins = self.leads() && !led;
@@ -242,17 +248,36 @@ impl Partition {
         self.epoch_start
     }
 
-    /// Where the log starts, whatever happens: no replica in sync has anything below.
+    /// The log survives a killed process up to this offset. Followers read below it.
     #[must_use]
-    pub fn durable_start(&self) -> Offset {
-        let others = self.in_sync.least_start(self.node, &self.assignment.isr);
-        others.map_or(Offset(0), |others| others.min(self.durable_start))
+    pub fn written(&self) -> Offset {
+        self.written
     }
 
-    /// Somebody is told that nothing is left below the start: whoever has more does not join the replicas in sync.
-    pub fn tells_start(&mut self) -> Offset {
-        self.deleted = self.deleted.max(self.durable_start());
-        self.durable_start()
+    /// The log is synced up to this offset.
+    #[must_use]
+    pub fn durable(&self) -> Offset {
+        self.durable
+    }
+
+    /// Returns the low watermark for a DeleteRecords response: no live replica has a record below it. From now on a follower that has one cannot
+    /// join the ISR.
+    pub fn report_low_watermark(&mut self, image: &Image, mutants: &mut Mutants) -> Offset {
+        let brokers = Eligibility::of(image, self);
+        let least = |replicas: &[NodeId]| {
+            let live = replicas
+                .iter()
+                .copied()
+                .filter(|id| *id != self.node && brokers.is_live(*id));
+            let others = self
+                .in_sync
+                .least_start(self.node, &self.assignment.isr, live);
+            others.map_or(Offset(0), |others| others.min(self.durable_start))
+        };
+        let of_all = least(&self.assignment.replicas);
+        let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || least(&[]));
+        self.deleted = self.deleted.max(low_watermark);
+        low_watermark
     }
 
     /// May this node's log be used by a client that knows `epoch`? KIP-320.
@@ -373,18 +398,43 @@ impl Partition {
         self.advance();
     }
 
-    /// The follower `from` fetched. True if the high watermark moved.
+    /// Records a fetch of the follower `from`. [`Partition::review_followers`] then moves the high watermark.
     pub fn on_fetched(
         &mut self,
         from: NodeId,
         mut told: Told,
         now: Instant,
         mutants: &mut Mutants,
-    ) -> bool {
+    ) {
         let rule = Mutant::CommitWithoutFollowers;
         told.end = mutants.instead(rule, told.end, || self.written);
         self.in_sync.fetched(from, told, self.written, now);
+    }
+
+    /// Decides which followers outside the ISR the high watermark waits for. `lag` returns `replica.lag.time.max.ms`. True if the high watermark moved.
+    pub fn review_followers(
+        &mut self,
+        image: &Image,
+        now: Instant,
+        lag: impl FnOnce() -> Duration,
+        mutants: &mut Mutants,
+    ) -> bool {
+        let Assignment { isr, replicas, .. } = &self.assignment;
+        if isr.len() < replicas.len()
+            && !mutants.has(Mutant::OutrunJoiningFollower)
+            && !mutants.has(Mutant::CommitWithoutJoining)
+        {
+            let brokers = Eligibility::of(image, self);
+            let may_join = |id, epoch| !isr.contains(&id) && brokers.may_join(id, epoch);
+            self.in_sync.update_joining(now, lag(), may_join);
+        }
         self.advance()
+    }
+
+    /// True if the high watermark or a deletion may be waiting for a follower outside the ISR.
+    #[must_use]
+    pub fn awaits_followers(&self) -> bool {
+        self.leads() && (self.in_sync.has_joining() || !self.deletes.is_empty())
     }
 
     /// The in-sync set that the controller should be asked for, each member with the epoch of its registration; `None` if the present one is right, or
@@ -450,7 +500,8 @@ impl Partition {
         let mut waiters = release(&mut self.awaiting_written, Offset(i64::MAX));
         waiters.extend(release(&mut self.awaiting_committed, Offset(i64::MAX)));
         let deletes = std::mem::take(&mut self.deletes).into_keys();
-        waiters.extend(deletes.map(Waiter::Request));
+        let syncs = std::mem::take(&mut self.awaiting_sync).into_keys();
+        waiters.extend(deletes.chain(syncs).map(Waiter::Request));
         waiters
     }
 
@@ -486,6 +537,9 @@ impl Partition {
 
     /// Appends from `from` on are lost: names who waits for them.
     pub fn lost(&mut self, from: Offset) -> Vec<Waiter> {
+        for end in self.awaiting_sync.values_mut() {
+            *end = from.min(*end);
+        }
         let mut lost = BTreeSet::new();
         for waiters in [&mut self.awaiting_written, &mut self.awaiting_committed] {
             let after = (from.next(), Waiter::Request(RequestId(0)));
@@ -539,7 +593,31 @@ impl Partition {
     #[must_use]
     pub fn waiting(&self) -> usize {
         let produces = self.awaiting_written.len() + self.awaiting_committed.len();
-        produces + self.fetches.len() + self.deletes.len()
+        produces + self.fetches.len() + self.deletes.len() + self.awaiting_sync.len()
+    }
+
+    /// True if the log is not synced up to `end`, and no other member of the ISR is needed to commit that far.
+    #[must_use]
+    pub fn commits_at_sync(&self, end: Offset) -> bool {
+        self.durable < end
+            && self.usable(None).is_ok()
+            && self.assignment.isr == [self.node]
+            && self.has_enough_replicas()
+    }
+
+    /// `request` waits until the log is synced up to `end`.
+    pub fn await_sync(&mut self, end: Offset, request: RequestId) {
+        self.awaiting_sync.insert(request, end);
+    }
+
+    /// `request` no longer waits for a sync.
+    pub fn forget_sync(&mut self, request: RequestId) {
+        self.awaiting_sync.remove(&request);
+    }
+
+    /// Removes and returns the requests whose sync has ended.
+    pub fn take_synced(&mut self) -> Vec<RequestId> {
+        take_reached(&mut self.awaiting_sync, self.durable)
     }
 
     /// `request` wants to go on when the log starts durably at `start` or later.
@@ -561,21 +639,12 @@ impl Partition {
     }
 
     /// Names the requests that need not wait for the log's start any longer.
-    pub fn deleted(&mut self) -> Vec<RequestId> {
+    pub fn deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<RequestId> {
         if self.deletes.is_empty() {
             return Vec::new();
         }
-        let start = self.tells_start();
-        let done: Vec<RequestId> = self
-            .deletes
-            .iter()
-            .filter(|(_, wanted)| **wanted <= start)
-            .map(|(request, _)| *request)
-            .collect();
-        for request in &done {
-            self.deletes.remove(request);
-        }
-        done
+        let low_watermark = self.report_low_watermark(image, mutants);
+        take_reached(&mut self.deletes, low_watermark)
     }
 
     /// Asserts what must hold whenever a step has ended; `start` and `end` are the log's.
@@ -597,6 +666,11 @@ impl Partition {
 /// Does `acks` wait for the high watermark? Waiting for less would acknowledge what a power cut can take back.
 fn awaits_commit(acks: Acks, mutants: &mut Mutants) -> bool {
     acks == Acks::All && !mutants.has(Mutant::AckBeforeSync)
+}
+
+fn take_reached(requests: &mut BTreeMap<RequestId, Offset>, reached: Offset) -> Vec<RequestId> {
+    let done = requests.extract_if(.., |_, offset| *offset <= reached);
+    done.map(|(request, _)| request).collect()
 }
 
 /// Takes those whose offset is reached, in the order of their offsets.
@@ -694,6 +768,16 @@ mod tests {
         assert_eq!(partition.lost(Offset(5)), [client(2), client(3)]);
         assert!(partition.on_durable(Offset(5)));
         assert_eq!(partition.committed(), [client(1)]);
+    }
+
+    #[test]
+    fn a_request_does_not_wait_for_the_sync_of_a_lost_append() {
+        let mut partition = partition(&[1]);
+        partition.await_sync(Offset(9), RequestId(1));
+        partition.lost(Offset(5));
+        assert_eq!(partition.take_synced(), []);
+        partition.on_durable(Offset(5));
+        assert_eq!(partition.take_synced(), [RequestId(1)]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! durability and offsets are all it knows. Never answers: it names the requests that may go on, and `api` goes on.
 
 pub mod append;
+pub mod eligibility;
 pub mod follower;
 pub mod in_sync;
 pub mod leader;
@@ -30,6 +31,8 @@ pub struct Partitions {
     replicated: BTreeSet<LogId>,
     /// Perhaps the in-sync set should be another.
     restless: BTreeSet<LogId>,
+    /// Led here, and perhaps waiting for a follower that has since lagged, been fenced or been removed.
+    waits_to_review: BTreeSet<LogId>,
 }
 
 impl Partitions {
@@ -54,6 +57,9 @@ impl Partitions {
     pub fn review(&mut self, log: LogId) {
         self.reassigned.insert(log);
         let led = self.by_log.get(&log).filter(|partition| partition.leads());
+        if led.is_some_and(Partition::awaits_followers) {
+            self.waits_to_review.insert(log);
+        }
         let sizes = led.map(|partition| {
             let assignment = partition.assignment();
             (assignment.isr.len(), assignment.replicas.len())
@@ -84,6 +90,18 @@ impl Partitions {
     /// Where replicas are missing, the in-sync set is looked at again.
     pub fn look_at_incomplete(&mut self) {
         self.restless.extend(&self.incomplete);
+        let waits = |log: &&LogId| {
+            self.by_log
+                .get(log)
+                .is_some_and(Partition::awaits_followers)
+        };
+        self.waits_to_review
+            .extend(self.incomplete.iter().filter(waits));
+    }
+
+    /// The next partition that may be waiting for a follower in vain.
+    pub fn next_wait_to_review(&mut self) -> Option<LogId> {
+        self.waits_to_review.pop_first()
     }
 
     /// The in-sync sets of at most `most` partitions from `from` on are looked at again. Returns where to go on.

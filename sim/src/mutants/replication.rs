@@ -59,4 +59,13 @@ bank! {
     /// A deposed leader applies a lower `min.insync.replicas` to its former ISR, and commits records that the new leader lacks.
     CommitByNewMinimum: on 3 [Lost, InconsistentOffset]
         missed "a leader below the minimum must learn of its successor and of a lower minimum in one fetch: one seed of some thousands",
+
+    /// The high watermark does not wait for a caught-up follower outside the ISR. Under steady writes a distant follower never rejoins.
+    OutrunJoiningFollower: on 3 [Progress],
+
+    /// A leader confirms DeleteRecords before the live replicas outside the ISR have deleted. The records return if one of them is elected.
+    DeleteOnIsrOnly: on 3 [Undeleted],
+
+    /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
+    SkipFollowerWakeup: on 3 [Late],
 }

@@ -43,4 +43,13 @@ bank! {
 
     /// A retry of a batch is acknowledged at once, although the batch is not durable yet. It is gone after a power cut.
     AcknowledgeDuplicateAtOnce: on 1 [Unsynced],
+
+    /// ListOffsets does not wait for the sync in flight. A sole replica returns an end offset below a write that it has acknowledged with `acks=1`.
+    ListOffsetsBeforeSync: on 1 [Late],
+
+    /// DeleteRecords does not wait for the sync in flight. A sole replica keeps an acknowledged record, or rejects its offset as out of range.
+    DeleteRecordsBeforeSync: on 1 [Late],
+
+    /// InitProducerId gets no response for as long as the broker cannot get a block of producer ids from the controller.
+    AwaitProducerIdsForever: on 3 [Late],
 }
