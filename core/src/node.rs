@@ -6,6 +6,7 @@
 
 mod digest;
 mod directories;
+mod inspect;
 mod registration;
 mod replication;
 
@@ -836,12 +837,6 @@ impl Node {
     #[must_use]
     pub fn in_transaction(&self) -> bool {
         self.rooms.controller.image().in_transaction()
-    }
-
-    /// Are logs being made for new partitions?
-    #[must_use]
-    pub fn makes_logs(&self) -> bool {
-        self.replicas.makes_logs()
     }
 
     /// The metadata quorum as this node sees it.

@@ -8,6 +8,7 @@ pub mod check;
 pub mod choice;
 pub mod client;
 pub mod clock;
+pub mod coverage;
 pub mod disk;
 pub mod faults;
 pub mod hash;

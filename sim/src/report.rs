@@ -1,4 +1,4 @@
-//! What a run says about itself. Plain data; whoever runs it adds wall time and prints.
+//! The result of a run as plain data. The caller adds wall time and prints it.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,21 @@ use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
 
 use crate::check::Violation;
+use crate::coverage::Coverage;
 
-/// The judgement of a run.
+/// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It did enough, and every promise held.
+    /// It did enough, and every invariant held.
     Passed,
-    /// A promise was broken.
+    /// An invariant was violated.
     Violated,
     /// It did too little to count.
     Inconclusive,
 }
 
 impl Verdict {
-    /// Its word in reports.
+    /// Its name in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -30,17 +31,17 @@ impl Verdict {
     }
 }
 
-/// A run counts with at least so many acknowledged operations …
+/// A run with fewer acknowledged operations is inconclusive.
 pub const OPERATIONS_MIN: u64 = 200;
-/// … and so many kinds of fault that took effect.
+/// A run in which fewer fault types took effect is inconclusive.
 pub const FAULT_KINDS_MIN: usize = 3;
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// What it came from.
+    /// The seed of the run.
     pub seed: u64,
-    /// Over every event and effect.
+    /// A hash of every event and effect.
     pub hash: u64,
     /// Events of the simulated world.
     pub events: u64,
@@ -52,15 +53,17 @@ pub struct Report {
     pub faults: BTreeMap<&'static str, u64>,
     /// Rare branches that were reached.
     pub marks: BTreeMap<Mark, u64>,
-    /// How often it mattered that a rule of the node was broken.
+    /// The APIs and error codes in the responses of the nodes.
+    pub coverage: Coverage,
+    /// How often the mutant changed what a node did.
     pub mattered: u64,
     /// The mutants that would have changed the run, if [`Options::probes`](crate::Options::probes) asked for them.
     pub reached: Vec<Mutant>,
     /// Did the liveness phase come to its end?
     pub live: bool,
-    /// The judgement.
+    /// The outcome.
     pub verdict: Verdict,
-    /// What was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
     /// The events, one a line, if they were asked for.
     pub log: Vec<String>,

@@ -5,6 +5,7 @@
 
 mod groups;
 pub mod limits;
+pub(crate) mod topology;
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `trialog sim run`: seeds, progress, a table or one JSON object a seed.
+//! `trialog sim run`: seeds, progress, a table or one JSON object per seed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -6,39 +6,40 @@ use std::time::Instant;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use trialog_core::mark::Mark;
+use trialog_sim::coverage::Coverage;
 use trialog_sim::{Options, Report, Verdict};
 
 use super::pool::{self, Timed};
 use super::{Seeds, Span, again, replay_line, story, violation_json};
 use crate::exit::{self, Failure};
 
-/// What `trialog sim run` takes.
+/// The arguments of `trialog sim run`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// One seed; without it and --seeds a random one.
+    /// The seed to run. Default: a random one.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Seeds from A to B, both included.
+    /// Run the seeds from A to B, inclusive.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Threads; the verdicts do not depend on them. Default: one a core.
+    /// Number of threads; results do not depend on it. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Simulated time in which faults strike.
+    /// Simulated time during which faults are injected.
     #[arg(long, default_value = "60s")]
     duration: Span,
-    /// Nodes, 1 to 7. Of 1 or 3 each is broker and controller; otherwise the seed draws the roles.
+    /// Number of nodes, 1 to 7. With 1 or 3, each is both broker and controller; otherwise the seed picks the roles.
     #[arg(long, default_value = "1", value_parser = super::nodes)]
     nodes: usize,
-    /// One JSON object a seed on stdout.
+    /// One JSON object per seed on stdout.
     #[arg(long)]
     json: bool,
 }
 
-/// So many failing seeds are run once more for their stories.
-const STORIES: u64 = 3;
+/// How many failing seeds are rerun to print a failure trace.
+const TRACES_MAX: u64 = 3;
 
-/// Runs them; fails with exit code 1 if a promise was broken, else with 2 if a run did too little to count.
+/// Runs the seeds. The exit code is 1 if an invariant was violated, else 2 if a run was inconclusive.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let seeds = match (args.seed, args.seeds) {
         (Some(seed), _) => Seeds {
@@ -62,41 +63,41 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     pool::silence_panics();
     let many = (seeds.last - seeds.first).saturating_add(1);
     let progress = progress_bar(many);
-    let mut fleet = Fleet::default();
+    let mut summary = Summary::default();
     let mut written = Ok(());
     let jobs = args.jobs.map_or_else(pool::cores, usize::from);
     let from = Instant::now();
     let run = |seed| pool::timed(seed, &options);
     pool::seeds(seeds.first, seeds.last, jobs, run, |timed| {
-        let story = match fleet.violated < STORIES {
+        let story = match summary.violated < TRACES_MAX {
             true => story(&timed.report, &options),
             false => Vec::new(),
         };
         if args.json {
             written = exit::print(json(&timed, &options, &story));
-        } else if let Some(text) = told(&timed.report, &options, many == 1, &story) {
+        } else if let Some(text) = seed_text(&timed.report, &options, many == 1, &story) {
             written = progress.suspend(|| exit::print(text));
         }
-        fleet.add(&timed);
+        summary.add(&timed);
         progress.inc(1);
         progress.set_message(format!(
             "{} violated, {} inconclusive",
-            fleet.violated, fleet.inconclusive
+            summary.violated, summary.inconclusive
         ));
         written.is_ok()
     });
     progress.finish_and_clear();
     written?;
-    if fleet.violated > STORIES {
+    if summary.violated > TRACES_MAX {
         exit::say(format_args!(
-            "the stories of the first {STORIES} of {} failing seeds were told: `sim replay` tells the others",
-            fleet.violated
+            "printed failure traces for the first {TRACES_MAX} of {} failing seeds; use `sim replay` for the others",
+            summary.violated
         ));
     }
     if !args.json {
-        exit::print(fleet.table(from.elapsed().as_secs_f64()))?;
+        exit::print(summary.table(from.elapsed().as_secs_f64()))?;
     }
-    fleet.verdict()
+    summary.verdict()
 }
 
 fn progress_bar(many: u64) -> ProgressBar {
@@ -124,6 +125,8 @@ fn json(timed: &Timed, options: &Options, story: &[String]) -> serde_json::Value
         "wall_ms": timed.wall_ms.round() as u64,
         "faults": report.faults,
         "marks": marks,
+        "unexercised_apis": report.coverage.unexercised_apis(),
+        "unexercised_errors": report.coverage.unexercised_errors(),
         "verdict": report.verdict.name(),
         "lacking": report.lacking(),
         "violation": violation_json(report.violation.as_ref(), || {
@@ -133,8 +136,8 @@ fn json(timed: &Timed, options: &Options, story: &[String]) -> serde_json::Value
     })
 }
 
-/// What a person wants to hear of one seed: everything if it is the only one, else what is wrong.
-fn told(report: &Report, options: &Options, alone: bool, story: &[String]) -> Option<String> {
+/// The text for one seed. A seed that passed has none, unless it is the only one.
+fn seed_text(report: &Report, options: &Options, alone: bool, story: &[String]) -> Option<String> {
     let seed = report.seed;
     if let Some(violation) = &report.violation {
         let rest = match story.is_empty() {
@@ -150,7 +153,7 @@ fn told(report: &Report, options: &Options, alone: bool, story: &[String]) -> Op
     }
     (alone || report.verdict == Verdict::Inconclusive).then(|| {
         format!(
-            "seed {seed}: {}, hash {:016x}, {} operations, {} kinds of fault",
+            "seed {seed}: {}, hash {:016x}, {} operations, {} fault types",
             report.in_words(),
             report.hash,
             report.operations,
@@ -159,9 +162,9 @@ fn told(report: &Report, options: &Options, alone: bool, story: &[String]) -> Op
     })
 }
 
-/// What all runs of a command came to.
+/// Totals over all seeds.
 #[derive(Default)]
-struct Fleet {
+struct Summary {
     seeds: u64,
     violated: u64,
     inconclusive: u64,
@@ -172,13 +175,15 @@ struct Fleet {
     kinds: Vec<u64>,
     faults: BTreeMap<&'static str, (u64, u64)>,
     marks: BTreeMap<Mark, u64>,
+    coverage: Coverage,
     violations: BTreeMap<&'static str, u64>,
 }
 
-impl Fleet {
+impl Summary {
     fn add(&mut self, timed: &Timed) {
         let report = &timed.report;
         self.seeds += 1;
+        self.coverage.merge(&report.coverage);
         self.violated += u64::from(report.verdict == Verdict::Violated);
         self.inconclusive += u64::from(report.verdict == Verdict::Inconclusive);
         self.wall_ms += timed.wall_ms;
@@ -206,20 +211,20 @@ impl Fleet {
             "{} seeds: {passed} passed, {} violated, {} inconclusive\n\n",
             self.seeds, self.violated, self.inconclusive
         );
-        let mut spreads = plain(&["a seed", "min", "p10", "median", "p90", "max"]);
+        let mut spreads = plain(&["per seed", "min", "p10", "median", "p90", "max"]);
         let totals =
             [&self.operations, &self.events, &self.simulated_s].map(|all| all.iter().sum());
         for (name, values) in [
             ("operations", &mut self.operations),
             ("events", &mut self.events),
             ("simulated seconds", &mut self.simulated_s),
-            ("kinds of fault", &mut self.kinds),
+            ("fault types", &mut self.kinds),
         ] {
             let mut row = vec![name.to_owned()];
             row.extend(spread(values).map(|value| value.to_string()));
             spreads.add_row(row);
         }
-        let mut faults = plain(&["fault", "seeds", "times"]);
+        let mut faults = plain(&["fault", "seeds", "injected"]);
         for (kind, (seeds, times)) in &self.faults {
             faults.add_row(vec![
                 (*kind).to_owned(),
@@ -230,7 +235,7 @@ impl Fleet {
         let reached = |(mark, seeds): (&Mark, &u64)| format!("{mark:?} {seeds}");
         let never = |mark: &Mark| !self.marks.contains_key(mark);
         text += &format!(
-            "{spreads}\n\n{faults}\n\nrare branches reached, by seeds: {}\nnever reached: {}\n",
+            "{spreads}\n\n{faults}\n\nrare branches reached (seeds): {}\nrare branches never reached: {}\n",
             listed(self.marks.iter().map(reached)),
             listed(
                 Mark::ALL
@@ -240,20 +245,35 @@ impl Fleet {
                     .map(|mark| format!("{mark:?}"))
             ),
         );
+        text += &format!(
+            "APIs never exercised: {}\nerror codes never returned: {}\n",
+            listed(
+                self.coverage
+                    .unexercised_apis()
+                    .into_iter()
+                    .map(String::from)
+            ),
+            listed(
+                self.coverage
+                    .unexercised_errors()
+                    .into_iter()
+                    .map(String::from)
+            ),
+        );
         if !self.violations.is_empty() {
             let broken = self.violations.iter();
             let broken = broken.map(|(name, seeds)| format!("{name} {seeds}"));
-            text += &format!("promises broken, by seeds: {}\n", listed(broken));
+            text += &format!("invariants violated (seeds): {}\n", listed(broken));
         }
         let [operations, events, simulated]: [u64; 3] = totals;
         let cpu = (self.wall_ms / 1000.0).max(f64::MIN_POSITIVE);
         text += &format!(
-            "{:.1} seeds a second in {elapsed:.1} s; a thread's second: {:.0} simulated seconds, {:.0} operations, {:.0} events{}",
+            "{:.1} seeds/s over {elapsed:.1} s; per thread and second: {:.0} simulated seconds, {:.0} operations, {:.0} events{}",
             self.seeds as f64 / elapsed.max(f64::MIN_POSITIVE),
             simulated as f64 / cpu,
             operations as f64 / cpu,
             events as f64 / cpu,
-            peak_memory().map_or_else(String::new, |mib| format!("; {mib} MiB of memory at most"))
+            peak_memory().map_or_else(String::new, |mib| format!("; peak memory {mib} MiB"))
         );
         text
     }
@@ -271,7 +291,7 @@ impl Fleet {
     }
 }
 
-/// The most memory that this process had resident so far, in MiB, where the system tells it.
+/// The peak resident memory of this process in MiB, if the system reports it.
 fn peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status
@@ -298,7 +318,7 @@ fn listed(items: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// The least, the value that a tenth are not above, the median, the value that nine tenths are not above, and the greatest.
+/// The minimum, 10th percentile, median, 90th percentile and maximum.
 fn spread(values: &mut [u64]) -> [u64; 5] {
     values.sort_unstable();
     let at = |percent: usize| values.get(values.len().saturating_sub(1) * percent / 100);
@@ -327,6 +347,7 @@ mod tests {
             simulated_ms: 70_000,
             faults: BTreeMap::from([("power_cut", 2)]),
             marks: BTreeMap::new(),
+            coverage: Default::default(),
             mattered: 0,
             reached: Vec::new(),
             live: true,
@@ -348,11 +369,13 @@ mod tests {
 
     /// Runs that came to `verdicts`, and how the command ends.
     fn code(verdicts: &[Verdict]) -> u8 {
-        let mut fleet = Fleet::default();
+        let mut summary = Summary::default();
         for verdict in verdicts {
-            fleet.add(&timed(*verdict));
+            summary.add(&timed(*verdict));
         }
-        fleet.verdict().map_or_else(|failure| failure.code, |()| 0)
+        summary
+            .verdict()
+            .map_or_else(|failure| failure.code, |()| 0)
     }
 
     #[test]
@@ -365,10 +388,10 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_told_with_the_line_that_replays_it() {
+    fn a_violation_is_printed_with_the_line_that_replays_it() {
         let timed = timed(Verdict::Violated);
         for alone in [true, false] {
-            let text = told(&timed.report, &short(), alone, &[]).expect("it is told");
+            let text = seed_text(&timed.report, &short(), alone, &[]).expect("it is printed");
             let (what, line) = text.split_once("\n  replay with: ").expect("two lines");
             assert_eq!(
                 what,
@@ -391,12 +414,12 @@ mod tests {
     }
 
     #[test]
-    fn one_of_many_that_passed_is_not_told() {
+    fn one_of_many_that_passed_is_not_printed() {
         let report = timed(Verdict::Passed).report;
-        assert_eq!(told(&report, &short(), false, &[]), None);
-        assert!(told(&report, &short(), true, &[]).is_some());
+        assert_eq!(seed_text(&report, &short(), false, &[]), None);
+        assert!(seed_text(&report, &short(), true, &[]).is_some());
         let report = timed(Verdict::Inconclusive).report;
-        assert!(told(&report, &short(), false, &[]).is_some());
+        assert!(seed_text(&report, &short(), false, &[]).is_some());
     }
 
     /// Scripts rely on the names.
@@ -422,6 +445,8 @@ mod tests {
                     "seed",
                     "simulated_ms",
                     "story",
+                    "unexercised_apis",
+                    "unexercised_errors",
                     "verdict",
                     "violation",
                     "wall_ms",

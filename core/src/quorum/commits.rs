@@ -11,6 +11,11 @@ use crate::io::{Cx, Room};
 use crate::log::{Read, ReadError, ReadOutcome, Records};
 
 impl Quorum {
+    /// The batches that this node has appended as the leader and not yet passed on as committed.
+    pub fn uncommitted(&self) -> impl Iterator<Item = &Batch> {
+        self.in_flight.iter()
+    }
+
     /// Hands on what was committed since; of what must be read, the next piece.
     pub(super) fn hand_on<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let Some(log) = self.log.filter(|_| self.handing.is_none()) else {

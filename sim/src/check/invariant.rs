@@ -45,6 +45,14 @@ pub enum Invariant {
     LeaderEpoch,
     /// A node refuses what carries an outdated epoch, and a voter votes once an epoch.
     Fencing,
+    /// A broker is fenced exactly when its session ends, and unfenced only when it is ready.
+    BrokerSession,
+    /// The ISR and ELR hold exactly the replicas that qualify, and `min.insync.replicas` is enforced.
+    Isr,
+    /// The leader of a partition or of the quorum changes only for a cause, and to a valid candidate.
+    Election,
+    /// Replicas are placed, moved and removed as the operator requested.
+    Assignment,
     /// A partition has one owner in a group and generation.
     GroupOwner,
     /// The offsets that a group has committed do not go back.
@@ -92,6 +100,10 @@ impl Invariant {
             Invariant::TimestampLookup => "timestamp-lookup",
             Invariant::LeaderEpoch => "leader-epoch",
             Invariant::Fencing => "fencing",
+            Invariant::BrokerSession => "broker-session",
+            Invariant::Isr => "isr",
+            Invariant::Election => "election",
+            Invariant::Assignment => "assignment",
             Invariant::GroupOwner => "group-owner",
             Invariant::CommittedOffset => "committed-offset",
             Invariant::GroupSkip => "group-skip",

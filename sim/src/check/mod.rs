@@ -7,6 +7,7 @@
 //! never looks inside the node or its disk; [`image`], [`offsets_log`] and [`stored`] do.
 
 mod about;
+pub(crate) mod cluster;
 mod configured;
 pub mod coordinator;
 pub mod derived;
@@ -28,6 +29,7 @@ pub(crate) mod replicas;
 mod retained;
 pub mod stored;
 mod topics;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,6 +5,7 @@
 //! for the network comes back as [`Act`]s. Nothing here knows of faults, or of the node's state.
 
 pub mod admin;
+pub mod api_probe;
 pub mod caller;
 pub mod consumer;
 pub mod group;

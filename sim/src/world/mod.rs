@@ -4,6 +4,7 @@
 //! faults, and bring the run to its end. The hash rolls over every event, every input and every effect. Decides nothing that is not a keyed choice.
 
 mod ambush;
+mod api_probes;
 mod clients;
 mod coordinators;
 mod decay;
@@ -30,6 +31,7 @@ use trialog_core::mutant::Mutant;
 use trialog_core::work::{self, Job};
 
 use crate::Options;
+use crate::check::cluster::ClusterChecker;
 use crate::check::coordinator::Coordinators;
 use crate::check::fencing::Fencing;
 use crate::check::quorum::Quorum;
@@ -44,7 +46,7 @@ use crate::machine::{self, Features, Machine, Seat};
 use crate::net::{ClientId, MachineId, Net, NetEvent, Party};
 use crate::report::{Report, Verdict};
 use crate::tale::Tale;
-use crate::workload::Workload;
+use crate::workload::{Workload, topology};
 
 /// Events at one instant beyond which the node is said to spin.
 const SPIN_LIMIT: u32 = 200_000;
@@ -89,6 +91,8 @@ enum Event {
     StopDeadline { machine: MachineId, life: u64 },
     /// Everything is judged.
     Audit,
+    /// The next API probe is due.
+    ApiProbe,
     /// The faults are over.
     Heal,
     /// Have all clients come to rest?
@@ -161,6 +165,8 @@ pub(crate) struct World {
     replicas: Replicas,
     compares_replicas: bool,
     fencing: Fencing,
+    cluster: ClusterChecker,
+    api_probes: api_probes::ApiProbes,
     coordinators: Coordinators,
     /// So many machines, from the first on, are brokers.
     brokers: usize,
@@ -236,6 +242,8 @@ impl World {
             false => choices.pick(&[1, 1, 1, 2], Subsystem::Workload, 130),
         };
         let names = machine::names(options.nodes);
+        let properties =
+            topology::node_properties(&mut choices, &workload.properties, options.nodes);
         let machines = own.into_iter().zip(&swarm.hardware).enumerate();
         let machines = machines.map(|(place, (own, hardware))| {
             let seat = Seat {
@@ -246,7 +254,7 @@ impl World {
             };
             Machine::new(
                 &seat,
-                &workload.properties,
+                &properties[place],
                 workload.sizes,
                 log_dirs,
                 *hardware,
@@ -295,6 +303,7 @@ impl World {
         }
         world.schedule(duration, Event::Heal);
         world.schedule(5 * SECOND, Event::Audit);
+        world.plan_api_probes();
         world
     }
 
@@ -324,6 +333,8 @@ impl World {
             replicas: Replicas::default(),
             compares_replicas: false,
             fencing: Fencing::default(),
+            cluster: ClusterChecker::default(),
+            api_probes: api_probes::ApiProbes::default(),
             coordinators: Coordinators::default(),
             judge,
             quorum: Quorum::default(),
@@ -393,6 +404,7 @@ impl World {
             simulated_ms: self.now / MILLISECOND,
             faults: self.faults,
             marks: self.marks,
+            coverage: self.cluster.coverage().clone(),
             mattered: mutants().map(|own| own.mattered()).sum(),
             reached: Mutant::ALL.into_iter().filter(is_reached).collect(),
             live: self.stage == Stage::Over,
@@ -548,6 +560,7 @@ impl World {
                     );
                 }
             }
+            Event::ApiProbe => self.run_api_probe(),
             Event::Audit => {
                 self.audit();
                 self.schedule(self.now + 5 * SECOND, Event::Audit);
@@ -569,6 +582,7 @@ impl World {
             self.quorum.audit(&disks, &mut self.judge);
             self.replicas.audit(&self.machines, &mut self.judge);
             self.fencing.audit(&self.machines, &mut self.judge);
+            self.cluster.audit(&self.machines, &mut self.judge);
         }
     }
 
@@ -649,6 +663,7 @@ fn needs(event: &Event) -> Option<MachineId> {
         | Event::Operator { .. }
         | Event::StopDeadline { .. }
         | Event::Audit
+        | Event::ApiProbe
         | Event::Heal
         | Event::Look => None,
     }

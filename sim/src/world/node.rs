@@ -13,7 +13,7 @@ use super::{Event, World};
 use crate::brief;
 use crate::check::{Invariant, Sight};
 use crate::choice::Subsystem;
-use crate::client::{MILLISECOND, SECOND};
+use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::disk::OpId;
 use crate::faults::Fault;
 use crate::hash::subject;
@@ -39,7 +39,11 @@ impl World {
         self.tale_of_input(machine, &input);
         let wall = self.machines[machine].clock.now(self.now).wall;
         self.judge.broker_wall(wall.0);
-        if let Input::Frame { conn, frame } = &input {
+        self.cluster
+            .before_step(machine, &self.machines, &input, self.now);
+        if let Input::Frame { conn, frame } = &input
+            && !api_probe::owns(*conn)
+        {
             match (talk(*conn), self.machines[machine].node()) {
                 (Talk::AnswersClient, Some(node)) => {
                     self.judge
@@ -63,6 +67,10 @@ impl World {
         }
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
+        if stepped.is_ok() {
+            self.cluster
+                .after_step(machine, &self.machines, &effects.effects, &mut self.judge);
+        }
         if stepped.is_ok() {
             self.check_coordinator(machine);
         }
@@ -169,6 +177,9 @@ impl World {
         if self.log.is_some() {
             let line = brief::effect(&effect);
             self.note_of(machine, || format!("-> {line}"));
+        }
+        if self.intercept_for_probe(machine, &effect) {
+            return;
         }
         if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {

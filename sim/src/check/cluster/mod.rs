@@ -1,0 +1,269 @@
+//! Models that check the cause of each change in a cluster, in the step that makes it.
+//!
+//! Clients recover from a needless election, fencing or ISR shrink, and never see missing redundancy, so their history shows none of these. The
+//! models read each node's requests, responses, metadata records and visible state. They call none of the node's decision code.
+
+mod assignments;
+mod controller;
+mod elections;
+mod heartbeats;
+mod isr;
+mod leftovers;
+mod metadata;
+mod partitions;
+mod sessions;
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::Uuid;
+use trialog_core::io::{DiskError, Effect, Input};
+use trialog_core::node::Node;
+
+use super::traffic::{Packet, Traffic};
+use super::{About, Invariant, Judge};
+use crate::client::{MILLISECOND, SECOND, api_probe};
+use crate::coverage::Coverage;
+use crate::machine::Machine;
+use crate::net::MachineId;
+
+/// How late a running node may act on a timer, in nanoseconds. A starved node delays each chunk of work by up to 300 ms.
+const TIMER_SLACK: u64 = 2 * SECOND;
+
+/// Off until the models have been validated on healthy nodes.
+const REPORTS_ALARMS: bool = false;
+
+/// A topic id and a partition index.
+type PartitionId = (Uuid, i32);
+
+/// The models of all nodes.
+#[derive(Debug, Default)]
+pub struct ClusterChecker {
+    processes: BTreeMap<MachineId, Process>,
+    proposals: isr::Proposals,
+    /// The highest quorum epoch that any node has reached.
+    quorum_epoch: i32,
+    coverage: Coverage,
+}
+
+/// The models of one incarnation of a node.
+#[derive(Debug, Default)]
+struct Process {
+    incarnation: u64,
+    disk_was_full: bool,
+    traffic: Traffic,
+    controller: controller::ControllerModel,
+    elections: elections::VoterModel,
+    heartbeats: heartbeats::HeartbeatModel,
+    isr: isr::IsrModel,
+    leftovers: leftovers::Leftovers,
+}
+
+/// The node that a model is checking.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    now: u64,
+    id: i32,
+    node: &'a Node,
+    machine: &'a Machine,
+    machines: &'a [Machine],
+    /// Whether a disk operation of this incarnation has run out of space.
+    disk_was_full: bool,
+}
+
+/// A violated rule.
+#[derive(Debug)]
+struct Alarm {
+    invariant: Invariant,
+    /// As `topic-index`.
+    partition: Option<String>,
+    message: String,
+}
+
+type Checked = Result<(), Alarm>;
+
+/// Returns an [`Alarm`] unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $invariant:ident, $($message:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::check::cluster::Alarm {
+                invariant: $crate::check::Invariant::$invariant,
+                partition: None,
+                message: format!($($message)+),
+            });
+        }
+    };
+}
+use ensure;
+
+impl ClusterChecker {
+    /// The APIs and error codes of all responses so far.
+    pub fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
+    /// The node on machine `at` is about to receive `input`.
+    pub fn before_step(&mut self, at: MachineId, machines: &[Machine], input: &Input, now: u64) {
+        let Some(cx) = Context::new(at, machines, now) else {
+            return;
+        };
+        let process = self.processes.entry(at).or_default();
+        if process.incarnation != cx.machine.life {
+            *process = Process {
+                incarnation: cx.machine.life,
+                ..Process::default()
+            };
+        }
+        process.disk_was_full |= matches!(
+            input,
+            Input::Disk {
+                result: Err(DiskError::Full),
+                ..
+            }
+        );
+        if let Input::Closed { conn, .. } = input {
+            process.heartbeats.connection_closed(*conn);
+        }
+        match process
+            .traffic
+            .receive(input, now)
+            .filter(|_| machines.len() > 1)
+        {
+            Some(Packet::Request(call)) => {
+                process.controller.admin_request_received(&call);
+                // A probe that poses as another node must have no effect, so it justifies none.
+                if !api_probe::owns(call.conn) {
+                    process.controller.broker_request_received(cx, &call);
+                    process.elections.request_received(cx, &call);
+                    process.isr.request_received(cx, &call);
+                }
+            }
+            Some(Packet::Response(reply)) => {
+                process.elections.response_received(cx, &reply);
+                process.heartbeats.response_received(cx, &reply);
+            }
+            None => {}
+        }
+    }
+
+    /// The node on machine `at` has made a step. Its `effects` have not been carried out yet.
+    pub fn after_step(
+        &mut self,
+        at: MachineId,
+        machines: &[Machine],
+        effects: &[Effect],
+        judge: &mut Judge,
+    ) {
+        if let Some(cx) = Context::new(at, machines, judge.now)
+            && let Err(alarm) = self.check_step(at, cx, effects)
+        {
+            alarm.report(judge);
+        }
+    }
+
+    /// Runs the checks that read the disks.
+    pub fn audit(&mut self, machines: &[Machine], judge: &mut Judge) {
+        for (at, process) in &mut self.processes {
+            if let Some(cx) = Context::new(*at, machines, judge.now)
+                && !process.disk_was_full
+                && let Err(alarm) = process.leftovers.audit(cx)
+            {
+                alarm.report(judge);
+            }
+        }
+    }
+
+    fn check_step(&mut self, at: MachineId, cx: Context<'_>, effects: &[Effect]) -> Checked {
+        let process = self.processes.entry(at).or_default();
+        let cx = Context {
+            disk_was_full: process.disk_was_full,
+            ..cx
+        };
+        let has_peers = cx.machines.len() > 1;
+        if has_peers {
+            process.isr.stepped(cx, &mut self.proposals)?;
+            process.controller.stepped(cx, &self.proposals)?;
+            process.elections.stepped(cx, &mut self.quorum_epoch)?;
+        }
+        for effect in effects {
+            match process.traffic.send(effect, cx.now) {
+                Some(Packet::Request(call)) => process.heartbeats.request_sent(cx, &call)?,
+                Some(Packet::Response(reply)) => {
+                    self.coverage
+                        .record(reply.call.api, reply.call.version, &reply.frame);
+                    process.controller.admin_response_sent(&reply);
+                    if has_peers && !api_probe::owns(reply.call.conn) {
+                        process.controller.broker_response_sent(cx, &reply)?;
+                        process.elections.response_sent(cx, &reply)?;
+                        process.isr.response_sent(cx, &reply)?;
+                    }
+                }
+                None => {}
+            }
+        }
+        process.heartbeats.stepped(cx, &process.traffic)
+    }
+}
+
+impl<'a> Context<'a> {
+    fn new(at: MachineId, machines: &'a [Machine], now: u64) -> Option<Context<'a>> {
+        let machine = machines.get(at)?;
+        Some(Context {
+            now,
+            id: i32::try_from(at + 1).ok()?,
+            node: machine.node()?,
+            machine,
+            machines,
+            disk_was_full: false,
+        })
+    }
+
+    /// A property in milliseconds, as nanoseconds.
+    fn duration(&self, property: &str) -> u64 {
+        self.machine.property(property).unsigned_abs() * MILLISECOND
+    }
+
+    /// Whether `timeout` may have passed since `start` on the node's clock, which drifts by less than 0.1%.
+    fn may_have_elapsed(&self, start: u64, timeout: u64) -> bool {
+        self.now >= start + timeout - timeout / 1000
+    }
+
+    /// Whether the node has had time to act on a timer that was due at `deadline`.
+    fn is_overdue(&self, deadline: u64) -> bool {
+        self.now
+            > deadline
+                .max(self.machine.paused_until)
+                .saturating_add(TIMER_SLACK)
+    }
+
+    fn ms_since(&self, start: u64) -> u64 {
+        (self.now - start) / MILLISECOND
+    }
+
+    /// Whether the node has a local reason to give up its roles: it is stopping, or its disk has failed or filled up.
+    fn may_step_down(&self) -> bool {
+        self.machine.stopping || self.machine.hurt || self.disk_was_full
+    }
+}
+
+impl Alarm {
+    fn in_partition(self, topic: &str, index: i32) -> Alarm {
+        Alarm {
+            partition: Some(format!("{topic}-{index}")),
+            ..self
+        }
+    }
+
+    fn report(self, judge: &mut Judge) {
+        let (about, message) = match self.partition {
+            Some(name) => (
+                judge.about_dir(&name, None),
+                format!("{name}: {}", self.message),
+            ),
+            None => (About::Node, self.message),
+        };
+        if REPORTS_ALARMS {
+            judge.violate_of(about, self.invariant, message);
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The racks of a cluster's brokers, and how its controller rebalances leaders.
+
+use std::collections::BTreeMap;
+
+use crate::choice::{Choices, Subsystem};
+use crate::hash::subject;
+
+/// The properties of each node: `common`, and those that this module draws.
+pub fn node_properties(
+    choices: &mut Choices,
+    common: &BTreeMap<String, String>,
+    nodes: usize,
+) -> Vec<BTreeMap<String, String>> {
+    let mut all = vec![common.clone(); nodes];
+    if nodes == 1 {
+        return all;
+    }
+    let racks = choices.pick(&[0, 2, 2, 3], Subsystem::Workload, subject("racks"));
+    // The default interval of five minutes outlasts a run.
+    let rebalances = choices.pick(
+        &[None, Some(false)],
+        Subsystem::Workload,
+        subject("rebalance"),
+    );
+    for (index, properties) in all.iter_mut().enumerate() {
+        if racks > 0 {
+            properties.insert("broker.rack".to_owned(), format!("rack-{}", index % racks));
+        }
+        if let Some(enabled) = rebalances {
+            properties.insert(
+                "auto.leader.rebalance.enable".to_owned(),
+                enabled.to_string(),
+            );
+            properties.insert(
+                "leader.imbalance.check.interval.seconds".to_owned(),
+                "7".to_owned(),
+            );
+        }
+    }
+    all
+}
