@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use trialog_core::config::Config;
 use trialog_core::ids::DirId;
-use trialog_core::io::{Boot, Halt, ListenerBoot, LogDirBoot};
+use trialog_core::io::{Boot, Halt, ListenerBoot};
 use trialog_core::node::Node;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Stop, Witness, World};
@@ -151,10 +151,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         boot_id: machine::boot_id(),
         log_dirs: roots
             .iter()
-            .map(|(dir, path)| LogDirBoot {
-                dir: *dir,
-                path: path.display().to_string(),
-            })
+            .map(|(dir, path)| trialog_net::disk::fingerprint::describe(*dir, path))
             .collect(),
         listeners: bound.clone(),
     };

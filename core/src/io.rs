@@ -98,6 +98,10 @@ pub struct LogDirBoot {
     pub dir: DirId,
     /// Its path, for messages only.
     pub path: String,
+    /// Survives reboots and renames, but changes when the directory's files are copied. 0 if unknown.
+    pub fingerprint: u64,
+    /// The file system shows that files of the node were replaced by copies.
+    pub copied: bool,
 }
 
 /// One bound listener.

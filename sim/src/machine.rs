@@ -98,6 +98,8 @@ pub struct Machine {
     pub pace: Pace,
     /// Its disk.
     pub disk: Disk,
+    /// The fingerprint of its log directories, which changes when they are restored from a file copy.
+    pub fingerprint: u64,
     /// Its clocks.
     pub clock: Clock,
     /// Counts the lives of the process: what belongs to an earlier one is void.
@@ -257,6 +259,7 @@ impl Machine {
             disk: formatted(&config, seat.place, 0, &[]),
             features: &[],
             clock: Clock::new(hardware.skew_ms, hardware.drift_ppm),
+            fingerprint: 1,
             life: 0,
             paused_until: 0,
             slow_until: 0,
@@ -386,6 +389,8 @@ impl Machine {
             .map(|(nth, dir)| LogDirBoot {
                 dir,
                 path: path(nth),
+                fingerprint: self.fingerprint,
+                copied: false,
             })
             .collect();
         let mut boot_id = [0; 16];

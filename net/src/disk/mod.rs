@@ -9,6 +9,7 @@ use trialog_core::io::{DiskDone, DiskError, DiskOp, Token};
 
 mod descriptors;
 pub mod files;
+pub mod fingerprint;
 mod lane;
 pub mod memory;
 #[cfg(test)]

@@ -408,7 +408,7 @@ macro_rules! enums {
 structures! {
     Origin { version, payloads, properties, seed, boot }
     Boot { boot_id, log_dirs, listeners }
-    LogDirBoot { dir, path }
+    LogDirBoot { dir, path, fingerprint, copied }
     ListenerBoot { name, host, port }
     Token { room, slot, generation }
     ValidBatch { header, body, log_append_time, marker }

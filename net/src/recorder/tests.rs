@@ -230,6 +230,8 @@ fn boot() -> Boot {
         log_dirs: vec![LogDirBoot {
             dir: DirId(0),
             path: "/data".into(),
+            fingerprint: 0,
+            copied: false,
         }],
         listeners: vec![ListenerBoot {
             name: "PLAINTEXT".into(),

@@ -42,6 +42,8 @@ pub fn boot(config: &Config) -> Boot {
             .map(|(dir, path, _)| LogDirBoot {
                 dir: *dir,
                 path: (*path).to_owned(),
+                fingerprint: 0,
+                copied: false,
             })
             .collect(),
         listeners: vec![ListenerBoot {

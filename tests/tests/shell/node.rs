@@ -60,6 +60,8 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
         log_dirs: vec![LogDirBoot {
             dir: DirId(0),
             path: "/data".into(),
+            fingerprint: 0,
+            copied: false,
         }],
         listeners: bound,
     };

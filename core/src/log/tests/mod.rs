@@ -559,6 +559,8 @@ fn world_with_two_directories(seed: u64) -> (World, DirId) {
     boot.log_dirs.push(LogDirBoot {
         dir: other,
         path: "/other".to_owned(),
+        fingerprint: 0,
+        copied: false,
     });
     world.store = LogStore::new(config, &boot);
     (world, other)

@@ -44,6 +44,8 @@ pub(super) fn boot() -> Boot {
         log_dirs: vec![LogDirBoot {
             dir: ROOT,
             path: "/data".to_owned(),
+            fingerprint: 0,
+            copied: false,
         }],
         listeners: Vec::new(),
     }

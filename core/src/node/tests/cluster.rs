@@ -147,6 +147,8 @@ impl Cluster {
             log_dirs: vec![LogDirBoot {
                 dir: ROOT,
                 path: "/data".to_owned(),
+                fingerprint: 0,
+                copied: false,
             }],
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],
         };

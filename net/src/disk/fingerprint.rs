@@ -1,0 +1,75 @@
+//! Evidence that a log directory is a copy. Tools such as cp, tar and rsync can preserve contents and modification times, but not inode
+//! numbers or birth times. A block-level snapshot preserves all of them.
+
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use trialog_core::ids::DirId;
+use trialog_core::io::LogDirBoot;
+
+/// Describes the log directory at `path` to a node that is about to start.
+#[must_use]
+pub fn describe(dir: DirId, path: &Path) -> LogDirBoot {
+    let properties = fs::metadata(path.join("meta.properties"));
+    LogDirBoot {
+        dir,
+        path: path.display().to_string(),
+        fingerprint: properties.map_or(0, |file| fingerprint(&file)),
+        copied: has_copied_frontier(path),
+    }
+}
+
+/// Leaves out the device number and the change time: a reboot can change the first, and `chown` changes the second.
+fn fingerprint(file: &Metadata) -> u64 {
+    let created = file.created().unwrap_or(UNIX_EPOCH);
+    let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    (created.as_secs() << 30 | u64::from(created.subsec_nanos())) ^ file.ino().reverse_bits()
+}
+
+/// rsync skips `meta.properties`, which never changes, but replaces the frontier file, which changes with every sync.
+fn has_copied_frontier(path: &Path) -> bool {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| {
+            entry
+                .file_name()
+                .as_encoded_bytes()
+                .starts_with(b"trialog-frontier-")
+        })
+        .filter_map(|entry| entry.metadata().ok())
+        .filter_map(|file| file.created().ok().zip(file.modified().ok()))
+        .any(|(created, modified)| created > modified)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_changes_the_fingerprint_and_a_rename_does_not() -> std::io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let [original, copy, renamed] = ["a", "b", "c"].map(|name| home.path().join(name));
+        for path in [&original, &copy] {
+            fs::create_dir(path)?;
+            fs::write(path.join("meta.properties"), "version=1")?;
+        }
+        let before = describe(DirId(0), &original).fingerprint;
+        fs::rename(&original, &renamed)?;
+        assert_eq!(describe(DirId(0), &renamed).fingerprint, before);
+        assert_ne!(describe(DirId(0), &copy).fingerprint, before);
+        Ok(())
+    }
+
+    #[test]
+    fn a_frontier_modified_before_its_creation_is_a_copy() -> std::io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let frontier = fs::File::create(home.path().join("trialog-frontier-1"))?;
+        assert!(!has_copied_frontier(home.path()));
+        frontier.set_modified(UNIX_EPOCH)?;
+        let has_birth_times = frontier.metadata()?.created().is_ok();
+        assert_eq!(has_copied_frontier(home.path()), has_birth_times);
+        Ok(())
+    }
+}
