@@ -77,11 +77,13 @@ pub enum Fault {
     DeathInTruncation,
     /// A bit of a log start offset or of a time index turns over, and the file still looks sound.
     RotOfNumber,
+    /// A broker restarts 20 to 70 ms away from the others, and must rejoin its ISRs under load.
+    DistantRestart,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 31] = [
+    pub const ALL: [Fault; 32] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -113,6 +115,7 @@ impl Fault {
         Fault::RotOfNode,
         Fault::RotOfNumber,
         Fault::DeathInTruncation,
+        Fault::DistantRestart,
     ];
 
     /// Its name in reports.
@@ -147,6 +150,7 @@ impl Fault {
             Fault::LateExpansion => "late-expansion",
             Fault::TwoElections => "two-elections",
             Fault::LaterBatch => "later-batch",
+            Fault::DistantRestart => "distant-restart",
             Fault::RotOfNode => "rot-of-node",
             Fault::RotOfNumber => "rot-of-number",
             Fault::DeathInTruncation => "death-in-truncation",
@@ -167,6 +171,7 @@ impl Fault {
                 | Fault::DisksReplaced
                 | Fault::LateExpansion
                 | Fault::TwoElections
+                | Fault::DistantRestart
                 | Fault::LaterBatch
                 | Fault::DeathInTruncation
         )
@@ -193,6 +198,7 @@ impl Fault {
             Fault::RotBeside | Fault::RotOfNumber => (12, 10),
             Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
             Fault::LinkClog => (60, 8),
+            Fault::DistantRestart => (30, 15),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
             Fault::Isolation => (50, 12),
@@ -359,6 +365,7 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         }
         Fault::SlowDisk | Fault::SlowWork => (200 * MILLISECOND, 4 * SECOND),
         Fault::DiskError | Fault::LatentErrorOfNode | Fault::RotOfNode => (SECOND, 4 * SECOND),
+        Fault::DistantRestart => (6 * SECOND, 12 * SECOND),
         Fault::DiskFull => (300 * MILLISECOND, 4 * SECOND),
         Fault::Reset
         | Fault::ClientVanishes

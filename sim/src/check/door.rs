@@ -42,6 +42,10 @@ pub struct Sight<'a> {
     pub newest: &'a Image,
     /// The machine of the node.
     pub machine: MachineId,
+    /// All machines.
+    pub machines: &'a [crate::machine::Machine],
+    /// No fault of this node's own process or disk has delayed it since this time.
+    pub local_calm_since: u64,
     /// Nothing has held the node up since.
     pub calm_since: u64,
     /// What it can do at once takes no longer than this, in nanoseconds.
@@ -236,6 +240,18 @@ impl Judge {
             .then_some(Log { topic, index })
     }
 
+    /// The node of a machine receives a request from another node.
+    pub fn peer_request_comes(&mut self, _: MachineId, _: ConnId, _: &Bytes) {}
+
+    /// The network has dropped a connection between two nodes without notifying them.
+    pub fn connection_dropped_silently(&mut self) {}
+
+    /// True if a request on `conn` waits for a response that must be checked.
+    #[must_use]
+    pub fn awaits_response(&self, conn: ConnId) -> bool {
+        self.door.waiting.contains_key(&conn)
+    }
+
     /// The node of a machine is given a request.
     pub fn request_comes(
         &mut self,
@@ -421,7 +437,8 @@ impl Judge {
     }
 
     /// Compares what admins were told with the node's image of the metadata.
-    pub fn audit_topics(&mut self, image: &Image) {
+    pub fn audit_topics(&mut self, sight: &Sight<'_>) {
+        let image = sight.image;
         let waiting = self.door.waiting.values().flatten();
         let changing = waiting
             .flat_map(Waiting::changes)

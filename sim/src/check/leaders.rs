@@ -63,7 +63,7 @@ impl Judge {
     }
 
     /// May a replica lead next that was away when records were deleted? It still has them, as with Kafka.
-    pub(super) fn may_restore(&self, tp: Tp) -> bool {
+    pub(crate) fn may_restore(&self, tp: Tp) -> bool {
         self.leaders.eligible.contains(&tp)
     }
 

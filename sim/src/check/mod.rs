@@ -297,7 +297,7 @@ impl Judge {
     pub fn acked(&mut self, ids: &[RecordId], tp: Tp, base: Option<i64>, acks: i16) {
         self.operations += 1;
         let acks = if self.rules(tp.topic).loose { 1 } else { acks };
-        // The next leader need not have what only one node has written.
+        // The next leader may lack an acks=1 write. `check_leader_ack` covers it within its leader epoch.
         if self.is_gone(tp.topic) || (acks != -1 && self.is_copied(tp)) {
             return self.gave_up(ids);
         }
@@ -384,9 +384,6 @@ impl Judge {
 
     /// Somebody was told that the records below `offset` are deleted.
     pub fn records_deleted(&mut self, tp: Tp, offset: i64) {
-        if self.may_restore(tp) {
-            return;
-        }
         let partition = self.partitions.entry(tp).or_default();
         partition.deleted_end = partition.deleted_end.max(offset);
     }

@@ -667,7 +667,7 @@ impl Admin {
                             );
                         }
                         // A deposed leader deletes only from its own log, as in Kafka.
-                        if cx.judge.leads(*tp, self.session.node()) {
+                        if cx.judge.leads(*tp, self.session.node()) && !cx.judge.may_restore(*tp) {
                             cx.judge.records_deleted(*tp, told.low_watermark);
                         }
                         self.done(cx);

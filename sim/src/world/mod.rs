@@ -8,6 +8,7 @@ mod api_probes;
 mod clients;
 mod coordinators;
 mod decay;
+mod distant;
 mod ending;
 mod failover;
 mod handover;
@@ -602,7 +603,8 @@ impl World {
         }
         // The node of a follower may not have heard yet of what another one has answered.
         if self.machines.len() == 1 || node.image().offset >= self.newest {
-            self.judge.audit_topics(node.image());
+            self.judge
+                .audit_topics(&node::sight(&self.machines, machine, node));
         }
         self.audit_due(machine);
     }

@@ -54,6 +54,7 @@ impl World {
                         self.fencing
                             .request_comes((machine, node), *conn, frame, &mut self.judge);
                     }
+                    self.judge.peer_request_comes(machine, *conn, frame);
                     let api = self.quorum.request_comes(*conn, frame, &mut self.judge);
                     if api == Some(ApiKey::Envelope) {
                         self.leave_worst_majority(machine);
@@ -211,7 +212,11 @@ impl World {
                         let sight = sight(&self.machines, machine, node);
                         self.judge.answer_leaves(conn, &parts, &sight);
                     }
-                    (Talk::AnswersNode, _) => {
+                    (Talk::AnswersNode, node) => {
+                        if let Some(node) = node.filter(|_| self.judge.awaits_response(conn)) {
+                            let sight = sight(&self.machines, machine, node);
+                            self.judge.answer_leaves(conn, &parts, &sight);
+                        }
                         self.quorum
                             .answer_leaves(machine, conn, &parts, &mut self.judge);
                         let of = (machine, &self.machines[machine].disk);
@@ -398,6 +403,11 @@ pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) 
         image: node.image(),
         newest: newest(machines).unwrap_or(node.image()),
         machine: of,
+        machines,
+        local_calm_since: match machines[of].serves() || alone {
+            true => delayed_locally_until(&machines[of]),
+            false => u64::MAX / 2,
+        },
         calm_since,
         prompt: 30 * MILLISECOND + 100 * (disk + work + piece),
         patience: if alone { 2 * SECOND } else { ELECTIONS } + 100 * (disk + sync + work + piece),
@@ -407,6 +417,11 @@ pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) 
 
 /// Until when something of a machine may have held up its node, and whoever waits for that one.
 fn held_up_until(machine: &Machine) -> u64 {
+    delayed_locally_until(machine).max(machine.cut_off_until)
+}
+
+/// Until when faults of a machine's process or disk may have delayed its node.
+fn delayed_locally_until(machine: &Machine) -> u64 {
     let pace = machine.pace;
     // What failed on the disk may hang until somebody starts the node again.
     let failed = if machine.hurt { u64::MAX / 2 } else { 0 };
@@ -424,7 +439,6 @@ fn held_up_until(machine: &Machine) -> u64 {
         failed,
         machine.paused_until,
         machine.ready_at,
-        machine.cut_off_until,
         slow_until,
         starved_until,
     ];

@@ -138,6 +138,7 @@ impl World {
             }
             Fault::LinkClog => self.clog_link(machine, lasting),
             Fault::SlowLink => self.slow_link(machine, lasting),
+            Fault::DistantRestart => self.restart_far_away(machine, lasting),
             Fault::LinkReset => self.reset_link(),
             Fault::Isolation => self.isolate(machine, lasting),
             Fault::PowerCuts => self.cut_powers(machine),

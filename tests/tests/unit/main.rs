@@ -10,6 +10,7 @@ mod hostile;
 mod many_partitions;
 mod readme;
 mod record;
+mod replica_waits;
 mod sim_disk;
 mod sim_scenarios;
 mod sim_seeds;

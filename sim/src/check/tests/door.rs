@@ -189,6 +189,8 @@ fn sight<'a>(disk: &'a Disk, image: &'a Image) -> Sight<'a> {
         image,
         newest: image,
         machine: 0,
+        machines: &[],
+        local_calm_since: 0,
         calm_since: 0,
         prompt: 30 * MILLISECOND,
         patience: 2 * SECOND,
@@ -323,13 +325,13 @@ fn configured(name: &'static str, value: &'static str) -> Node {
 #[test]
 fn the_image_is_what_admins_were_told() {
     let mut node = configured("retention.ms", "1000");
-    node.judge.audit_topics(&node.image);
+    node.judge.audit_topics(&sight(&node.disk, &node.image));
     assert_eq!(node.judge.violation(), None);
     let mut other = node.judge.clone();
-    other.audit_topics(&Image::default());
+    other.audit_topics(&sight(&node.disk, &Image::default()));
     assert_eq!(broken(&other), Some(Invariant::Replay), "it has no topic");
     node.image.configs.clear();
-    node.judge.audit_topics(&node.image);
+    node.judge.audit_topics(&sight(&node.disk, &node.image));
     assert_eq!(broken(&node.judge), Some(Invariant::Replay));
 }
 
