@@ -5,6 +5,7 @@
 use super::{Api, Asked, Rooms, Waiting};
 use crate::ids::{NodeId, RequestId};
 use crate::io::Cx;
+use crate::mutant::Mutant;
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse, ErrorCode,
@@ -64,7 +65,24 @@ impl Api {
         asked: Asked,
         request: &BrokerHeartbeatRequest,
     ) {
+        let is_lagging = request.current_metadata_offset < request.broker_epoch;
+        let is_routine = rooms.image.is_unfenced(request.broker_id)
+            && rooms.controller.broker_epoch(NodeId(request.broker_id)) == request.broker_epoch
+            && !request.want_shut_down;
         let response = match rooms.controller.is_active() {
+            true if is_routine && cx.mutants.has(Mutant::IgnoreHeartbeats) => {
+                BrokerHeartbeatResponse {
+                    is_fenced: false,
+                    ..Default::default()
+                }
+            }
+            true if is_lagging && cx.mutants.has(Mutant::UnfenceLaggingBroker) => {
+                let caught_up = BrokerHeartbeatRequest {
+                    current_metadata_offset: request.broker_epoch,
+                    ..request.clone()
+                };
+                rooms.controller.heartbeat(&caught_up, cx.now.mono)
+            }
             true => rooms.controller.heartbeat(request, cx.now.mono),
             false => BrokerHeartbeatResponse {
                 error_code: ErrorCode::NOT_CONTROLLER,

@@ -80,6 +80,12 @@ impl Controller {
         let isr = new_isr(asked).map(|member| member.broker_id).collect();
         let change = self.with_isr(topic, partition, isr, asked.leader_recovery_state);
         if let Some(mut change) = change {
+            if !partition.adding_replicas.is_empty()
+                && change.adding_replicas.is_none()
+                && mutants.has(Mutant::CompleteReassignmentEarly)
+            {
+                change.adding_replicas = Some(Vec::new());
+            }
             (change.topic_id, change.partition_id) = (topic, index);
             records.extend(self.write(vec![change.into()]));
         }
@@ -113,7 +119,7 @@ impl Controller {
         if leader_epoch.is_gt() || partition_epoch.is_gt() {
             return Err(ErrorCode::NOT_CONTROLLER);
         }
-        if leader_epoch.is_lt() {
+        if leader_epoch.is_lt() && !mutants.has(Mutant::AlterInStaleLeaderEpoch) {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
         if sender != partition.leader {

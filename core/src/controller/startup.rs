@@ -207,10 +207,17 @@ impl Controller {
                     });
                     (records, last.map(|last| Job::StepDown(leaving, Some(last))))
                 }
-                Job::RegisterBroker(broker) => {
+                Job::RegisterBroker(mut broker) => {
+                    broker
+                        .rack
+                        .take_if(|_| mutants.has(Mutant::ForgetBrokerRack));
                     (vec![self.broker_registration(&broker, next)], None)
                 }
-                Job::Unfence(broker) => (self.unfencing(broker), None),
+                Job::Unfence(broker) => {
+                    self.jobs
+                        .pop_front_if(|_| mutants.has(Mutant::SkipElectionAfterUnfence));
+                    (self.unfencing(broker), None)
+                }
                 Job::Fence(brokers) => (self.fencing(&brokers), None),
                 Job::ShutDown(broker) => (self.shutting_down(broker), None),
                 Job::Balance(from) => {
@@ -218,7 +225,10 @@ impl Controller {
                         let preferred = || self.elected(topic, partition, Election::Preferred);
                         let is_due =
                             partition.leader != NodeId::NONE && !has_preferred_leader(partition);
-                        is_due.then(preferred).flatten()
+                        is_due
+                            .then(preferred)
+                            .flatten()
+                            .filter(|_| !mutants.has(Mutant::SkipAutoRebalance))
                     });
                     (records, last.map(|last| Job::Balance(Some(last))))
                 }

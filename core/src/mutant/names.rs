@@ -129,6 +129,16 @@ define! {
     AlterOlderState,
     ElectOutsideIsr,
     KeepElrAtNewMinimum,
+    IgnoreHeartbeats,
+    UnfenceLaggingBroker,
+    SkipElectionAfterUnfence,
+    SkipAutoRebalance,
+    AlterInStaleLeaderEpoch,
+    CompleteReassignmentEarly,
+    ForgetBrokerRack,
+    ShrinkIsrEarly,
+    KeepLaggingFollower,
+    AppendBelowMinIsr,
 
     // quorum
     NameSnapshotTooFar,
@@ -149,6 +159,9 @@ define! {
     KeepDivergingTail,
     PassOverSnapshot,
     VoteBeforeSaved,
+    SkipPreVote,
+    GrantPreVoteDespiteLeader,
+    ResignDespiteFetches,
 
     // replication
     CopyBeforeSync,

@@ -4,6 +4,7 @@ use super::{Acks, Partitions};
 use crate::ids::LogId;
 use crate::io::Cx;
 use crate::log::{Append, AppendError, Appended, LogStore, Origin};
+use crate::mutant::Mutant;
 use crate::wire::ErrorCode;
 use crate::work::ValidBatch;
 
@@ -37,7 +38,10 @@ pub fn append<E>(
     let partition = partitions.of(log);
     let partition = partition.ok_or(Refusal::Unusable(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
     partition.usable(None).map_err(Refusal::Unusable)?;
-    if acks == Acks::All && !partition.has_enough_replicas() {
+    if acks == Acks::All
+        && !partition.has_enough_replicas()
+        && !cx.mutants.has(Mutant::AppendBelowMinIsr)
+    {
         if let Ok(batch) = &batch {
             store.refuse(log, &batch.header);
         }

@@ -451,6 +451,8 @@ impl Partition {
             return None;
         }
         let least = self.high_watermark.max(self.epoch_start);
+        let lag = mutants.instead(Mutant::ShrinkIsrEarly, lag, || lag / 4);
+        let lag = mutants.instead(Mutant::KeepLaggingFollower, lag, || Duration::MAX);
         let look = Look {
             leader: self.node,
             replicas: &self.assignment.replicas,

@@ -104,7 +104,8 @@ impl Quorum {
         if cx.now.mono.since(following.heard_at) >= self.config.fetch_timeout {
             if !self.is_observer() {
                 cx.out.mark(Mark::LeaderLost);
-                return self.stand(cx, store, true);
+                let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
+                return self.stand(cx, store, pre_vote);
             }
             self.seek_leader(cx, store);
         }

@@ -9,6 +9,7 @@ use super::{MetadataLog, Quorum, Role, SnapshotId};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::{Cx, Room};
 use crate::log::{Read, ReadId, ReadOutcome};
+use crate::mutant::Mutant;
 use crate::wire::describe_quorum_response::{Node, PartitionData as Described, ReplicaState};
 use crate::wire::fetch_response::{
     EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId as TheirSnapshotId,
@@ -152,6 +153,9 @@ impl Quorum {
             None if replica.0 < 0 => return,
             None => leading.observers.entry(replica).or_default(),
         };
+        if known.end == end && cx.mutants.has(Mutant::ResignDespiteFetches) {
+            return;
+        }
         (known.end, known.asked_at, known.asked_at_ms) = (end, now.mono, now.wall.0);
         if end >= next {
             known.caught_up_at_ms = now.wall.0;

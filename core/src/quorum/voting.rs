@@ -381,7 +381,9 @@ impl Quorum {
             Role::Leader(_) => false,
             Role::Follower(following) => {
                 let silent = cx.now.mono.since(following.heard_at);
-                pre && (!following.answers || silent >= self.config.fetch_timeout)
+                pre && (!following.answers
+                    || silent >= self.config.fetch_timeout
+                    || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
             }
             Role::Unattached { .. } | Role::Candidate(_) => {
                 let voted = self.state.voted;

@@ -49,4 +49,34 @@ bank! {
     /// Replicas stay eligible to lead when `min.insync.replicas` changes. (KIP-966.) With a lower one the leader goes on alone, and they are
     /// elected without what it has acknowledged.
     KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
+
+    /// The controller accepts the heartbeats of an unfenced broker without renewing its session, and fences it again and again.
+    IgnoreHeartbeats: on 3 [BrokerSession],
+
+    /// The controller unfences a broker that has not replayed its own registration. (KIP-631.)
+    UnfenceLaggingBroker: on 3 [BrokerSession, Protocol],
+
+    /// The controller unfences a broker and leaves the partitions leaderless that only this broker can lead.
+    SkipElectionAfterUnfence: on 3 [Election],
+
+    /// The automatic leader rebalance elects nobody, so leaders pile up on the brokers that restarted first.
+    SkipAutoRebalance: on 3 [Election],
+
+    /// The controller accepts an AlterPartition from an earlier leader epoch. (KIP-497.)
+    AlterInStaleLeaderEpoch: on 3 [Protocol],
+
+    /// An ISR change ends a reassignment although a new replica is not in sync. (KIP-455.)
+    CompleteReassignmentEarly: on 3 [Assignment],
+
+    /// The controller registers brokers without their racks, so all replicas of a partition can land in one rack. (KIP-36.)
+    ForgetBrokerRack: on 3 [Assignment],
+
+    /// A leader has a follower removed from the ISR after a quarter of `replica.lag.time.max.ms`.
+    ShrinkIsrEarly: on 3 [Isr],
+
+    /// A leader never has a lagging follower removed from the ISR. Writes stall until that broker is fenced.
+    KeepLaggingFollower: on 3 [Isr, Progress],
+
+    /// A leader appends with acks=all although the ISR is below `min.insync.replicas`.
+    AppendBelowMinIsr: on 3 [Isr],
 }

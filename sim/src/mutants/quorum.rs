@@ -68,4 +68,13 @@ bank! {
 
     /// A controller sends its vote before `quorum-state` is synced. (TigerBeetle 8df8ffe7a.) After a power cut it can vote again in that epoch.
     VoteBeforeSaved: on 3 [Unsynced],
+
+    /// A follower that loses its leader starts a new epoch without a pre-vote, and deposes a healthy leader. (KIP-996.)
+    SkipPreVote: on 3 [Election],
+
+    /// A follower grants pre-votes while its fetches succeed, so one voter with a bad link forces elections. (KIP-996.)
+    GrantPreVoteDespiteLeader: on 3 [Election],
+
+    /// The quorum leader does not count fetches that bring no progress, and resigns whenever the metadata log is idle.
+    ResignDespiteFetches: on 3 [Election],
 }
