@@ -137,6 +137,27 @@ pub(super) fn decode(mut file: Bytes) -> Option<File> {
     })
 }
 
+/// A copy of a frontier file that proves the same offsets, for a recording. The CRC of a small batch would reveal its content, so these
+/// are zeroed, and so is everything after the last valid record.
+#[must_use]
+pub fn without_batch_checksums(content: &Bytes) -> Bytes {
+    let mut copy = Vec::with_capacity(content.len());
+    if let Some(mut file) = decode(content.clone()) {
+        copy.extend_from_slice(&content[..HEADER_LEN]);
+        while decode_record(&mut file.records, file.entry).is_some() {
+            let start = copy.len();
+            copy.extend_from_slice(&content[start..content.len() - file.records.len()]);
+            let (head, body) = copy[start..].split_at_mut(RECORD_HEAD);
+            for entry in body[RECORD_BODY..].chunks_exact_mut(file.entry) {
+                entry[ENTRY_OF_VERSION_1 - 4..ENTRY_OF_VERSION_1].fill(0);
+            }
+            head[4..].copy_from_slice(&crc32c(body).to_be_bytes());
+        }
+    }
+    copy.resize(content.len(), 0);
+    copy.into()
+}
+
 fn decode_record(file: &mut Bytes, entry: usize) -> Option<Record> {
     if file.len() < RECORD_HEAD {
         return None;

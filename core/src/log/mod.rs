@@ -73,6 +73,7 @@ mod truncation;
 mod tests;
 
 pub use config::{LogConfig, Sizes, StoreConfig};
+pub use frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use incarnations::Missing;
 pub use notice::{
     Append, AppendError, Appended, FoundTimestamp, LogView, Lookup, LookupOutcome, NewLog, Notice,

@@ -1,10 +1,9 @@
-//! The compact form of what is recorded: numbers of variable length, and bytes whose blanked parts are only counted.
+//! The compact form of what is recorded: numbers of variable length, and bytes whose runs of zeros are only counted.
 //!
 //! Knows how each type of the boundary is written, and nothing of files. A type that gains a field does not compile
 //! here until it is written too.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId};
@@ -20,7 +19,7 @@ use trialog_core::work::{
 };
 
 use super::Origin;
-use super::outline::Digest;
+use super::digest::Digest;
 
 /// The recording ends here: it was cut off, or what follows is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +36,6 @@ const BLANK_MAX: u64 = 1 << 31;
 #[derive(Default)]
 pub struct Writer {
     bytes: Vec<u8>,
-    blank: Vec<Range<usize>>,
 }
 
 impl Writer {
@@ -64,9 +62,19 @@ impl Writer {
         chunk
     }
 
-    /// These ranges of the next [`Bytes`] are blanked out; in order, apart from each other.
-    pub fn blank(&mut self, ranges: Vec<Range<usize>>) {
-        self.blank = ranges;
+    /// Inserts each item at its offset in the chunk so far. The offsets ascend.
+    pub(super) fn insert(&mut self, items: &[(usize, impl Item)]) {
+        let Some(&(first, _)) = items.first() else {
+            return;
+        };
+        let tail = self.bytes.split_off(first);
+        let mut copied = 0;
+        for (offset, item) in items {
+            self.bytes.extend_from_slice(&tail[copied..offset - first]);
+            copied = offset - first;
+            item.put(self);
+        }
+        self.bytes.extend_from_slice(&tail[copied..]);
     }
 
     /// A number, in groups of seven bits.
@@ -279,21 +287,25 @@ impl Item for BTreeMap<String, String> {
     }
 }
 
-/// Pairs of kept bytes and of a count of blanks, until the length is reached.
+/// The length, then pairs of literal bytes and a count of zeros. A count of 0 ends the value.
 impl Item for Bytes {
     fn put(&self, to: &mut Writer) {
-        let blank = std::mem::take(&mut to.blank);
+        const ZEROS: [u8; 16] = [0; 16];
         to.number(self.len() as u64);
-        let mut at = 0;
-        for range in blank
-            .iter()
-            .cloned()
-            .chain(std::iter::once(self.len()..self.len()))
-        {
-            to.raw(&self[at..range.start]);
-            to.number(range.len() as u64);
-            at = range.end;
+        let mut rest = &self[..];
+        loop {
+            let (blocks, _) = rest.as_chunks();
+            let Some(first) = blocks.iter().position(|block| *block == ZEROS) else {
+                break;
+            };
+            let run = blocks[first..].iter().take_while(|block| **block == ZEROS);
+            let (literal, zeros) = (first * ZEROS.len(), run.count() * ZEROS.len());
+            to.raw(&rest[..literal]);
+            to.number(zeros as u64);
+            rest = &rest[literal + zeros..];
         }
+        to.raw(rest);
+        to.number(0);
     }
     fn take(from: &mut Reader<'_>) -> Result<Bytes, Torn> {
         let len = from.number()?;
@@ -318,38 +330,6 @@ impl Item for Bytes {
                 };
             }
         }
-    }
-}
-
-/// The number behind the name has a bit for a directory, and one for a time behind the length. Earlier releases recorded no times.
-impl Item for Entry {
-    fn put(&self, to: &mut Writer) {
-        let Entry {
-            name,
-            dir,
-            len,
-            modified,
-        } = self;
-        name.put(to);
-        to.number(u64::from(*dir) | u64::from(modified.is_some()) << 1);
-        len.put(to);
-        if let Some(modified) = modified {
-            modified.put(to);
-        }
-    }
-    fn take(from: &mut Reader<'_>) -> Result<Entry, Torn> {
-        let (name, bits, len) = (Name::take(from)?, from.number()?, from.number()?);
-        let modified = match bits >> 1 {
-            0 => None,
-            1 => Some(WallMs::take(from)?),
-            _ => return Err(Torn),
-        };
-        Ok(Entry {
-            name,
-            dir: bits & 1 == 1,
-            len,
-            modified,
-        })
     }
 }
 
@@ -392,6 +372,7 @@ macro_rules! enums {
                     })*
                 }
             }
+            #[deny(unreachable_patterns)]
             fn take(from: &mut Reader<'_>) -> Result<Self, Torn> {
                 match from.number()? {
                     $($number => {
@@ -411,6 +392,7 @@ structures! {
     LogDirBoot { dir, path, fingerprint, copied }
     ListenerBoot { name, host, port }
     Token { room, slot, generation }
+    Entry { name, dir, len, modified }
     ValidBatch { header, body, log_append_time, marker }
     EndMarker { commit, coordinator_epoch }
     RecordsFault { kind, message, records }

@@ -1,21 +1,22 @@
-//! Records a node's life, so that it can be lived again: configuration, seed, `Boot`, every input with its moment, and
-//! the outline of what each step asked for.
+//! Records one run of a node for replay: configuration, seed, `Boot`, every input with its time, and the outlines of each step's effects.
 //!
-//! Clients' records are blanked out (their length stays) unless they are to be kept; the core decides on nothing in
-//! them, so a replay asks for the same. A recording survives a killed process up to its last whole chunk, and a
-//! panic up to the step that panicked.
+//! Record contents and secrets are redacted, and only the owner may read the file. A recording survives a killed process up to its last
+//! complete chunk, and a panic up to the step that panicked.
 
 pub mod codec;
+mod digest;
+mod fragments;
 pub mod outline;
-pub mod redact;
+mod redact;
 pub mod replay;
 mod steps;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Write};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,12 +26,19 @@ use trialog_core::time::{Instant, Now};
 
 use crate::driver::Witness;
 use codec::{Item, Writer};
+use fragments::Fragments;
 use outline::Outline;
 use redact::Redactor;
 use steps::Moment;
 
 /// The first bytes of a recording, with the version of its format.
-pub const MAGIC: &[u8; 8] = b"TRIALOG1";
+pub const MAGIC: &[u8; 8] = b"TRIALOG2";
+/// The format of releases before 0.3.0.
+const MAGIC_V1: &[u8; 8] = b"TRIALOG1";
+/// What the owner of a recording in format 1 must know.
+const V1_WARNING: &str = "Recordings made before release 0.3.0 hold passwords in clear text, and those of a cluster node also hold the keys, values and headers of replicated records. Do not share them; delete them, or restrict them with `chmod 600`";
+/// A chunk waits for the rest of a fragmented file until it has this size or this age.
+const HELD_CHUNK_LIMITS: (usize, Duration) = (256 << 20, Duration::from_secs(60));
 /// A chunk is written when it is so large,
 const CHUNK_BYTES: usize = 256 * 1024;
 /// or so old.
@@ -45,7 +53,7 @@ pub struct Origin {
     pub version: String,
     /// Are clients' records in it?
     pub payloads: bool,
-    /// The properties, as they were given.
+    /// The properties, as they were given. The recording omits the values of secret ones.
     pub properties: BTreeMap<String, String>,
     /// Of every random choice.
     pub seed: [u8; 32],
@@ -53,7 +61,7 @@ pub struct Origin {
     pub boot: Boot,
 }
 
-/// Writes one life of a node to a file.
+/// Writes one run of a node to a file.
 pub struct Recorder {
     pages: Arc<Mutex<Pages>>,
     path: PathBuf,
@@ -66,6 +74,7 @@ struct Pages {
     file: File,
     path: PathBuf,
     chunk: Writer,
+    fragments: Fragments,
     since: Option<Instant>,
     /// A recording that cannot be written ends; the node goes on.
     ended: bool,
@@ -81,17 +90,27 @@ impl Recorder {
     /// # Errors
     /// If the directory or the file cannot be made.
     pub fn create(dir: &Path, origin: &Origin) -> io::Result<Recorder> {
-        std::fs::create_dir_all(dir)?;
-        let nth = recordings(dir)?.len() + 1;
-        let (mut file, path) = fresh_file(dir, nth)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let existing = recordings(dir)?;
+        if let Some(old) = existing.iter().find(|path| is_format_1(path)) {
+            tracing::warn!("{} is from an older release. {V1_WARNING}.", old.display());
+        }
+        let (mut file, path) = fresh_file(dir, existing.len() + 1)?;
         file.write_all(MAGIC)?;
         let mut pages = Pages {
             file,
             path: path.clone(),
             chunk: Writer::default(),
+            fragments: Fragments::default(),
             since: None,
             ended: false,
         };
+        let mut origin = origin.clone();
+        for (name, value) in &mut origin.properties {
+            if redact::is_secret(name) {
+                "[hidden]".clone_into(value);
+            }
+        }
         origin.put(&mut pages.chunk);
         pages.flush();
         Ok(Recorder {
@@ -138,13 +157,14 @@ impl Pages {
 
     fn flush(&mut self) {
         self.since = None;
+        self.fragments.release(&mut self.chunk);
         if self.ended || self.chunk.is_empty() {
             return;
         }
         if let Err(error) = self.file.write_all(&self.chunk.take_chunk()) {
             self.ended = true;
             tracing::error!(
-                "The recording {} ends here: {error}. The node goes on.",
+                "Cannot write the recording {}: {error}. The node keeps running without it. Fix the disk and restart the node to record again.",
                 self.path.display()
             );
         }
@@ -153,37 +173,44 @@ impl Pages {
 
 impl Witness for Recorder {
     fn input(&mut self, now: Now, input: &Input) {
-        let blank = self.redactor.input(input);
-        let mut pages = Pages::of(&self.pages);
+        let pages = &mut *Pages::of(&self.pages);
         if pages.ended {
             return;
         }
         pages.since.get_or_insert(now.mono);
+        let (input, fragment) = self.redactor.input(input);
         self.moment.put(now, &mut pages.chunk);
-        pages.chunk.blank(blank);
-        input.put(&mut pages.chunk);
+        match fragment {
+            Some(fragment) => pages.fragments.add(input, fragment, &mut pages.chunk),
+            None => input.put(&mut pages.chunk),
+        }
     }
 
     fn effects(&mut self, now: Now, effects: &[Effect]) {
-        let outlines: Vec<Outline> = effects
-            .iter()
-            .map(|effect| Outline::of(effect, &mut self.redactor))
-            .collect();
         let mut pages = Pages::of(&self.pages);
         if pages.ended {
             return;
         }
+        let outlines: Vec<Outline> = effects
+            .iter()
+            .map(|effect| Outline::of(effect, &mut self.redactor))
+            .collect();
         outlines.put(&mut pages.chunk);
-        let old = pages
-            .since
-            .is_some_and(|since| now.mono - since >= CHUNK_AGE);
-        if old || pages.chunk.len() >= CHUNK_BYTES {
+        let (bytes_max, age_max) = match pages.fragments.is_holding() {
+            true => HELD_CHUNK_LIMITS,
+            false => (CHUNK_BYTES, CHUNK_AGE),
+        };
+        let is_old = pages.since.is_some_and(|since| now.mono - since >= age_max);
+        if is_old || pages.chunk.len() >= bytes_max {
             pages.flush();
         }
     }
 
     fn idle(&mut self) {
-        Pages::of(&self.pages).flush();
+        let mut pages = Pages::of(&self.pages);
+        if !pages.fragments.is_holding() {
+            pages.flush();
+        }
     }
 
     fn end(&mut self) {
@@ -207,10 +234,21 @@ pub fn recordings(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+fn is_format_1(path: &Path) -> bool {
+    let mut magic = [0; MAGIC_V1.len()];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
+    read.is_ok() && magic == *MAGIC_V1
+}
+
 fn fresh_file(dir: &Path, mut nth: usize) -> io::Result<(File, PathBuf)> {
     loop {
         let path = dir.join(format!("{nth:06}.{EXTENSION}"));
-        match File::options().write(true).create_new(true).open(&path) {
+        match File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+        {
             Ok(file) => return Ok((file, path)),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => nth += 1,
             Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! Lives a recording again, and compares what every step asks for.
+//! Replays a recording, and compares the effects of every step with the recorded ones.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -9,11 +9,12 @@ use trialog_core::time::Now;
 
 use crate::driver::Machine;
 
-use super::codec::{CHUNK_HEADER, CHUNK_MAX, Item, Reader};
-use super::outline::{Digest, Outline};
+use super::codec::{CHUNK_HEADER, CHUNK_MAX, Item, Reader, Writer};
+use super::digest::Digest;
+use super::outline::Outline;
 use super::redact::Redactor;
 use super::steps::Moment;
-use super::{MAGIC, Origin};
+use super::{MAGIC, MAGIC_V1, Origin, V1_WARNING};
 
 /// What a recording came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub struct Replayed {
     pub torn: bool,
     /// The release that recorded.
     pub version: String,
-    /// A digest over every outline: equal for equal lives.
+    /// A digest over every outline: equal for equal runs.
     pub hash: u64,
 }
 
@@ -39,6 +40,11 @@ pub enum ReplayError {
     Io(io::Error),
     /// The file is no recording, or of another format.
     Foreign,
+    /// The recording has format 1, whose effect digests only the release that wrote it computes.
+    Format1 {
+        /// That release.
+        version: String,
+    },
     /// The configuration in it is refused by this release.
     Config(ConfigErrors),
     /// A chunk is whole but not what was written: the file was damaged, which no killed process does.
@@ -77,18 +83,22 @@ pub struct Difference {
 impl fmt::Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReplayError::Io(error) => write!(f, "the recording cannot be read: {error}"),
+            ReplayError::Io(error) => write!(f, "cannot read the recording: {error}. Check the file and its disk"),
             ReplayError::Foreign => f.write_str(
-                "this is no recording of this release's format: `trialog start --record DIR` makes one",
+                "this file is not a recording, or a newer release wrote it. Create one with `trialog start CONFIG --record DIR`",
+            ),
+            ReplayError::Format1 { version } => write!(
+                f,
+                "recorded by release {version} in format 1, and this is release {RELEASE}: replay it with that release, {version}. {V1_WARNING}"
             ),
             ReplayError::Config(errors) => write!(
                 f,
-                "the configuration in the recording is refused by this release:\n{errors}"
+                "this release rejects the recorded configuration. Replay it with the release that recorded it:\n{errors}"
             ),
             ReplayError::Damaged { at, steps } => write!(
                 f,
-                "the recording is damaged at byte {at}: the {steps} steps before it replay as recorded, the rest cannot be read. \
-                 Take another copy of the file"
+                "the recording is corrupt at byte {at}: the {steps} steps before it replay as recorded, the rest cannot be read. \
+                 Copy the file from the node again"
             ),
             ReplayError::Differs(difference) => difference.fmt(f),
         }
@@ -106,11 +116,11 @@ impl fmt::Display for Difference {
             .count();
         let (recorded, now) = (self.recorded.get(at), self.outlines.get(at));
         let show = |outline: Option<&Outline>| {
-            outline.map_or_else(|| "nothing more".to_owned(), Outline::to_string)
+            outline.map_or_else(|| "no further effect".to_owned(), Outline::to_string)
         };
         writeln!(
             f,
-            "step {} at {} ns differs in its effect {at}, of {} recorded and {} now",
+            "the replay differs from the recording in step {} (at {} ns), effect {at}; effects recorded: {}, replayed: {}",
             self.step,
             self.now.mono.0,
             self.recorded.len(),
@@ -118,7 +128,7 @@ impl fmt::Display for Difference {
         )?;
         writeln!(f, "  input    {}", brief(&self.input))?;
         writeln!(f, "  recorded {}", show(recorded))?;
-        writeln!(f, "  now      {}", show(now))?;
+        writeln!(f, "  replayed {}", show(now))?;
         if let Some(effect) = self.effects.get(at) {
             writeln!(f, "  in full  {}", brief(effect))?;
         }
@@ -126,7 +136,7 @@ impl fmt::Display for Difference {
         if self.version != RELEASE {
             write!(
                 f,
-                ", which may decide otherwise than this one, {RELEASE}: replay it with that release"
+                ", which may behave differently from this one, {RELEASE}: replay it with that release"
             )?;
         }
         Ok(())
@@ -143,7 +153,7 @@ fn brief(value: &impl fmt::Debug) -> String {
     }
 }
 
-/// Lives `recording` again, in a machine that `make` makes as the recorded one was made.
+/// Replays `recording` in a machine that `make` makes as the recorded one was made.
 ///
 /// # Errors
 /// If it cannot be read to its end, or a step asks for something else.
@@ -155,7 +165,7 @@ pub fn replay<M: Machine>(
     recording
         .read_exact(&mut magic)
         .map_err(|_| ReplayError::Foreign)?;
-    if magic != *MAGIC {
+    if magic != *MAGIC && magic != *MAGIC_V1 {
         return Err(ReplayError::Foreign);
     }
     let mut replayed = Replayed {
@@ -167,10 +177,14 @@ pub fn replay<M: Machine>(
         hash: 0,
     };
     let first = next_chunk(&mut recording, &mut replayed)?.ok_or(ReplayError::Foreign)?;
+    if magic == *MAGIC_V1 {
+        let version = String::take(&mut Reader::new(&first)).map_err(|_| ReplayError::Foreign)?;
+        return Err(ReplayError::Format1 { version });
+    }
     let origin = Origin::take(&mut Reader::new(&first)).map_err(|_| ReplayError::Foreign)?;
     replayed.version.clone_from(&origin.version);
     let redactor = Redactor::new(origin.payloads);
-    let mut life = Life {
+    let mut run = Run {
         machine: make(origin).map_err(ReplayError::Config)?,
         out: Effects::default(),
         redactor,
@@ -180,15 +194,15 @@ pub fn replay<M: Machine>(
     while let Some(chunk) = next_chunk(&mut recording, &mut replayed)? {
         let mut reader = Reader::new(&chunk);
         while !reader.is_empty() {
-            life.step(&mut reader, &mut replayed)?;
+            run.step(&mut reader, &mut replayed)?;
         }
     }
-    replayed.hash = life.digest.finish();
+    replayed.hash = run.digest.finish();
     Ok(replayed)
 }
 
 /// The machine, and what is known on the way.
-struct Life<M> {
+struct Run<M> {
     machine: M,
     out: Effects,
     redactor: Redactor,
@@ -196,7 +210,7 @@ struct Life<M> {
     digest: Digest,
 }
 
-impl<M: Machine> Life<M> {
+impl<M: Machine> Run<M> {
     fn step(&mut self, from: &mut Reader<'_>, replayed: &mut Replayed) -> Result<(), ReplayError> {
         // A chunk whose digest holds is what the recorder wrote: what does not read is another format.
         let foreign = |_| ReplayError::Foreign;
@@ -227,9 +241,9 @@ impl<M: Machine> Life<M> {
                 version: replayed.version.clone(),
             })));
         }
-        for outline in &outlines {
-            outline.digest(&mut self.digest);
-        }
+        let mut encoded = Writer::default();
+        outlines.put(&mut encoded);
+        self.digest.bytes(&encoded.take_chunk());
         replayed.steps += 1;
         replayed.effects += outlines.len() as u64;
         Ok(())
@@ -268,9 +282,7 @@ fn next_chunk(
         replayed.torn = true;
         return Ok(None);
     }
-    let mut found = Digest::default();
-    found.bytes(&chunk);
-    if found.finish() != u64::from_le_bytes(digest) {
+    if Digest::of(&chunk) != u64::from_le_bytes(digest) {
         return Err(damaged);
     }
     replayed.bytes += head + u64::from(len);

@@ -348,7 +348,7 @@ fn the_first_difference_is_shown_with_both_effects() {
         rest.split(' ').next().and_then(|at| at.parse::<u64>().ok())
     };
     let size = at(line("recorded Write")).expect("a place");
-    assert_eq!(at(line("now")), Some(size + 1));
+    assert_eq!(at(line("replayed")), Some(size + 1));
     assert!(line("in full").contains("Write"));
     assert!(line("recorded by").ends_with("replay it with that release"));
 }
@@ -588,31 +588,30 @@ fn every_input_is_read_as_it_was_written_and_no_part_of_it_is_taken_for_the_whol
 }
 
 #[test]
-fn blanked_bytes_come_back_as_zeros_of_the_same_length() {
-    let mut writer = Writer::default();
-    let bytes = Bytes::from_static(b"0123456789");
-    writer.blank(vec![0..2, 5..10]);
-    bytes.put(&mut writer);
-    // Of one value only.
-    bytes.put(&mut writer);
-    let chunk = writer.take_chunk();
-    let mut reader = codec::Reader::new(&chunk[codec::CHUNK_HEADER..]);
-    assert_eq!(
-        Bytes::take(&mut reader),
-        Ok(Bytes::from_static(b"\x00\x00234\x00\x00\x00\x00\x00"))
-    );
-    assert_eq!(Bytes::take(&mut reader), Ok(bytes));
+fn runs_of_zeros_take_no_space_and_come_back() {
+    for (before, zeros, after) in [(0, 10_000, 0), (5, 10_000, 70), (64, 64, 0), (1, 3, 1)] {
+        let bytes = Bytes::from([vec![7; before], vec![0; zeros], vec![9; after]].concat());
+        let mut writer = Writer::default();
+        bytes.put(&mut writer);
+        assert!(writer.len() < 200);
+        let chunk = writer.take_chunk();
+        let mut reader = codec::Reader::new(&chunk[codec::CHUNK_HEADER..]);
+        assert_eq!(Bytes::take(&mut reader), Ok(bytes));
+        assert!(reader.is_empty());
+    }
 }
 
 #[test]
-fn a_listing_that_an_earlier_release_recorded_is_read() {
-    let recorded = [2, 1, b'a', 0, 7, 1, b'b', 1, 0];
-    let entry = |text, dir, len| Entry {
-        name: Name::new(text).expect("a name"),
-        dir,
-        len,
-        modified: None,
-    };
-    let read = Vec::take(&mut codec::Reader::new(&recorded));
-    assert_eq!(read, Ok(vec![entry("a", false, 7), entry("b", true, 0)]));
+fn a_recording_in_format_1_names_its_release_and_warns() {
+    let (_dir, path, mut bytes) = recorded(false, 1);
+    assert!(!super::is_format_1(&path));
+    bytes[7] = b'1';
+    let error = again(&bytes, None).expect_err("format 1").to_string();
+    assert!(
+        error.contains("replay it with that release, 0.0.1"),
+        "{error}"
+    );
+    assert!(error.contains("clear text"), "{error}");
+    std::fs::write(&path, bytes).expect("written");
+    assert!(super::is_format_1(&path));
 }

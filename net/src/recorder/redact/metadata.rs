@@ -1,0 +1,114 @@
+//! Redacts the metadata log and its snapshots. The core decodes these itself, so everything but the secrets stays, with new checksums.
+
+use bytes::Bytes;
+use trialog_core::config::table::{self, Kind};
+use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
+use trialog_core::wire::{MetadataRecord, Str};
+
+use super::mask::{CRC, Mask};
+
+/// Dynamic broker properties that are in no table, and whose values the node validates.
+const RATES: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// True for passwords and, as in DescribeConfigs, for unknown properties.
+pub(in crate::recorder) fn is_secret(property: &str) -> bool {
+    let is_public = |name: &str| {
+        let tables = [
+            &table::BROKER,
+            &table::TOPIC,
+            &table::GROUP,
+            &table::CLIENT_METRICS,
+        ];
+        tables.iter().any(|rows| {
+            table::position(rows, name).is_some_and(|index| rows[index].kind != Kind::Password)
+        })
+    };
+    let Some(prefixed) = property.strip_prefix("listener.name.") else {
+        return !is_public(property) && !RATES.contains(&property);
+    };
+    // The listener's name comes first, and a SASL mechanism may follow it.
+    let mut dots = prefixed.match_indices('.').take(2);
+    !dots.any(|(dot, _)| is_public(&prefixed[dot + 1..]))
+}
+
+pub(super) fn erase_if_secret(mask: &mut Mask<'_>, property: &str, value: Option<&Str>) {
+    if let Some(value) = value.filter(|_| is_secret(property)) {
+        mask.erase(value.as_bytes());
+    }
+}
+
+/// A redacted copy of a block of batches.
+pub(super) fn redact(block: &Bytes) -> Bytes {
+    let mut mask = Mask::new(block);
+    redact_within(&mut mask, block);
+    mask.finish()
+}
+
+/// A valid batch stays valid. A corrupt or incomplete one stays so, and loses its records.
+pub(super) fn redact_within(mask: &mut Mask<'_>, block: &Bytes) {
+    let mut end = 0;
+    for batch in batch::batches(block).map_while(Result::ok) {
+        end += batch.bytes.len();
+        let is_valid = batch.crc_holds();
+        if !is_valid || erase_secrets(mask, &batch).is_none() {
+            mask.erase(&batch.records());
+        }
+        let redacted = mask.edit(&batch.bytes);
+        let crc = batch::checksum(redacted) ^ u32::from(!is_valid);
+        redacted[CRC].copy_from_slice(&crc.to_be_bytes());
+    }
+    // The length and the magic byte decide which error the rest causes.
+    for (index, byte) in mask.edit(&block[end..]).iter_mut().enumerate() {
+        if !(8..LOG_OVERHEAD).contains(&index) && index != PREFIX_LEN {
+            *byte = 0;
+        }
+    }
+}
+
+/// `None` if the records cannot be decoded.
+fn erase_secrets(mask: &mut Mask<'_>, batch: &BatchView) -> Option<()> {
+    if batch.header.is_control() {
+        return Some(());
+    }
+    if batch.header.compression() != Some(Compression::None) {
+        return None;
+    }
+    let mut records = batch.records();
+    while !records.is_empty() {
+        let mut record = take_sized(&mut records)?;
+        // Attributes, timestamp delta, offset delta, key.
+        for _ in 0..3 {
+            take_varint(&mut record)?;
+        }
+        take_sized(&mut record)?;
+        let (record, _) = MetadataRecord::decode_value(take_sized(&mut record)?).ok()?;
+        match record {
+            MetadataRecord::Config(config) => {
+                erase_if_secret(mask, &config.name, config.value.as_ref());
+            }
+            MetadataRecord::UserScramCredential(credential) => {
+                mask.erase(&credential.salt);
+                mask.erase(&credential.stored_key);
+                mask.erase(&credential.server_key);
+            }
+            _ => {}
+        }
+    }
+    Some(())
+}
+
+fn take_varint(bytes: &mut Bytes) -> Option<i64> {
+    let (value, len) = varlong(bytes)?;
+    *bytes = bytes.slice(len..);
+    Some(value)
+}
+
+/// A length-prefixed field; empty if it is null.
+fn take_sized(bytes: &mut Bytes) -> Option<Bytes> {
+    let len = usize::try_from(take_varint(bytes)?).unwrap_or(0);
+    (len <= bytes.len()).then(|| bytes.split_to(len))
+}

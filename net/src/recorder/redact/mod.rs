@@ -1,0 +1,163 @@
+//! Removes record contents and secrets from what a recording stores.
+//!
+//! A redacted input has the length of the original and makes the node take the same decisions. That is possible because the core learns
+//! about client records only from job results, and never acts on a secret. Batch checksums are removed too: the CRC of a short value
+//! reveals it. Redaction is idempotent, so the effects of a replay have the same digests as the recorded ones.
+
+mod files;
+mod frames;
+mod mask;
+mod metadata;
+mod requests;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
+use trialog_core::io::{DiskDone, DiskOp, Input, Parts, Room, Token};
+use trialog_core::log::frontier_without_batch_checksums;
+use trialog_core::wire::batch::BatchHeader;
+use trialog_core::work::Facts;
+
+use files::Files;
+use frames::Connections;
+use mask::zeros;
+pub(super) use metadata::is_secret;
+
+/// Tracks what each file and connection carries.
+#[derive(Default)]
+pub(super) struct Redactor {
+    /// `--record-payloads`: client records stay. Secrets never do.
+    keep_payloads: bool,
+    files: Files,
+    connections: Connections,
+}
+
+/// Part of a file that can only be redacted as a whole, because its checksums span the parts.
+pub(super) struct Fragment {
+    pub(super) source: Source,
+    /// The offset of `content` in the file.
+    pub(super) position: u64,
+    pub(super) file_len: u64,
+    /// Not redacted.
+    pub(super) content: Bytes,
+    /// Where `content` belongs in the bytes of the redacted input, which has zeros there.
+    pub(super) range: Range<usize>,
+}
+
+/// The file of a [`Fragment`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Snapshot(FileId),
+    /// The metadata snapshot that the node fetches from the quorum leader.
+    FetchedSnapshot,
+    Frontier(FileId),
+}
+
+impl Source {
+    pub(super) fn redact(self, file: &Bytes) -> Bytes {
+        match self {
+            Source::Snapshot(_) | Source::FetchedSnapshot => metadata::redact(file),
+            Source::Frontier(_) => frontier_without_batch_checksums(file),
+        }
+    }
+}
+
+impl Redactor {
+    pub(super) fn new(keep_payloads: bool) -> Redactor {
+        Redactor {
+            keep_payloads,
+            ..Redactor::default()
+        }
+    }
+
+    /// The input as it may be stored. Must see every input, in order.
+    pub(super) fn input(&mut self, input: &Input) -> (Input, Option<Fragment>) {
+        let (mut input, mut fragment) = (input.clone(), None);
+        match &mut input {
+            Input::Connected { token, conn } => self.connections.connected(*conn, token.room),
+            Input::Frame { conn, frame } => {
+                (*frame, fragment) = self.connections.received(*conn, frame, self.keep_payloads);
+            }
+            Input::Closed { conn, reason: _ } => self.connections.closed(*conn),
+            Input::Disk { token, result } => {
+                let operation = self.files.complete(*token, result.is_ok());
+                let Ok(done) = result else {
+                    return (input, None);
+                };
+                match done {
+                    DiskDone::Read(bytes) => {
+                        (*bytes, fragment) = operation.redact_read(bytes, self.keep_payloads);
+                    }
+                    DiskDone::Opened { len, .. } => self.files.opened(operation, *len),
+                    DiskDone::Done
+                    | DiskDone::Written
+                    | DiskDone::Synced
+                    | DiskDone::Listed { .. } => {}
+                }
+            }
+            Input::Worked { token, facts } => self.job_result(*token, facts),
+            Input::Start
+            | Input::Opened { .. }
+            | Input::ConnectFailed { .. }
+            | Input::Sent { .. }
+            | Input::Wakeup
+            | Input::Shutdown => {}
+        }
+        (input, fragment)
+    }
+
+    /// Must see every disk operation, in order.
+    pub(super) fn submitted(&mut self, token: Token, op: &DiskOp) {
+        self.files.submitted(token, op);
+    }
+
+    /// The bytes of an outgoing frame that its digest may cover. Must see every frame, in order.
+    pub(super) fn sent(&mut self, conn: ConnId, frame: &Parts) -> Bytes {
+        self.connections.sent(conn, frame, self.keep_payloads)
+    }
+
+    /// The bytes of a write that its digest may cover.
+    pub(super) fn written(&self, file: FileId, data: &Parts) -> Bytes {
+        self.files.written(file, data, self.keep_payloads)
+    }
+
+    fn job_result(&self, token: Token, facts: &mut Facts) {
+        match facts {
+            Facts::Validated(Ok(batch)) => {
+                batch.header.crc = 0;
+                if !self.keep_payloads {
+                    batch.body = zeros(batch.body.len());
+                }
+            }
+            Facts::Scanned(scanned) => {
+                for batch in &mut scanned.batches {
+                    batch.header.crc = 0;
+                    // After a corrupt index entry or length, this "header" is the middle of a record.
+                    if !batch.crc_holds && token.room == Room::Log {
+                        (batch.header, batch.marker) = (EMPTY_HEADER, None);
+                    }
+                }
+            }
+            // Only `__consumer_offsets` is unpacked, and the group coordinator needs its records.
+            Facts::Unpacked(_) | Facts::Validated(Err(_)) | Facts::Found(_) => {}
+        }
+    }
+}
+
+const EMPTY_HEADER: BatchHeader = BatchHeader {
+    base_offset: Offset(0),
+    length: 0,
+    leader_epoch: LeaderEpoch(0),
+    crc: 0,
+    attributes: 0,
+    last_offset_delta: 0,
+    base_timestamp: 0,
+    max_timestamp: 0,
+    producer_id: ProducerId::NONE,
+    producer_epoch: 0,
+    base_sequence: 0,
+    count: 0,
+};
