@@ -238,7 +238,7 @@ impl Handle {
     }
 
     /// Its path within the log directory, if it still has one.
-    fn path(&self) -> Option<PathBuf> {
+    pub(super) fn path(&self) -> Option<PathBuf> {
         match &self.parent {
             Some(parent) => Some(parent.path()?.join(lock(&self.name).as_ref()?.as_str())),
             None => Some(PathBuf::new()),

@@ -24,7 +24,7 @@ use trialog_core::time::WallMs;
 
 use super::descriptors::{Cache, DIRECTORY, FILE, FILE_MODE, Handle, NEW};
 use super::lane::{Lane, Shared};
-use super::{Completion, Disk};
+use super::{Completion, Disk, symlinks};
 
 /// Contiguous writes are joined up to this many bytes, and what is not larger is written on the loop: about 100 us of copying.
 const INLINE_WRITE_BYTES: usize = 1024 * 1024;
@@ -58,10 +58,13 @@ impl fmt::Display for OpenError {
             ),
             OpenError::Locked(path) => write!(
                 f,
-                "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that one first",
+                "the log directory {} is in use by another broker (it holds the lock on {0}/.lock). Stop that broker, or change `log.dirs`",
                 path.display()
             ),
-            OpenError::Threads(cause) => write!(f, "cannot start the disk's threads: {cause}"),
+            OpenError::Threads(cause) => write!(
+                f,
+                "cannot start the disk I/O threads: {cause}. Raise the thread limit (`ulimit -u`)"
+            ),
         }
     }
 }
@@ -491,20 +494,22 @@ fn carry_out(token: Token, what: What) -> Result<Outcome, Errno> {
             });
             Ok(Outcome::Dir(token, id, opened?))
         }
-        What::OpenDir(parent, name, id) => {
-            Ok(Outcome::Dir(token, id, parent.open(name, DIRECTORY)?))
-        }
+        What::OpenDir(parent, name, id) => Ok(Outcome::Dir(
+            token,
+            id,
+            symlinks::open(&parent, &name, DIRECTORY)?,
+        )),
         What::RemoveDir(parent, name) => {
-            parent.unlink(&name, AtFlags::REMOVEDIR)?;
+            symlinks::remove_dir(&parent, &name)?;
             done(DiskDone::Done)
         }
-        What::List(dir, after, limit) => done(list(&*dir.descriptor()?, after.as_ref(), limit)?),
+        What::List(dir, after, limit) => done(list(&dir, after.as_ref(), limit)?),
         What::Create(dir, name, id) => {
             let file = dir.open(name, FILE | NEW)?;
             Ok(Outcome::File(token, id, file, u64::MAX))
         }
         What::Open(dir, name, id) => {
-            let file = dir.open(name, FILE)?;
+            let file = symlinks::open(&dir, &name, FILE)?;
             let len = rustix::fs::fstat(file.descriptor()?)?.st_size;
             let len = u64::try_from(len).map_err(|_| Errno::IO)?;
             Ok(Outcome::File(token, id, file, len))
@@ -565,7 +570,8 @@ fn lock(dir: &OwnedFd, path: &Path) -> Result<OwnedFd, OpenError> {
 }
 
 /// One page of a directory, in byte order of the names.
-fn list(dir: &OwnedFd, after: Option<&Name>, limit: u32) -> Result<DiskDone, Errno> {
+fn list(handle: &Arc<Handle>, after: Option<&Name>, limit: u32) -> Result<DiskDone, Errno> {
+    let dir = &*handle.descriptor()?;
     let mut names = Vec::new();
     for entry in rustix::fs::Dir::read_from(dir)? {
         let entry = entry?;
@@ -582,8 +588,17 @@ fn list(dir: &OwnedFd, after: Option<&Name>, limit: u32) -> Result<DiskDone, Err
     names.truncate(limit as usize);
     let mut entries = Vec::with_capacity(names.len());
     for name in names {
-        let stat = match rustix::fs::statat(dir, name.as_str(), AtFlags::SYMLINK_NOFOLLOW) {
+        let stat = match rustix::fs::statat(dir, name.as_str(), AtFlags::empty()) {
             Ok(stat) => stat,
+            Err(cause) if symlinks::is_link(dir, &name) => {
+                entries.push(Entry {
+                    dir: symlinks::list_broken(handle, &name, cause)?,
+                    name,
+                    len: 0,
+                    modified: None,
+                });
+                continue;
+            }
             // Removed since: only someone else does that while the core lists.
             Err(Errno::NOENT) => continue,
             Err(errno) => return Err(errno),

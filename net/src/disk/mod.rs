@@ -12,6 +12,7 @@ pub mod files;
 pub mod fingerprint;
 mod lane;
 pub mod memory;
+mod symlinks;
 #[cfg(test)]
 mod tests;
 
