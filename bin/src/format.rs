@@ -18,25 +18,29 @@ use crate::properties::{Override, Properties};
 /// Makes a directory formatted.
 pub const META_PROPERTIES: &str = "meta.properties";
 
+/// Where an operator gets the cluster id.
+const CLUSTER_ID_HELP: &str = "All nodes need the same cluster id, from -t or the CLUSTER_ID environment variable. For a new cluster, generate it once with `trialog random-uuid`. For an existing one, take it from `trialog status` or from meta.properties of another node";
+
 /// What `trialog format` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Kafka's server.properties.
+    /// The node's configuration file, in the format of Kafka's server.properties.
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// The id of the cluster, the same on every node of it. Left out: that of the directories that are formatted, else a random one.
+    /// The cluster id, which must be the same on every node. `trialog random-uuid` generates one, and `trialog status` shows that of a
+    /// running cluster. Default: the id of this node's formatted log directories, else $CLUSTER_ID, else a random id.
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// The quorum is this node alone, and others may join it later.
+    /// Make this node the only voter of the metadata quorum, for a file without controller.quorum.voters.
     #[arg(short, long)]
     standalone: bool,
-    /// Leave directories as they are that are formatted already.
+    /// Skip log directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// A feature's level, as in metadata.version=25; may be repeated.
+    /// Set a feature level, such as metadata.version=25. Repeatable.
     #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
     features: Vec<(String, i16)>,
-    /// Set a property, above the file and the environment.
+    /// Override a property of the file or the environment. Repeatable.
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
 }
@@ -44,10 +48,10 @@ pub struct Args {
 fn feature(text: &str) -> Result<(String, i16), String> {
     let (name, level) = text
         .split_once('=')
-        .ok_or("expected name=level, as in metadata.version=25")?;
+        .ok_or("expected NAME=LEVEL, such as metadata.version=25")?;
     let level = level
         .parse()
-        .map_err(|_| format!("{level} is no level: expected a number"))?;
+        .map_err(|_| format!("the feature level must be a number, not `{level}`"))?;
     Ok((name.into(), level))
 }
 
@@ -63,14 +67,33 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .iter()
         .map(|(name, level)| (name.as_str(), *level))
         .collect();
+    let from_environment = std::env::var("CLUSTER_ID").ok().filter(|id| !id.is_empty());
+    let stored = stored_cluster_id(&config);
+    let requested = args.cluster_id.as_ref().or(from_environment.as_ref());
+    if let Some((requested, stored)) = requested.zip(stored.as_ref())
+        && requested != stored
+    {
+        exit::say(format_args!(
+            "warning: cluster id mismatch: this node is already formatted for cluster {stored}, not {requested}. To move it to {requested}, empty all its log directories, which deletes their data, and format again."
+        ));
+    }
+    let chosen = args.cluster_id.clone().or(stored).or(from_environment);
+    let cluster_id = chosen.clone().unwrap_or_else(random_id);
     for outcome in format(
         &config,
-        args.cluster_id.as_deref(),
+        Some(&cluster_id),
         args.standalone,
         args.ignore_formatted,
         &features,
     )? {
         exit::print(outcome)?;
+    }
+    if chosen.is_none() && has_other_nodes(&config) {
+        exit::say(format_args!(
+            "warning: no cluster id was given, so this node got a random one, but controller.quorum.voters names other nodes.\n\
+             If this is the first node of a new cluster, format the others with `-t {cluster_id}`. Otherwise empty the log directories that were just formatted, and format again with the cluster's id.\n\
+             {CLUSTER_ID_HELP}."
+        ));
     }
     Ok(())
 }
@@ -88,8 +111,31 @@ pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failur
     Ok(())
 }
 
+/// Tells the operator of an unformatted node how to format it.
+pub fn instructions(config: &Config, file: &Path, overrides: &[Override]) -> String {
+    let command = command(config, file, overrides);
+    match has_other_nodes(config) && stored_cluster_id(config).is_none() {
+        true => format!("run `{command} -t ID` first. {CLUSTER_ID_HELP}"),
+        false => format!("run `{command}` first"),
+    }
+}
+
+fn has_other_nodes(config: &Config) -> bool {
+    config
+        .voters()
+        .iter()
+        .any(|voter| voter.id != config.node_id())
+}
+
+fn stored_cluster_id(config: &Config) -> Option<String> {
+    config
+        .log_dirs()
+        .iter()
+        .find_map(|dir| cluster_of(Path::new(dir)))
+}
+
 /// The command that formats what `config` needs and is not formatted, for a node that is started from `file` with these overrides.
-pub fn command(config: &Config, file: &Path, overrides: &[Override]) -> String {
+fn command(config: &Config, file: &Path, overrides: &[Override]) -> String {
     let mut command = format!("trialog format -c {}", quoted(&file.display().to_string()));
     for flag in overrides {
         command += &format!(" -X {}", quoted(&flag.to_string()));
@@ -148,15 +194,14 @@ fn format(
         .find(|dir| is_formatted(dir) && !ignore_formatted)
     {
         return Err(Failure::failed(format_args!(
-            "the log directory {} is formatted already. Use --ignore-formatted to leave it as it is and format the others; to start afresh, remove it first.",
+            "the log directory {} is already formatted. Use --ignore-formatted to skip it and format the others. To discard its data, delete it first.",
             dir.display()
         )));
     }
     // A directory beside formatted ones belongs to their cluster.
-    let known = || dirs.iter().find_map(|dir| cluster_of(dir));
     let cluster_id = cluster_id
         .map(str::to_owned)
-        .or_else(known)
+        .or_else(|| stored_cluster_id(config))
         .unwrap_or_else(random_id);
     let directory_ids: Vec<Uuid> = dirs
         .iter()
@@ -177,12 +222,12 @@ fn format(
     for (dir, files) in dirs.into_iter().zip(files) {
         let shown = dir.display();
         if is_formatted(dir) {
-            outcomes.push(format!("{shown} is formatted already: left as it is."));
+            outcomes.push(format!("Skipped {shown}: it is already formatted."));
             continue;
         }
         write_all(dir, &files).map_err(|error| {
             Failure::failed(format_args!(
-                "cannot format {shown}: {error}. Check that this user may write there and that there is room, then run it again."
+                "cannot format {shown}: {error}. Check the permissions and the free disk space, then format again."
             ))
         })?;
         outcomes.push(format!("Formatted {shown} for cluster {cluster_id}."));

@@ -41,6 +41,8 @@ enum Command {
     Dev(dev::Args),
     /// Prepare the log directories of a node before its first start.
     Format(format::Args),
+    /// Print a new cluster id, for `trialog format -t`.
+    RandomUuid,
     /// Run a node from Kafka's server.properties.
     Start(start::Args),
     /// Show the health of a cluster, and how to fix each problem. Works with Apache Kafka, too.
@@ -61,6 +63,7 @@ fn main() -> ExitCode {
     let ended = match cli.command {
         Command::Dev(args) => dev::run(args),
         Command::Format(args) => format::run(&args),
+        Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Sim(command) => sim::run(command),

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
+use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::config::Config;
 use trialog_core::ids::DirId;
 use trialog_core::io::{Boot, Halt, ListenerBoot};
 use trialog_core::node::Node;
+use trialog_net::admission::ConnectionLimits;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Stop, Witness, World};
 use trialog_net::listen::{self, Listen};
@@ -30,11 +32,11 @@ static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
 /// Where to record.
 #[derive(clap::Args, Clone, Default)]
 pub struct Recording {
-    /// Record every input and a hash of the effects of every step, for `trialog sim replay DIR`.
-    /// Clients' records are blanked out.
+    /// Record the node's inputs in DIR, so that `trialog sim replay DIR` can reproduce this run.
+    /// Record keys, values, headers and passwords are left out.
     #[arg(long, value_name = "DIR")]
     record: Option<PathBuf>,
-    /// Keep clients' records in the recording.
+    /// Keep record keys, values and headers in the recording. Passwords are still left out.
     #[arg(long, requires = "record")]
     record_payloads: bool,
 }
@@ -87,7 +89,9 @@ pub fn log_to_stderr() {
         .log_internal_errors(false)
         .init();
     if let Some(fault) = fault {
-        tracing::warn!("TRIALOG_LOG is not used: {fault}. Write a level, as in TRIALOG_LOG=debug.");
+        tracing::warn!(
+            "Ignoring TRIALOG_LOG: {fault}. Set a log level, such as TRIALOG_LOG=debug."
+        );
     }
 }
 
@@ -98,7 +102,7 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
             page.write();
         }
         exit::say(
-            "a broken invariant, which is a bug: please report the lines above. The next start recovers the logs.",
+            "the node stopped on an internal error, which is a bug: please report the lines above. Restart the node to recover its logs.",
         );
     });
     for note in &serve.notes {
@@ -107,8 +111,15 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format_args!("cannot start the runtime: {error}.")))?;
-    runtime.block_on(node(serve))
+        .map_err(|error| {
+            Failure::failed(format_args!(
+                "cannot start the I/O runtime: {error}. Check `ulimit -n`."
+            ))
+        })?;
+    let result = runtime.block_on(node(serve));
+    // Dropping the runtime would wait for DNS lookups in flight.
+    runtime.shutdown_background();
+    result
 }
 
 async fn node(serve: Serve) -> Result<(), Failure> {
@@ -145,7 +156,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         .collect();
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
     if config.roles().broker {
-        tracing::info!("Clients are told to connect to {}.", told(&config, &bound));
+        tracing::info!("Advertised listeners: {}.", advertised(&config, &bound));
     }
     let boot = Boot {
         boot_id: machine::boot_id(),
@@ -164,7 +175,11 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         listeners,
         disk: Box::new(disk),
         stop: signals()?,
-        connections_max: descriptors.connections,
+        connection_limits: ConnectionLimits {
+            shared: descriptors.connections,
+            reserve: descriptors.reserve,
+            listeners: ListenerRole::all(&config),
+        },
         frame_memory_bytes,
         witness,
         ready: Some(ready),
@@ -189,14 +204,14 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         Ended::Halted(Halt::Fatal(message)) => Err(Failure::failed(message)),
         Ended::Forced => Err(Failure::failed(
-            "stopped at the second signal without a graceful stop; the next start recovers the logs.",
+            "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),
     }
 }
 
-/// Where clients go once they have asked any listener for the brokers.
-fn told(config: &Config, bound: &[ListenerBoot]) -> String {
-    let told = config.advertised_listeners().iter().map(|listener| {
+/// The addresses that Metadata responses give for this broker.
+fn advertised(config: &Config, bound: &[ListenerBoot]) -> String {
+    let listeners = config.advertised_listeners().iter().map(|listener| {
         let listener = listener.clone();
         let boot = bound.iter().find(|boot| boot.name == listener.name);
         match boot {
@@ -204,7 +219,7 @@ fn told(config: &Config, bound: &[ListenerBoot]) -> String {
             None => listener.to_string(),
         }
     });
-    told.collect::<Vec<_>>().join(", ")
+    listeners.collect::<Vec<_>>().join(", ")
 }
 
 /// The recorder that was asked for.
@@ -226,7 +241,7 @@ fn record(
     };
     let recorder = Recorder::create(dir, &origin).map_err(|error| {
         Failure::failed(format_args!(
-            "cannot record in {}: {error}. Name a writable directory with --record.",
+            "cannot record in {}: {error}. Pass a writable directory to --record.",
             dir.display()
         ))
     })?;
@@ -245,7 +260,11 @@ const ONE_SIGNAL: Duration = Duration::from_millis(200);
 
 /// SIGTERM, SIGINT and the end of the terminal, SIGHUP, ask for a stop.
 pub fn signals() -> Result<mpsc::Receiver<Stop>, Failure> {
-    let failed = |error| Failure::failed(format_args!("cannot listen for signals: {error}."));
+    let failed = |error| {
+        Failure::failed(format_args!(
+            "cannot install signal handlers: {error}. Check `ulimit -n`."
+        ))
+    };
     let (ask, asked) = mpsc::channel(4);
     let first = Arc::new(OnceLock::new());
     let mut kinds = vec![SignalKind::terminate(), SignalKind::interrupt()];

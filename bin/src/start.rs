@@ -12,9 +12,9 @@ use crate::serve::{self, Recording, Serve};
 /// What `trialog start` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Kafka's server.properties.
+    /// The node's configuration file, in the format of Kafka's server.properties.
     config: PathBuf,
-    /// Set a property, above the file and the environment (KAFKA_LOG_DIRS is log.dirs).
+    /// Override a property of the file or the environment (where KAFKA_LOG_DIRS sets log.dirs). Repeatable.
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
     #[command(flatten)]
@@ -32,11 +32,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     let mut properties = Properties::load(&args.config, &args.overrides)?;
     let config = properties.check()?;
-    let format = format::command(&config, &args.config, &args.overrides);
+    let unformatted = format::instructions(&config, &args.config, &args.overrides);
     serve::run(Serve {
         notes: properties.notes(&config),
         config,
-        unformatted: format!("run `{format}` first"),
+        unformatted,
         recording: args.recording.clone(),
         ready: None,
     })

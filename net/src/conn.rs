@@ -21,7 +21,7 @@ use trialog_core::io::{CloseReason, ConnectError, Parts, Token};
 use trialog_core::wire::frame::{FrameDecoder, LENGTH_BYTES};
 
 use self::halves::{ReadSide, WriteSide};
-use crate::events::Nuisance;
+use crate::events::{Nuisance, UNKNOWN_PEER};
 use crate::frame_memory::{FREE, FrameMemory, Place};
 
 /// The kernel takes at most so many slices at once.
@@ -63,6 +63,11 @@ pub enum Mail {
         /// The socket.
         result: Result<TcpStream, ConnectError>,
     },
+    /// A connection on probation has had its time to send a request.
+    ProbationExpired {
+        /// Which connection.
+        conn: ConnId,
+    },
     /// Whole frames arrived.
     Frames {
         /// On which connection.
@@ -102,14 +107,19 @@ pub async fn serve(
     mail: Sender<Mail>,
     memory: FrameMemory,
 ) {
+    let peer = peer_name(&stream);
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "connection {conn} keeps Nagle's delay");
+        tracing::debug!("Cannot set TCP_NODELAY on the connection with {peer}: {error}.");
+    }
+    #[cfg(not(madsim))]
+    if let Err(error) = crate::connect::enable_keepalive(&stream) {
+        tracing::debug!("Cannot enable TCP keepalive on the connection with {peer}: {error}.");
     }
     let (mut reading, mut writing) = halves::split(stream);
     let reason = tokio::select! {
         biased;
         reason = write_all(conn, &mut writing, control.clone(), out, &mail) => reason,
-        reason = read_all(conn, &mut reading, control, &mail, &memory) => reason,
+        reason = read_all(conn, &peer, &mut reading, control, &mail, &memory) => reason,
     };
     if reason == CloseReason::Asked && writing.shutdown().await.is_ok() {
         // The peer ends first, or time does: either is the end.
@@ -117,6 +127,12 @@ pub async fn serve(
     }
     // Nobody reads the mail once the driver has ended.
     let _ = mail.send(Mail::Ended { conn, reason }).await;
+}
+
+/// The remote address, for the log.
+pub(crate) fn peer_name(stream: &TcpStream) -> String {
+    let address = stream.peer_addr();
+    address.map_or_else(|_| UNKNOWN_PEER.to_owned(), |address| address.to_string())
 }
 
 /// Reads until the peer ends.
@@ -129,6 +145,7 @@ async fn discard(from: &mut ReadSide) {
 /// leaves the last word to the writing side.
 async fn read_all(
     conn: ConnId,
+    peer: &str,
     from: &mut ReadSide,
     mut control: watch::Receiver<Control>,
     mail: &Sender<Mail>,
@@ -175,7 +192,7 @@ async fn read_all(
                     drop(place);
                     let all = large.unwrap_or(0);
                     let kind = Nuisance::SlowFrame;
-                    let line = format!("Closed connection {conn}: {came} of {all} bytes of its frame had come, too slowly while others waited for memory.");
+                    let line = format!("Closed connection {conn} with {peer}: it stalled after {came} of {all} bytes of a message while other connections waited for memory. Check that peer and its network.");
                     // Nobody reads the mail once the driver has ended.
                     let _ = mail.send(Mail::Nuisance { kind, line }).await;
                     return CloseReason::Failed;
@@ -216,7 +233,9 @@ async fn read_all(
         }
         if let Some(fault) = fault {
             let kind = Nuisance::FrameLimit;
-            let line = format!("Closed connection {conn}: {fault}.");
+            let line = format!(
+                "Closed connection {conn} with {peer}: {fault}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or raise socket.request.max.bytes."
+            );
             // Nobody reads the mail once the driver has ended.
             let _ = mail.send(Mail::Nuisance { kind, line }).await;
             return CloseReason::FrameLimit;

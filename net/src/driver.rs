@@ -5,7 +5,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::future::{pending, poll_fn};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,17 +12,19 @@ use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{self, Receiver, Sender, UnboundedSender};
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::yield_now;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use trialog_core::api::connection_quotas::is_from_replica_fetcher;
 use trialog_core::event::Event;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{
-    ConnectError, DiskOp, Effect, Effects, FRAME_LIMIT_UNTRUSTED, Halt, Input, Parts, Token, Wake,
+    CloseReason, DiskOp, Effect, Effects, FRAME_LIMIT_UNTRUSTED, Halt, Input, Parts, Token, Wake,
 };
 use trialog_core::node::Node;
 use trialog_core::time::{self, Now};
 use trialog_core::work::Facts;
 
+use crate::admission::{Admission, Class, ConnectionLimits, Decision};
 use crate::clock::Clock;
 use crate::conn::{self, Control, Mail};
 use crate::disk::{Completion, Disk};
@@ -41,6 +42,9 @@ const FAREWELL: Duration = Duration::from_millis(500);
 pub(crate) const ACCEPTED_MAX: usize = 16;
 /// A pause after a failed accept: most likely there is no free file descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A connection on probation must send its first request within this time.
+const PROBATION: Duration = Duration::from_secs(2);
 
 /// A witness is told when there was nothing to do for so long.
 const IDLE: Duration = Duration::from_millis(200);
@@ -98,8 +102,8 @@ pub struct World {
     pub disk: Box<dyn Disk>,
     /// The operator.
     pub stop: Receiver<Stop>,
-    /// Connections beyond this number are closed as they come.
-    pub connections_max: usize,
+    /// Connections beyond these limits are closed as they come.
+    pub connection_limits: ConnectionLimits,
     /// Bytes that frames may hold together until they are whole.
     pub frame_memory_bytes: u64,
     /// Sees every step, if anybody does.
@@ -124,7 +128,7 @@ pub async fn run(machine: impl Machine, world: World) -> (Ended, Box<dyn Disk>) 
         effects: Effects::default(),
         conns: HashMap::new(),
         conns_opened: 0,
-        connections_max: world.connections_max,
+        admission: Admission::new(world.connection_limits),
         teller: Teller::default(),
         frame_memory: FrameMemory::new(world.frame_memory_bytes),
         ready: VecDeque::new(),
@@ -157,7 +161,7 @@ struct Driver<M> {
     effects: Effects,
     conns: HashMap<ConnId, Conn>,
     conns_opened: u64,
-    connections_max: usize,
+    admission: Admission,
     teller: Teller,
     frame_memory: FrameMemory,
     /// Inputs that are due before the loop waits.
@@ -184,6 +188,10 @@ struct Conn {
     paused: bool,
     /// What arrived while paused.
     held: VecDeque<Bytes>,
+    /// The remote address, for the log.
+    peer: String,
+    /// The task that owns the socket, once it runs.
+    task: Option<JoinHandle<()>>,
 }
 
 impl<M: Machine> Driver<M> {
@@ -276,7 +284,8 @@ impl<M: Machine> Driver<M> {
             witness.effects(now, &self.effects.effects);
         }
         for event in self.effects.events.drain(..) {
-            self.teller.tell(&event);
+            let peer = |conn| self.conns.get(&conn).map(|open| open.peer.as_str());
+            self.teller.tell(&event, peer);
             if matches!(event, Event::Ready { .. })
                 && let Some(ready) = self.ready_to_tell.take()
             {
@@ -359,23 +368,27 @@ impl<M: Machine> Driver<M> {
                 stream,
                 peer,
                 permit: _,
-            } => {
-                if self.conns.len() >= self.connections_max {
-                    let limit = self.connections_max;
-                    self.teller.nuisance(Nuisance::Refused, format_args!("Refused a connection from {peer}: {limit} are open, which is the limit."));
-                    return;
+            } => self.accepted(listener, stream, peer),
+            Mail::ProbationExpired { conn } => {
+                if self.admission.end_probation(conn) {
+                    self.evict(conn);
                 }
-                self.open(stream, |conn| Input::Opened {
-                    conn,
-                    listener,
-                    peer,
-                });
             }
             Mail::Connected { token, result } => match result {
-                Ok(stream) => self.open(stream, |conn| Input::Connected { token, conn }),
+                Ok(stream) => {
+                    self.open(stream, Class::Outgoing, |conn| Input::Connected {
+                        token,
+                        conn,
+                    });
+                }
                 Err(reason) => self.step(Input::ConnectFailed { token, reason }),
             },
             Mail::Frames { conn, frames } => {
+                if self.admission.end_probation(conn)
+                    && !frames.first().is_some_and(is_from_replica_fetcher)
+                {
+                    return self.evict(conn);
+                }
                 if let Some(open) = self.conns.get_mut(&conn)
                     && open.out.is_some()
                 {
@@ -397,14 +410,64 @@ impl<M: Machine> Driver<M> {
                     self.step(Input::Frame { conn, frame });
                 }
                 if self.conns.remove(&conn).is_some() {
+                    self.admission.closed(conn);
                     self.step(Input::Closed { conn, reason });
                 }
             }
         }
     }
 
+    fn accepted(&mut self, listener: ListenerId, stream: TcpStream, peer: String) {
+        let opened = |conn| Input::Opened {
+            conn,
+            listener,
+            peer: peer.clone(),
+        };
+        match self.admission.decide(listener) {
+            Decision::Admit(class) => _ = self.open(stream, class, opened),
+            Decision::Probation { evict } => {
+                if let Some(oldest) = evict {
+                    self.evict(oldest);
+                }
+                let conn = self.open(stream, Class::InterBroker, opened);
+                self.admission.start_probation(conn);
+                let mail = self.mail_in.clone();
+                drop(tokio::spawn(async move {
+                    sleep(PROBATION).await;
+                    // The driver may have ended.
+                    let _ = mail.send(Mail::ProbationExpired { conn }).await;
+                }));
+            }
+            Decision::Reject => self.log_rejection(&peer),
+        }
+    }
+
+    /// Closes a connection that failed its probation. It does not linger, since its descriptor is needed.
+    fn evict(&mut self, conn: ConnId) {
+        let Some(open) = self.conns.remove(&conn) else {
+            return;
+        };
+        if let Some(task) = open.task {
+            task.abort();
+        }
+        self.admission.closed(conn);
+        self.log_rejection(&open.peer);
+        let reason = CloseReason::Failed;
+        self.step(Input::Closed { conn, reason });
+    }
+
+    fn log_rejection(&mut self, peer: &str) {
+        let open = self.conns.len();
+        self.teller.nuisance(Nuisance::Refused, format_args!("Rejected a connection from {peer}: {open} connections are open, and the file descriptor limit allows no more on this listener. Raise `ulimit -n` and restart the node, or close idle clients."));
+    }
+
     /// Names a new connection, tells the core, and starts the task with what the core then decided.
-    fn open(&mut self, stream: TcpStream, input: impl FnOnce(ConnId) -> Input) {
+    fn open(
+        &mut self,
+        stream: TcpStream,
+        class: Class,
+        input: impl FnOnce(ConnId) -> Input,
+    ) -> ConnId {
         self.conns_opened += 1;
         let conn = ConnId(self.conns_opened);
         let (out, sending) = mpsc::unbounded_channel();
@@ -418,14 +481,19 @@ impl<M: Machine> Driver<M> {
             control,
             paused: false,
             held: VecDeque::new(),
+            peer: conn::peer_name(&stream),
+            task: None,
         };
+        self.admission.opened(conn, class);
         self.conns.insert(conn, open);
         self.step(input(conn));
         let mail = self.mail_in.clone();
         let memory = self.frame_memory.clone();
-        drop(tokio::spawn(conn::serve(
-            conn, stream, controlled, sending, mail, memory,
-        )));
+        let task = tokio::spawn(conn::serve(conn, stream, controlled, sending, mail, memory));
+        self.conns
+            .entry(conn)
+            .and_modify(|open| open.task = Some(task));
+        conn
     }
 
     /// Delivers what a connection holds, as long as the core wants it.
@@ -456,7 +524,10 @@ impl<M: Machine> Driver<M> {
             }
         };
         if timeout(FAREWELL, all_ended).await.is_err() {
-            tracing::debug!("{} connections did not end in time.", self.conns.len());
+            tracing::debug!(
+                "Dropped {} connections that were still open at shutdown.",
+                self.conns.len()
+            );
         }
     }
 }
@@ -504,8 +575,9 @@ async fn accept(
             }
             Err(error) => {
                 let kind = Nuisance::NotAccepted;
-                let line =
-                    format!("A connection could not be accepted: {error}. Is `ulimit -n` too low?");
+                let line = format!(
+                    "Cannot accept a connection: {error}. If file descriptors ran out, raise `ulimit -n` and restart the node."
+                );
                 if mail.send(Mail::Nuisance { kind, line }).await.is_err() {
                     return;
                 }
@@ -516,18 +588,13 @@ async fn accept(
 }
 
 /// Opens a connection to a peer and tells what came of it.
-async fn connect(token: Token, host: String, port: u16, patience: Duration, mail: Sender<Mail>) {
-    let result = match timeout(patience, TcpStream::connect((host.as_str(), port))).await {
-        Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(match error.kind() {
-            io::ErrorKind::ConnectionRefused => ConnectError::Refused,
-            io::ErrorKind::TimedOut => ConnectError::TimedOut,
-            // What a resolver reports has no system error code.
-            _ if error.raw_os_error().is_none() => ConnectError::Unresolved,
-            _ => ConnectError::Other,
-        }),
-        Err(_) => Err(ConnectError::TimedOut),
+async fn connect(token: Token, host: String, port: u16, limit: Duration, mail: Sender<Mail>) {
+    let warn = |line| {
+        let kind = Nuisance::Unreachable;
+        // A busy driver may skip a warning: the next attempt repeats it.
+        let _ = mail.try_send(Mail::Nuisance { kind, line });
     };
+    let result = crate::connect::connect(&host, port, limit, warn).await;
     // Nobody reads the mail once the driver has ended.
     let _ = mail.send(Mail::Connected { token, result }).await;
 }
@@ -595,7 +662,10 @@ mod tests {
             listeners: Vec::new(),
             disk: Box::new(HungDisk),
             stop,
-            connections_max: 1,
+            connection_limits: ConnectionLimits {
+                shared: 1,
+                ..ConnectionLimits::default()
+            },
             frame_memory_bytes: 1,
             witness,
             ready: None,

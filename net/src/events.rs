@@ -13,6 +13,9 @@ use trialog_core::io::CloseWhy;
 /// Lines about one kind of [`Nuisance`] come no closer together.
 const NUISANCE_PAUSE: Duration = Duration::from_secs(1);
 
+/// Stands for the address of a peer that has already disconnected.
+pub(crate) const UNKNOWN_PEER: &str = "a disconnected peer";
+
 /// What anybody who reaches a listener can cause as often as they like: whoever floods a listener does not flood the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Nuisance {
@@ -20,6 +23,8 @@ pub enum Nuisance {
     Refused,
     /// A connection could not be accepted.
     NotAccepted,
+    /// Another node cannot be resolved or reached.
+    Unreachable,
     /// A frame's length is negative or above the limit.
     FrameLimit,
     /// A frame came too slowly while others waited for its memory.
@@ -39,12 +44,14 @@ pub struct Teller {
 }
 
 impl Teller {
-    /// Writes one event to the log.
-    pub fn tell(&mut self, event: &Event) {
+    /// Writes one event to the log. `peer` gives the remote address of a connection.
+    pub fn tell<'a>(&mut self, event: &Event, peer: impl FnOnce(ConnId) -> Option<&'a str>) {
         match event {
             Event::Mark(mark) => trace!(?mark, "mark"),
             Event::Ready { partitions } => info!("Ready: {partitions} partition logs are open."),
-            Event::ConnectionClosed { conn, why } => self.closed(*conn, why),
+            Event::ConnectionClosed { conn, why } => {
+                self.closed(*conn, peer(*conn).unwrap_or(UNKNOWN_PEER), why)
+            }
             Event::LogOpened {
                 log,
                 start,
@@ -54,18 +61,20 @@ impl Teller {
                 let how = if *recovered {
                     "after recovery"
                 } else {
-                    "as it was closed"
+                    "without recovery"
                 };
-                debug!("Opened {log}, offsets {start} to {end}, {how}.");
+                debug!("Loaded partition {log}, offsets {start} to {end}, {how}.");
             }
             Event::TailCut { log, end, bytes } => warn!(
-                "Cut a torn tail of {bytes} bytes from {log}, which ends at offset {end} now. Nothing in it had been acknowledged as durable."
+                "Truncated partition {log} to offset {end}, removing {bytes} bytes of incomplete writes after an unclean shutdown. They were never acknowledged as durable, so no action is needed."
             ),
             Event::PartitionOffline { log, message } => {
                 error!("Partition {log} is offline: {message}");
             }
             Event::DirectoryFailed { path, message } => {
-                error!("Log directory {path} failed; everything in it is offline: {message}");
+                error!(
+                    "Log directory {path} failed, and all its partitions are offline: {message}"
+                );
             }
             Event::Note { level, message } => match level {
                 Level::Debug => debug!("{message}"),
@@ -73,7 +82,9 @@ impl Teller {
                 Level::Warn => warn!("{message}"),
                 Level::Error => error!("{message}"),
             },
-            Event::Stopping => info!("Stopping: finishing what is in flight and syncing the logs."),
+            Event::Stopping => {
+                info!("Stopping: completing in-flight requests and syncing the logs.")
+            }
         }
     }
 
@@ -81,39 +92,39 @@ impl Teller {
     pub fn nuisance(&mut self, kind: Nuisance, line: Arguments<'_>) {
         match self.nuisances.entry(kind).or_default().turn(Instant::now()) {
             Some(0) => warn!("{line}"),
-            Some(n) => warn!("{line} Others like it that were not told: {n}."),
+            Some(n) => warn!("{line} Similar warnings suppressed: {n}."),
             None => {}
         }
     }
 
-    fn closed(&mut self, conn: ConnId, why: &CloseWhy) {
+    fn closed(&mut self, conn: ConnId, peer: &str, why: &CloseWhy) {
         match why {
             CloseWhy::Malformed(what) => self.nuisance(
                 Nuisance::Malformed,
-                format_args!("Closed connection {conn}: a request could not be decoded: {what}."),
+                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT."),
             ),
             CloseWhy::Unsupported { key, version } => self.nuisance(
                 Nuisance::Unsupported,
-                format_args!("Closed connection {conn}: it asked for API key {key} version {version}, which is not served."),
+                format_args!("Closed connection {conn} with {peer}: this listener does not support API key {key} version {version}. Check the port that the client uses, and docs/compatibility.md for the supported APIs."),
             ),
             CloseWhy::Stalled => self.nuisance(
                 Nuisance::Stalled,
-                format_args!("Closed connection {conn}: the peer does not read its answers."),
+                format_args!("Closed connection {conn} with {peer}: the client does not read its responses. Check whether it hangs or is overloaded."),
             ),
             CloseWhy::TooManyConnections { of: Some(address), limit } => self.nuisance(
                 Nuisance::Refused,
-                format_args!("Closed connection {conn}: {address} has the {limit} connections that max.connections.per.ip or its overrides allow."),
+                format_args!("Closed connection {conn} with {peer}: {address} reached its limit of {limit} connections. Raise max.connections.per.ip or max.connections.per.ip.overrides, or close idle clients."),
             ),
             CloseWhy::TooManyConnections { of: None, limit } => self.nuisance(
                 Nuisance::Refused,
-                format_args!("Closed connection {conn}: there are the {limit} connections that max.connections allows, and others wait."),
+                format_args!("Closed connection {conn} with {peer}: the limit of {limit} connections is reached. Raise max.connections, or close idle clients."),
             ),
             CloseWhy::Idle
             | CloseWhy::Shutdown
             | CloseWhy::AcksZeroFailed
             | CloseWhy::NewController
             | CloseWhy::Done => {
-                debug!(?why, "Closed connection {conn}.");
+                debug!(?why, "Closed connection {conn} with {peer}.");
             }
         }
     }

@@ -4,9 +4,11 @@
 //! simulated network). It holds no rule of Kafka: it never interprets a frame, never retries, and drops no effect. The
 //! contract that it keeps is [`trialog_core::io`].
 
+pub mod admission;
 pub mod allocator;
 pub mod clock;
 pub mod conn;
+mod connect;
 pub mod disk;
 pub mod driver;
 pub mod events;

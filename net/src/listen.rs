@@ -37,15 +37,15 @@ impl fmt::Display for ListenError {
         )?;
         f.write_str(match self.cause.kind() {
             io::ErrorKind::AddrInUse => {
-                "Another process has the port: stop it, or choose another port (0 takes a free one)"
+                "Another process uses the port: stop it, or choose another port (0 picks a free one)"
             }
             io::ErrorKind::AddrNotAvailable => {
                 "This machine does not have the address: correct it in `listeners`"
             }
             io::ErrorKind::PermissionDenied => {
-                "Ports below 1024 need a privilege: choose a higher one"
+                "Ports below 1024 need CAP_NET_BIND_SERVICE: grant it, or choose a higher port"
             }
-            _ => "Correct its host and port",
+            _ => "Correct the host and port in `listeners`",
         })
     }
 }
@@ -62,7 +62,7 @@ pub async fn bind(
         if listen.host.is_empty() {
             listen.host = LOOPBACK.into();
             tracing::info!(
-                "Listener {} has no host: it is bound to {LOOPBACK} only, since there is no authentication. Name a host in `listeners` to open it.",
+                "Listener {} has no host, so it binds to {LOOPBACK} only: this release has no authentication. To accept remote connections, set a host in `listeners`.",
                 listen.name
             );
         }
@@ -74,7 +74,7 @@ pub async fn bind(
             tracing::info!("Listening on {}://{}:{port}.", listen.name, listen.host);
         } else {
             tracing::warn!(
-                "Listener {}://{}:{port} is reachable from other machines, and there is no authentication: anyone who reaches it may read and write everything.",
+                "Listener {}://{}:{port} is reachable from other machines, and there is no authentication: anyone who connects can read and write all topics. Restrict the port to trusted hosts.",
                 listen.name,
                 listen.host
             );

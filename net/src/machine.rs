@@ -1,5 +1,6 @@
 //! What the machine says of itself.
 
+use crate::admission::RESERVES;
 use crate::driver::ACCEPTED_MAX;
 
 /// The kernel's boot id: it changes when the machine, and with it the page cache, was lost. Zero if it is unknown.
@@ -28,17 +29,22 @@ pub struct Descriptors {
     pub files: usize,
     /// For connections.
     pub connections: usize,
+    /// For each of the reserves for connections between nodes.
+    pub reserve: usize,
 }
 
-/// Raises the limit of open files as far as the process may, and gives files and connections half of it each.
+/// Raises the limit of open files as far as the process may, and gives files and connections half of it each. The reserves take a quarter
+/// of the files' half: a smaller cache only costs time.
 #[must_use]
 pub fn descriptors(log_dirs: usize, listeners: usize) -> Descriptors {
     // A log directory has its own descriptor and that of its lock.
     let fixed = DESCRIPTORS_SPARE + 2 * log_dirs + (1 + ACCEPTED_MAX) * listeners;
     let half = (raise_open_files().saturating_sub(fixed) / 2).max(8);
+    let reserve = (half / 4).div_ceil(RESERVES);
     Descriptors {
-        files: half,
+        files: half - RESERVES * reserve,
         connections: half,
+        reserve,
     }
 }
 

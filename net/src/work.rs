@@ -88,7 +88,9 @@ fn worker(facts: &UnboundedSender<(Token, Facts)>) -> Jobs {
         .name("trialog-work".into())
         .spawn(body)
     {
-        tracing::warn!(%error, "no thread for large jobs: they run on the loop and slow it down");
+        tracing::warn!(
+            "Cannot start the worker thread: {error}. Large batches will delay other requests. Raise the thread limit (`ulimit -u`) and restart the node."
+        );
     }
     jobs
 }

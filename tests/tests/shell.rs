@@ -30,6 +30,7 @@ use trialog_core::io::{
 };
 use trialog_core::time::{Instant, Now};
 use trialog_core::work::Job;
+use trialog_net::admission::ConnectionLimits;
 use trialog_net::conn::planted;
 use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::driver::{self, Ended, Machine, Stop, World};
@@ -412,7 +413,10 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
         listeners,
         disk: Box::new(disk),
         stop: stopped,
-        connections_max: 100,
+        connection_limits: ConnectionLimits {
+            shared: 100,
+            ..ConnectionLimits::default()
+        },
         frame_memory_bytes: FRAME_MEMORY,
         witness: None,
         ready: None,

@@ -9,20 +9,58 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use crate::config::Config;
 use crate::config::connections::address;
 use crate::ids::ListenerId;
 use crate::io::CloseWhy;
+use crate::wire::{Reader, RequestHeader};
 
 /// What a listener is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+pub enum ListenerRole {
     /// Clients.
     Client,
+    /// Clients and other brokers: the node's only broker listener.
+    Shared,
     /// Other brokers, on a listener that is not the clients'.
     InterBroker,
     /// Controllers.
     Controller,
+}
+
+impl ListenerRole {
+    /// The role of each listener, in the order of `listeners`.
+    #[must_use]
+    pub fn all(config: &Config) -> Vec<ListenerRole> {
+        let names = config.listeners().iter().map(|listener| &listener.name);
+        let broker_listeners = names
+            .clone()
+            .filter(|name| !config.is_controller_listener(name))
+            .count();
+        let inter_broker = config.inter_broker_listener();
+        let role = |name: &String| {
+            if config.is_controller_listener(name) {
+                ListenerRole::Controller
+            } else if broker_listeners == 1 {
+                ListenerRole::Shared
+            } else if *name == inter_broker {
+                ListenerRole::InterBroker
+            } else {
+                ListenerRole::Client
+            }
+        };
+        names.map(role).collect()
+    }
+}
+
+/// Does the request carry the client id of a replica fetcher, Trialog's or Kafka's? This is a hint and authenticates nobody.
+#[must_use]
+pub fn is_from_replica_fetcher(frame: &Bytes) -> bool {
+    let header = RequestHeader::decode(&mut Reader::new(frame.clone()));
+    let client_id = header.ok().and_then(|header| header.client_id);
+    client_id.is_some_and(|id| id.starts_with("broker-") && id.contains("-fetcher"))
 }
 
 /// What becomes of a new connection.
@@ -50,7 +88,7 @@ pub struct ConnectionQuotas {
     /// `max.connections.per.ip.overrides`.
     overrides: BTreeMap<String, u32>,
     /// In the order of `listeners`.
-    roles: Vec<Role>,
+    roles: Vec<ListenerRole>,
     /// By whether it is a controller's, and address.
     per_ip: BTreeMap<(bool, String), u32>,
     /// In the order of `listeners`.
@@ -65,20 +103,6 @@ impl ConnectionQuotas {
     pub fn new(config: &Config) -> ConnectionQuotas {
         let number = |name| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
         let own = config.listeners().iter();
-        let of_brokers = own
-            .clone()
-            .filter(|listener| !config.is_controller_listener(&listener.name));
-        let shared = of_brokers.count() < 2;
-        let inter_broker = config.inter_broker_listener();
-        let role = |listener: &crate::config::Listener| {
-            if config.is_controller_listener(&listener.name) {
-                Role::Controller
-            } else if listener.name == inter_broker && !shared {
-                Role::InterBroker
-            } else {
-                Role::Client
-            }
-        };
         ConnectionQuotas {
             total_max: number("max.connections"),
             listener_max: own
@@ -89,7 +113,7 @@ impl ConnectionQuotas {
             per_ip_max: number("max.connections.per.ip"),
             overrides: config.max_connections_overrides().clone(),
             listener_counts: vec![0; own.len()],
-            roles: own.map(role).collect(),
+            roles: ListenerRole::all(config),
             per_ip: BTreeMap::new(),
             totals: [0, 0],
         }
@@ -104,15 +128,18 @@ impl ConnectionQuotas {
         self.overrides = new.overrides;
     }
 
-    fn role(&self, listener: ListenerId) -> Role {
+    fn role(&self, listener: ListenerId) -> ListenerRole {
         let role = self.roles.get(usize::from(listener.0));
-        role.copied().unwrap_or(Role::Client)
+        role.copied().unwrap_or(ListenerRole::Client)
     }
 
     /// May a connection at `listener` give way to one that may not be refused?
     #[must_use]
     pub fn gives_way(&self, listener: ListenerId) -> bool {
-        self.role(listener) == Role::Client
+        matches!(
+            self.role(listener),
+            ListenerRole::Client | ListenerRole::Shared
+        )
     }
 
     /// Is there room for one more at `listener`? Else it waits.
@@ -123,9 +150,9 @@ impl ConnectionQuotas {
             return false;
         }
         match self.role(listener) {
-            Role::InterBroker => true,
-            Role::Client => self.totals[0] < self.total_max,
-            Role::Controller => self.totals[1] < self.total_max,
+            ListenerRole::InterBroker => true,
+            ListenerRole::Client | ListenerRole::Shared => self.totals[0] < self.total_max,
+            ListenerRole::Controller => self.totals[1] < self.total_max,
         }
     }
 
@@ -143,7 +170,7 @@ impl ConnectionQuotas {
     /// Counts a connection that found room, refused or not: it counts until it has closed.
     pub fn opened(&mut self, listener: ListenerId, peer: &str) -> Admission {
         let role = self.role(listener);
-        let controller = role == Role::Controller;
+        let controller = role == ListenerRole::Controller;
         let of = address(host(peer));
         let most = self.overrides.get(&of).copied();
         let most = most.unwrap_or(self.per_ip_max);
@@ -176,7 +203,7 @@ impl ConnectionQuotas {
 
     /// A connection that [`ConnectionQuotas::opened`] has counted is gone.
     pub fn closed(&mut self, listener: ListenerId, peer: &str) {
-        let controller = self.role(listener) == Role::Controller;
+        let controller = self.role(listener) == ListenerRole::Controller;
         let total = &mut self.totals[usize::from(controller)];
         *total = total.saturating_sub(1);
         if let Some(count) = self.listener_counts.get_mut(usize::from(listener.0)) {

@@ -12,10 +12,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::connection::Answer;
 use super::dispatch::changes_metadata;
 use super::{Api, Asked, Queued, Rooms};
+use crate::config::Config;
 use crate::ids::{NodeId, RequestId};
 use crate::io::{CloseWhy, Cx, Room, Wake};
 use crate::mutant::Mutant;
-use crate::peer::{Failure, Peers};
+use crate::peer::{Failure, Peers, SetupTimeout};
 use crate::time::Instant;
 use crate::wire::{
     AllocateProducerIdsRequest, ApiKey, CreateTopicsRequest, DefaultPrincipalData, EncodeError,
@@ -68,9 +69,14 @@ pub(super) struct Forwards {
 }
 
 impl Forwards {
-    pub(super) fn new(node: i32) -> Forwards {
+    pub(super) fn new(config: &Config) -> Forwards {
+        let node = config.node_id();
         Forwards {
-            peers: Peers::new(Room::Forward, format!("broker-{node}")),
+            peers: Peers::new(
+                Room::Forward,
+                format!("broker-{node}"),
+                SetupTimeout::of(config),
+            ),
             requests: BTreeMap::new(),
             idless: VecDeque::new(),
             asked_ids: false,

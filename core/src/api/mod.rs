@@ -12,6 +12,7 @@ pub mod api_versions;
 mod assign_directories;
 mod brokers;
 mod cluster;
+mod cluster_id;
 mod config_listing;
 pub mod connection;
 pub mod connection_quotas;
@@ -234,6 +235,7 @@ pub struct Api {
     producer_ids: init_producer_id::ProducerIds,
     /// Requests that another node decides on.
     forwards: forward::Forwards,
+    cluster_id: cluster_id::ClusterIdCheck,
     /// Registrations of brokers whose records are being written.
     registrations: Vec<RequestId>,
     /// Answers to other controllers that wait until `quorum-state` is on disk.
@@ -290,7 +292,8 @@ impl Api {
             listed: 0,
             session_waits: BTreeMap::new(),
             producer_ids: init_producer_id::ProducerIds::default(),
-            forwards: forward::Forwards::new(config.node_id()),
+            forwards: forward::Forwards::new(config),
+            cluster_id: cluster_id::ClusterIdCheck::default(),
             registrations: Vec::new(),
             unsaved: Vec::new(),
             quorum_fetches: BTreeSet::new(),

@@ -39,7 +39,13 @@ impl Api {
         asked: Asked,
         request: &VoteRequest,
     ) {
-        let response = match rooms.is_other_cluster(request.cluster_id.as_ref()) {
+        let partition = request
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let sender = partition.map(|partition| partition.replica_id);
+        let cluster_id = request.cluster_id.as_ref();
+        let response = match self.cluster_id.rejects(rooms, cx, sender, cluster_id) {
             true => VoteResponse {
                 error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
                 ..Default::default()
@@ -57,7 +63,13 @@ impl Api {
         request: &BeginQuorumEpochRequest,
     ) {
         use begin_quorum_epoch_response::TopicData;
-        let response = match rooms.is_other_cluster(request.cluster_id.as_ref()) {
+        let partition = request
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let sender = partition.map(|partition| partition.leader_id);
+        let cluster_id = request.cluster_id.as_ref();
+        let response = match self.cluster_id.rejects(rooms, cx, sender, cluster_id) {
             true => BeginQuorumEpochResponse {
                 error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
                 ..Default::default()
@@ -85,7 +97,13 @@ impl Api {
         request: &EndQuorumEpochRequest,
     ) {
         use end_quorum_epoch_response::{PartitionData, TopicData};
-        let error_code = match rooms.is_other_cluster(request.cluster_id.as_ref()) {
+        let partition = request
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let sender = partition.map(|partition| partition.leader_id);
+        let cluster_id = request.cluster_id.as_ref();
+        let error_code = match self.cluster_id.rejects(rooms, cx, sender, cluster_id) {
             true => ErrorCode::INCONSISTENT_CLUSTER_ID,
             false => rooms.quorum.on_end_epoch(cx, request),
         };
@@ -160,7 +178,10 @@ impl Api {
         asked: Asked,
         request: FetchRequest,
     ) {
-        if rooms.is_other_cluster(request.cluster_id.as_ref()) {
+        // Version 15 moved the replica id; the unused field is -1.
+        let sender = Some(request.replica_id.max(request.replica_state.replica_id));
+        let cluster_id = request.cluster_id.as_ref();
+        if self.cluster_id.rejects(rooms, cx, sender, cluster_id) {
             let response = FetchResponse {
                 error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
                 ..Default::default()
@@ -240,7 +261,9 @@ impl Api {
         asked: Asked,
         request: FetchSnapshotRequest,
     ) {
-        let read = match rooms.is_other_cluster(request.cluster_id.as_ref()) {
+        let sender = Some(request.replica_id);
+        let cluster_id = request.cluster_id.as_ref();
+        let read = match self.cluster_id.rejects(rooms, cx, sender, cluster_id) {
             true => Err(ErrorCode::INCONSISTENT_CLUSTER_ID),
             false => rooms
                 .quorum
@@ -339,12 +362,5 @@ impl Api {
             let why = crate::io::CloseWhy::NewController;
             self.connections.finish(id, Answer::Close(why), cx.out);
         }
-    }
-}
-
-impl Rooms {
-    /// Does a request mean another cluster?
-    fn is_other_cluster(&self, named: Option<&Str>) -> bool {
-        named.is_some_and(|named| Some(named.as_str()) != self.store.cluster_id())
     }
 }

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::ids::{NodeId, Uuid};
 use crate::io::{Cx, Room, Wake};
 use crate::metadata::Image;
-use crate::peer::{Ask, Peers};
+use crate::peer::{Ask, Peers, SetupTimeout};
 use crate::time::Instant;
 use crate::wire::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
@@ -101,7 +101,11 @@ impl Life {
             node,
             interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0).max(1)),
             registration: None,
-            peers: Peers::new(Room::Broker, format!("broker-{node}")),
+            peers: Peers::new(
+                Room::Broker,
+                format!("broker-{node}"),
+                SetupTimeout::of(config),
+            ),
             controller: None,
             asked: false,
             next_at: Instant(0),

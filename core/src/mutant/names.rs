@@ -66,6 +66,7 @@ define! {
     TrustTimeIndex,
 
     // requests
+    FixedConnectTimeout,
     ServeAboveHighWatermark,
     DropRequestInWork,
     AppendBehindLostAnswer,

@@ -17,7 +17,7 @@ use crate::log::{Append, LogStore, LogView, Origin};
 use crate::mark::Mark;
 use crate::metadata::Image;
 use crate::mutant::{Mutant, Mutants};
-use crate::peer::{Peers, Reply};
+use crate::peer::{Peers, Reply, SetupTimeout};
 use crate::pending::Pending;
 use crate::time::Instant;
 use crate::wire::batch::PREFIX_LEN;
@@ -159,7 +159,11 @@ impl Followers {
             partition_bytes: own("replica.fetch.max.bytes"),
             patience: ms("replica.socket.timeout.ms"),
             backoff: ms("replica.fetch.backoff.ms"),
-            peers: Peers::new(Room::Follow, format!("broker-{node}-fetcher")),
+            peers: Peers::new(
+                Room::Follow,
+                format!("broker-{node}-fetcher"),
+                SetupTimeout::of(config),
+            ),
             fetchers: BTreeMap::new(),
             copies: BTreeMap::new(),
             checks: Pending::new(Room::Follow),

@@ -5,6 +5,7 @@
 //! again. Never knows what a request means.
 
 mod ask;
+mod setup_timeout;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use ask::{Answer, Ask};
+pub use setup_timeout::SetupTimeout;
 
 use crate::ids::{ConnId, NodeId};
 use crate::io::{CloseWhy, Cx, Effect, Room, Token, Wake};
@@ -22,8 +24,6 @@ use crate::wire::{
     ApiKey, ApiVersionsRequest, ErrorCode, Str, decode_response, response_correlation_id,
 };
 
-/// A connection that nobody answers is given up after this time.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// The first pause after a failed attempt; each further one is twice as long, up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -58,6 +58,7 @@ pub struct Reply<W> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers<W> {
     client_id: Str,
+    setup_timeout: SetupTimeout,
     peers: BTreeMap<NodeId, Peer<W>>,
     conns: BTreeMap<ConnId, NodeId>,
     connecting: Pending<NodeId>,
@@ -76,6 +77,10 @@ struct Peer<W> {
     sent: VecDeque<Sent<W>>,
     /// Attempts that failed since the last answer.
     failures: u32,
+    /// How many of those failed to connect.
+    connect_failures: u32,
+    /// How many of those timed out in the ApiVersions exchange.
+    handshake_timeouts: u32,
     /// No attempt before this.
     rests_until: Instant,
 }
@@ -114,9 +119,10 @@ struct Sent<W> {
 impl<W> Peers<W> {
     /// Nobody is known yet. Completions of connects come back to `room`; `client_id` is what other nodes are told.
     #[must_use]
-    pub fn new(room: Room, client_id: String) -> Peers<W> {
+    pub fn new(room: Room, client_id: String, setup_timeout: SetupTimeout) -> Peers<W> {
         Peers {
             client_id: Str::from(client_id),
+            setup_timeout,
             peers: BTreeMap::new(),
             conns: BTreeMap::new(),
             connecting: Pending::new(room),
@@ -142,6 +148,8 @@ impl<W> Peers<W> {
             waiting,
             sent: VecDeque::new(),
             failures: 0,
+            connect_failures: 0,
+            handshake_timeouts: 0,
             rests_until: cx.now.mono,
         };
         self.peers.insert(node, peer);
@@ -199,7 +207,7 @@ impl<W> Peers<W> {
         };
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let correlation_id = self.correlation_id;
-        let until = cx.now.mono + CONNECT_WITHIN;
+        let until = cx.now.mono + self.setup_timeout.handshake(peer.handshake_timeouts);
         peer.link = Link::Greeting {
             conn,
             correlation_id,
@@ -227,6 +235,9 @@ impl<W> Peers<W> {
             peer.is_some_and(|peer| peer.link == Link::Connecting(token))
         };
         if let Some(node) = node.filter(is_awaited) {
+            self.peers
+                .entry(node)
+                .and_modify(|peer| peer.connect_failures += 1);
             self.failed(cx, node);
         }
     }
@@ -246,6 +257,8 @@ impl<W> Peers<W> {
                     Some(versions) => {
                         peer.link = Link::Up { conn, versions };
                         peer.failures = 0;
+                        peer.connect_failures = 0;
+                        peer.handshake_timeouts = 0;
                         return self.go_on(cx, node);
                     }
                     None => false,
@@ -298,6 +311,9 @@ impl<W> Peers<W> {
                 Link::Greeting { until, .. } => *until <= now,
                 _ => peer.sent.iter().any(|sent| sent.until <= now),
             };
+            if is_stuck && matches!(peer.link, Link::Greeting { .. }) {
+                peer.handshake_timeouts += 1;
+            }
             for waiter in late {
                 self.reply(node, waiter, Err(Failure::TimedOut));
             }
@@ -367,11 +383,12 @@ impl<W> Peers<W> {
             Link::Down if !peer.waiting.is_empty() && peer.rests_until <= cx.now.mono => {
                 let token = self.connecting.wait(node);
                 peer.link = Link::Connecting(token);
+                let timeout = self.setup_timeout.connect(cx, node, peer.connect_failures);
                 cx.out.push(Effect::Connect {
                     token,
                     host: peer.host.clone(),
                     port: peer.port,
-                    patience: CONNECT_WITHIN,
+                    patience: timeout,
                 });
             }
             Link::Up { conn, versions } => {

@@ -22,9 +22,14 @@ struct World {
 
 impl World {
     fn new() -> World {
+        let config = crate::config::Config::single(1, &["/a"], &[]).expect("valid");
         let mut world = World {
             now: Now::default(),
-            peers: Peers::new(Room::Quorum, "controller-1".to_owned()),
+            peers: Peers::new(
+                Room::Quorum,
+                "controller-1".to_owned(),
+                SetupTimeout::of(&config),
+            ),
             effects: Vec::new(),
         };
         world.with(|peers, cx| peers.place(cx, OTHER, "node-2", 9093));
@@ -171,6 +176,29 @@ fn whoever_waits_hears_of_every_failure_once() {
     assert_eq!(world.sent().len(), 1);
     world.with(|peers, cx| peers.closed(cx, CONN));
     assert_eq!(world.outcomes(), [(3, Err(Failure::Lost))]);
+}
+
+#[test]
+fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
+    let mut world = World::new();
+    let next_timeout_ms = |world: &mut World| {
+        world.ask(1);
+        loop {
+            if let Some(Effect::Connect { patience, .. }) = world.effects.last() {
+                return patience.as_millis();
+            }
+            world.wake();
+        }
+    };
+    for expected in [8_000..=12_000, 16_000..=24_000, 24_000..=30_000] {
+        assert!(expected.contains(&next_timeout_ms(&mut world)));
+        let token = world.token().expect("it connects");
+        world.with(|peers, cx| peers.connect_failed(cx, token));
+    }
+    assert!(next_timeout_ms(&mut world) <= 30_000);
+    world.connect();
+    world.with(|peers, cx| peers.closed(cx, CONN));
+    assert!(next_timeout_ms(&mut world) <= 12_000);
 }
 
 #[test]

@@ -187,11 +187,15 @@ impl Quorum {
         match reply.waiter {
             Asked::Vote { epoch, pre } => {
                 if let Some(answer) = answer.and_then(|answer| answer.read::<VoteRequest>()) {
+                    self.report_cluster_id(cx, store, from, answer.error_code);
                     self.voted(cx, store, from, (epoch, pre), &answer);
                 }
             }
             Asked::BeginEpoch { epoch: _ } => {
                 let answer = answer.and_then(|answer| answer.read::<BeginQuorumEpochRequest>());
+                if let Some(answer) = &answer {
+                    self.report_cluster_id(cx, store, from, answer.error_code);
+                }
                 let topic = answer.and_then(|answer| answer.topics.into_iter().next());
                 if let Some(told) = topic.and_then(|topic| topic.partitions.into_iter().next()) {
                     let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
@@ -200,6 +204,9 @@ impl Quorum {
             }
             Asked::Fetch { epoch, from: at } => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
+                if let Some(answer) = &answer {
+                    self.report_cluster_id(cx, store, from, answer.error_code);
+                }
                 if answer.is_none() && self.is_observer() {
                     self.seek_leader(cx, store);
                 }
@@ -207,6 +214,9 @@ impl Quorum {
             }
             Asked::Leader => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
+                if let Some(answer) = &answer {
+                    self.report_cluster_id(cx, store, from, answer.error_code);
+                }
                 self.on_leader_named(cx, store, from, answer);
             }
             Asked::Snapshot { epoch, position } => {

@@ -5,6 +5,7 @@
 //! degenerate case: it elects itself, and its own log is the majority. Knows nothing of what the records mean.
 
 pub mod checkpoint;
+mod cluster_id;
 mod commits;
 mod copying;
 mod follower;
@@ -17,7 +18,7 @@ pub mod state_file;
 mod store;
 mod voting;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,7 +45,7 @@ use crate::log::{
     Append, AppendError, Notice, Origin, Read, ReadError, ReadId, ReadOutcome, Records,
 };
 use crate::mutant::Mutant;
-use crate::peer::{Ask, Peers};
+use crate::peer::{Ask, Peers, SetupTimeout};
 use crate::time::Instant;
 use crate::wire::leader_change_message::Voter as GrantingVoter;
 use crate::wire::voters_record::{Endpoint, KRaftVersionFeature, Voter};
@@ -70,6 +71,8 @@ pub struct QuorumConfig {
     pub fetch_timeout: Duration,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
+    /// How long connecting to a voter may take.
+    pub setup_timeout: SetupTimeout,
     /// `controller.quorum.election.backoff.max.ms`: who was not elected stands again within this time.
     pub election_backoff_max: Duration,
     /// Name, host and port of the first controller listener, which a dynamic quorum keeps in its voters.
@@ -112,6 +115,7 @@ impl QuorumConfig {
                 .collect(),
             election_timeout: time("controller.quorum.election.timeout.ms"),
             fetch_timeout: time("controller.quorum.fetch.timeout.ms"),
+            setup_timeout: SetupTimeout::of(config),
             request_timeout: time("controller.quorum.request.timeout.ms"),
             election_backoff_max: time("controller.quorum.election.backoff.max.ms"),
             endpoint,
@@ -230,6 +234,8 @@ pub struct Quorum {
     /// What leaves when it is on disk.
     held: Vec<(NodeId, Ask, Duration, Asked)>,
     peers: Peers<Asked>,
+    /// The voters whose last response was INCONSISTENT_CLUSTER_ID.
+    foreign_voters: BTreeSet<NodeId>,
     search: Search,
     kraft_version: i16,
     voters: Option<VotersRecord>,
@@ -270,6 +276,7 @@ impl Quorum {
             voted_directory: Uuid::ZERO,
         };
         let client_id = format!("controller-{}", config.node_id);
+        let peers = Peers::new(Room::Quorum, client_id, config.setup_timeout);
         Quorum {
             config,
             phase: Phase::Stopped,
@@ -285,7 +292,8 @@ impl Quorum {
             saving: None,
             unsaved: false,
             held: Vec::new(),
-            peers: Peers::new(Room::Quorum, client_id),
+            peers,
+            foreign_voters: BTreeSet::new(),
             search: Search::default(),
             kraft_version: 0,
             voters: None,

@@ -12,7 +12,7 @@ use crate::io::Cx;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::time::Instant;
-use crate::wire::{ErrorCode, FetchResponse};
+use crate::wire::FetchResponse;
 
 /// The pause between two rounds of asking.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -24,8 +24,8 @@ pub(super) struct Search {
     pub(super) next_at: Instant,
     /// Voters whose response is outstanding.
     asked: BTreeSet<NodeId>,
-    /// The voters that the operator was warned of, and whether for their cluster id.
-    reported: BTreeSet<(NodeId, bool)>,
+    /// The voters that were logged as unresponsive.
+    reported: BTreeSet<NodeId>,
 }
 
 impl Quorum {
@@ -73,19 +73,12 @@ impl Quorum {
             }
             return;
         }
-        let is_foreign =
-            answer.is_some_and(|own| own.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID);
-        if self.leader().is_none() && self.search.reported.insert((voter, is_foreign)) {
+        if answer.is_none() && self.leader().is_none() && self.search.reported.insert(voter) {
             let (host, port) = self.address(voter).unwrap_or_default();
-            let why = match is_foreign {
-                true => {
-                    "has another cluster id: correct controller.quorum.voters, or format an empty log directory with the id of that cluster"
-                }
-                false => {
-                    "does not respond. The broker retries until it finds the active controller"
-                }
-            };
-            super::note(cx, format!("Controller {voter} at {host}:{port} {why}."));
+            let message = format!(
+                "Controller {voter} at {host}:{port} does not respond. The broker retries until it finds the active controller."
+            );
+            super::note(cx, message);
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Known bugs of request handling.
 
 bank! {
+    /// A node gives up connecting after 2 s, whatever `socket.connection.setup.timeout.ms` says. With slower DNS it never connects.
+    FixedConnectTimeout: on 3 [Progress],
+
     /// Consumers read up to the log end, not to the high watermark.
     ServeAboveHighWatermark: on 1 [AboveHighWatermark],
 

@@ -23,6 +23,7 @@ use trialog_core::wire::{
     CreateTopicsRequest, FetchRequest, Parts, ProduceRequest, Request, decode_response,
     request_frame,
 };
+use trialog_net::admission::ConnectionLimits;
 use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::driver::{self, World};
 use trialog_net::listen::{self, Listen};
@@ -71,7 +72,10 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
         listeners: sockets,
         disk: Box::new(MemoryDisk::new(volume, &[(DirId(0), 0)], seed, slowest)),
         stop,
-        connections_max: 100,
+        connection_limits: ConnectionLimits {
+            shared: 100,
+            ..ConnectionLimits::default()
+        },
         frame_memory_bytes: 64 << 20,
         witness: None,
         ready: None,

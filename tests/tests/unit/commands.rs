@@ -209,7 +209,7 @@ fn a_node_is_formatted_once_and_runs_once() {
     let (code, _, err) = trialog(home, &["format", "-c", "server.properties"]);
     assert_eq!(code, 1);
     assert!(
-        err.contains("formatted already") && err.contains("--ignore-formatted"),
+        err.contains("already formatted") && err.contains("--ignore-formatted"),
         "{err}"
     );
 
