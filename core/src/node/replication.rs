@@ -64,7 +64,7 @@ impl Node {
             followers.review(cx, &rooms.partitions, log);
         }
         let (store, partitions) = (&mut rooms.store, &mut rooms.partitions);
-        let moved = followers.go_on(cx, store, partitions, &rooms.image);
+        let moved = followers.go_on(cx, store, partitions, &rooms.config, &rooms.image);
         let any = !moved.is_empty();
         for log in moved {
             api.on_high_watermark(rooms, cx, log);

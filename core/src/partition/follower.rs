@@ -4,10 +4,13 @@
 //! Owns one fetcher for each leader: its session, what it asked, and when it asks again. Where the leader's log has parted from the copy, the copy loses its
 //! end first. Never decides who leads; never serves.
 
+mod truncation_guard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use truncation_guard::TruncationGuard;
 
 use super::{Partition, Partitions};
 use crate::config::Config;
@@ -59,6 +62,10 @@ pub enum Bound {
 /// Every partition that this broker copies.
 #[derive(Clone, Debug)]
 pub struct Followers {
+    /// Decides whether committed records may be truncated.
+    pub guard: TruncationGuard,
+    /// The truncations that the response being handled calls for.
+    diverged: Vec<(LogId, Offset)>,
     node: NodeId,
     listener: String,
     wait_ms: i32,
@@ -150,6 +157,8 @@ impl Followers {
         let ms = |name: &str| Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0));
         let node = NodeId(config.node_id());
         Followers {
+            guard: TruncationGuard::default(),
+            diverged: Vec::new(),
             node,
             listener: config.inter_broker_listener(),
             wait_ms: own("replica.fetch.wait.max.ms").max(0),
@@ -299,11 +308,13 @@ impl Followers {
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
+        config: &Config,
         image: &Image,
     ) -> Moved {
         let mut moved = Moved::new();
         while let Some(reply) = self.peers.next_reply() {
             self.on_reply(cx, store, partitions, &reply, &mut moved);
+            self.truncate_diverged(cx, store, partitions, (config, image));
         }
         while let Some(&(until, log)) = self.resting.first()
             && until <= cx.now.mono
@@ -327,6 +338,27 @@ impl Followers {
             self.fetch(cx, store, image, leader);
         }
         moved
+    }
+
+    fn truncate_diverged(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut LogStore,
+        partitions: &mut Partitions,
+        settings: (&Config, &Image),
+    ) {
+        for (log, to) in std::mem::take(&mut self.diverged) {
+            let Some(partition) = partitions.of_mut(log) else {
+                continue;
+            };
+            if self.guard.permits(cx, store, settings, partition, to) {
+                cx.out.mark(Mark::ReplicaTruncated);
+                partition.on_truncation();
+                store.truncate(cx, log, to);
+            } else {
+                self.rest(cx, log, self.backoff.max(PAUSE));
+            }
+        }
     }
 
     /// What this node appended as the leader may not be synced yet: the new leader would take it for safe if it were asked from behind it.
@@ -561,9 +593,7 @@ impl Followers {
             if same >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
                 return self.rest(cx, log, PAUSE);
             }
-            cx.out.mark(Mark::ReplicaTruncated);
-            partition.on_truncation();
-            store.truncate(cx, log, same);
+            self.diverged.push((log, same));
             return self.set(cx, log, Phase::Truncating);
         }
         if partition.on_told(Offset(told.high_watermark)) {
@@ -696,13 +726,12 @@ impl Followers {
                 return self.ask_place(cx, partition, copy, Bound::Start);
             }
             Bound::Start if told <= view.end => return self.rest(cx, log, PAUSE),
-            Bound::End | Bound::Start => {}
-        }
-        cx.out.mark(Mark::ReplicaTruncated);
-        partition.on_truncation();
-        match bound {
-            Bound::End => store.truncate(cx, log, told),
-            Bound::Start => store.truncate_fully(cx, log, told),
+            Bound::End => self.diverged.push((log, told)),
+            Bound::Start => {
+                cx.out.mark(Mark::ReplicaTruncated);
+                partition.on_truncation();
+                store.truncate_fully(cx, log, told);
+            }
         }
         self.set(cx, log, Phase::Truncating);
     }
