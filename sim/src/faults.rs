@@ -79,11 +79,13 @@ pub enum Fault {
     RotOfNumber,
     /// A broker restarts 20 to 70 ms away from the others, and must rejoin its ISRs under load.
     DistantRestart,
+    /// A machine loses its outgoing connections, and for a while its DNS lookups take seconds.
+    SlowConnect,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 32] = [
+    pub const ALL: [Fault; 33] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -104,6 +106,7 @@ impl Fault {
         Fault::LatentErrorOfNode,
         Fault::LinkClog,
         Fault::SlowLink,
+        Fault::SlowConnect,
         Fault::LinkReset,
         Fault::Isolation,
         Fault::PowerCuts,
@@ -142,6 +145,7 @@ impl Fault {
             Fault::LatentErrorOfNode => "latent-error-of-node",
             Fault::LinkClog => "link-clog",
             Fault::SlowLink => "slow-link",
+            Fault::SlowConnect => "slow-connect",
             Fault::LinkReset => "link-reset",
             Fault::Isolation => "isolation",
             Fault::PowerCuts => "power-cuts",
@@ -164,6 +168,7 @@ impl Fault {
             self,
             Fault::LinkClog
                 | Fault::SlowLink
+                | Fault::SlowConnect
                 | Fault::LinkReset
                 | Fault::Isolation
                 | Fault::PowerCuts
@@ -199,6 +204,7 @@ impl Fault {
             Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
             Fault::LinkClog => (60, 8),
             Fault::DistantRestart => (30, 15),
+            Fault::SlowConnect => (0, 25),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
             Fault::Isolation => (50, 12),
@@ -359,6 +365,7 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
     let (low, high) = match fault {
         Fault::ProcessCrash | Fault::CleanRestart => (20 * MILLISECOND, 3 * SECOND),
         Fault::PowerCut => (300 * MILLISECOND, 8 * SECOND),
+        Fault::SlowConnect => (3 * SECOND, 12 * SECOND),
         Fault::Pause => (50 * MILLISECOND, 4 * SECOND),
         Fault::Clog | Fault::LinkClog | Fault::SlowLink | Fault::Isolation => {
             (100 * MILLISECOND, 12 * SECOND)

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod brief;
+pub mod capture;
 pub mod check;
 pub mod choice;
 pub mod client;

@@ -19,6 +19,7 @@ use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
 use trialog_core::time::Instant;
 
+use crate::capture::Incarnation;
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
@@ -130,6 +131,8 @@ pub struct Machine {
     pub wakeup: Option<u64>,
     /// When the node goes on with long work that it does in pieces.
     pub piece: Option<u64>,
+    /// Its incarnations so far, if the run captures them.
+    pub captured: Option<Vec<Incarnation>>,
     node: Option<Node>,
     powered: bool,
     boots: u64,
@@ -275,6 +278,7 @@ impl Machine {
             disks_replaced: 0,
             wakeup: None,
             piece: None,
+            captured: None,
             node: None,
             powered: true,
             boots: 0,
@@ -411,6 +415,15 @@ impl Machine {
             let drawn = self.choices.word(Subsystem::NodeSeed, self.life);
             word.copy_from_slice(&drawn.to_le_bytes());
         }
+        if let Some(captured) = &mut self.captured {
+            captured.push(Incarnation {
+                config: self.config.clone(),
+                seed,
+                boot: boot.clone(),
+                sizes: self.sizes,
+                inputs: Vec::new(),
+            });
+        }
         let node = Node::with_mutants(self.config.clone(), seed, boot, self.mutants);
         self.node = Some(node.with_sizes(self.sizes));
     }
@@ -435,6 +448,9 @@ impl Machine {
         let Some(node) = &mut self.node else {
             return Ok(());
         };
+        if let Some(incarnation) = self.captured.as_mut().and_then(|all| all.last_mut()) {
+            incarnation.inputs.push((now, input.clone()));
+        }
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             node.step(now, input, out);
             // It costs a quarter of a step, and finds some steps later, too, what one has left behind.

@@ -5,6 +5,7 @@
 //! must; never looks into one. What a machine does to its connections (a process that ends, a power cut) it is told.
 
 mod arrival;
+mod connecting;
 mod connection;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Parts, Token};
 
 use crate::choice::{Choices, Subsystem};
+use connecting::SlowLookups;
 use connection::{Connection, End, Item};
 
 /// A client, by its place in the workload.
@@ -184,6 +186,7 @@ pub struct Net {
     /// Until when a way typically takes so many nanoseconds longer.
     slow: BTreeMap<Way, (u64, u64)>,
     lost: Vec<ConnId>,
+    lookups: SlowLookups,
 }
 
 /// How often, in a million, a pause is heard of late.
@@ -290,6 +293,7 @@ impl Net {
     ) {
         self.next += 1;
         let conn = ConnId(BETWEEN_NODES | self.next);
+        self.start_lookup(now, from, conn);
         let to = self.hosts.iter().position(|(name, _)| name == host);
         let connection = Connection {
             opener: End {
@@ -317,7 +321,8 @@ impl Net {
     ) {
         let (conn, way) = (connection.listener.conn, connection.way(Side::Listener));
         self.conns.insert(conn, connection);
-        let at = (now + self.delay(now, way, choices)).max(self.clogged_until(way));
+        let earliest = self.next_syn(now, conn).unwrap_or(self.clogged_until(way));
+        let at = (now + self.delay(now, way, choices)).max(earliest);
         out.later.push((at, way.to, NetEvent::Syn(conn)));
     }
 
@@ -536,6 +541,7 @@ impl Net {
     pub fn unclog(&mut self, now: u64, out: &mut Outcome) {
         self.clogs.clear();
         self.slow.clear();
+        self.lookups = SlowLookups::default();
         for (conn, connection) in &mut self.conns {
             for side in [Side::Listener, Side::Opener] {
                 let (end, _) = connection.ends(side);

@@ -24,6 +24,10 @@ impl Net {
     }
 
     fn syn(&mut self, now: u64, conn: ConnId, choices: &mut Choices, out: &mut Outcome) {
+        if let Some(at) = self.next_syn(now, conn) {
+            let target = self.conns[&conn].listener.party;
+            return out.later.push((at, target, NetEvent::Syn(conn)));
+        }
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };

@@ -222,7 +222,7 @@ fn a_clogged_way_holds_what_goes_there_and_nothing_else() {
     stage.act(|net, now, _, out| net.unclog(now, out));
     assert_eq!(stage.pass(1), [frame(1, theirs, b"there")]);
     // Both sides learn in the end of a connect whose answer does not arrive.
-    stage.net.clog(way.turned(), 60_000 * MS);
+    stage.net.slow(way.turned(), 60_000 * MS, 600_000 * MS);
     stage.connects("node-2", 9093);
     let heard = stage.pass(9_000);
     let [(1, ToNode::Opened(theirs, ..))] = heard.as_slice() else {

@@ -17,6 +17,7 @@ mod links;
 mod liveness;
 mod node;
 mod replaced;
+mod slow_connect;
 mod story;
 mod strike;
 mod tale;
@@ -32,6 +33,7 @@ use trialog_core::mutant::Mutant;
 use trialog_core::work::{self, Job};
 
 use crate::Options;
+use crate::capture::Incarnation;
 use crate::check::cluster::ClusterChecker;
 use crate::check::coordinator::Coordinators;
 use crate::check::fencing::Fencing;
@@ -376,6 +378,19 @@ impl World {
     pub(crate) fn run(mut self, seed: u64) -> Report {
         self.go();
         self.report(seed)
+    }
+
+    /// Runs to the end and returns the inputs of all nodes.
+    pub(crate) fn capture(mut self) -> Vec<Incarnation> {
+        for machine in &mut self.machines {
+            machine.captured = Some(Vec::new());
+        }
+        self.go();
+        let machines = self.machines.into_iter();
+        machines
+            .filter_map(|machine| machine.captured)
+            .flatten()
+            .collect()
     }
 
     fn go(&mut self) {

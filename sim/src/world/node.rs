@@ -205,6 +205,7 @@ impl World {
                 let to = (host.as_str(), port, patience);
                 self.net
                     .node_connects(now, machine, token, to, choices, &mut out);
+                self.check_connect_timeout(machine, patience);
             }
             Effect::Send { conn, parts } => {
                 match (talk(conn), self.machines[machine].node()) {

@@ -137,6 +137,7 @@ impl World {
                 self.operator_in(machine, lasting);
             }
             Fault::LinkClog => self.clog_link(machine, lasting),
+            Fault::SlowConnect => self.slow_connect(machine, lasting),
             Fault::SlowLink => self.slow_link(machine, lasting),
             Fault::DistantRestart => self.restart_far_away(machine, lasting),
             Fault::LinkReset => self.reset_link(),
