@@ -6,12 +6,13 @@
 
 mod digest;
 mod directories;
+mod disk_space;
 mod inspect;
 mod registration;
 mod replication;
+mod shutdown;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -38,8 +39,6 @@ use crate::wire::{MetadataRecord, Str};
 
 /// So many times a step goes round the rooms; what is left goes on in the next one.
 const ROUNDS: usize = 8;
-/// A broker that is asked to stop waits no longer than this for others to lead its partitions.
-const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 /// So many committed records a step brings into the image, and what is left of the batch of the last.
 const RECORDS: usize = 1_000;
 
@@ -65,8 +64,9 @@ pub struct Node {
     /// It is decided, and being written down, whether the log directories have everything that they had.
     judged: bool,
     phase: Phase,
-    /// It was asked to stop, and others are to lead its partitions first, until then.
-    leaves_until: Option<Instant>,
+    /// What the node waits for after a stop request, while it still serves.
+    handover: Option<shutdown::Handover>,
+    disk_space: disk_space::DiskSpace,
     /// The moment of the last step.
     now: Instant,
     /// What a snapshot of another controller says, until it is whole and takes the place of the image.
@@ -133,7 +133,8 @@ impl Node {
             compared: false,
             judged: false,
             phase: Phase::Starting,
-            leaves_until: None,
+            handover: None,
+            disk_space: disk_space::DiskSpace::default(),
             now: Instant::default(),
             fresh: None,
             listing: None,
@@ -169,8 +170,9 @@ impl Node {
         self.replayed = 0;
         self.now = now.mono;
         self.take(&mut cx, input);
+        self.watch_disk_space(&mut cx);
         self.settle(&mut cx);
-        self.shut_down_if_left(&mut cx);
+        self.resume_handover(&mut cx);
         if self.phase != Phase::Halted {
             self.more |= self.api.go_on_listing(&mut self.rooms, &mut cx);
             self.more |= self.api.go_on_appending(&mut self.rooms, &mut cx);
@@ -239,7 +241,7 @@ impl Node {
                 let (groups, mut world) = self.rooms.coordinate();
                 groups.on_wakeup(cx, &mut world);
             }
-            Input::Shutdown => self.leave(cx),
+            Input::Shutdown => self.on_stop_request(cx),
         }
     }
 
@@ -719,56 +721,6 @@ impl Node {
         true
     }
 
-    /// Stops when others lead what this broker leads, so that nobody waits for a leader. Whoever asks again does not want to wait.
-    fn leave(&mut self, cx: &mut Cx) {
-        let hands_over = self.phase == Phase::Ready
-            && self.is_broker()
-            && !self.is_only_node()
-            && self.knows_controller()
-            && self.leaves_until.is_none();
-        if !hands_over {
-            return self.shut_down(cx);
-        }
-        cx.out.event(Event::Stopping);
-        self.leaves_until = Some(cx.now.mono + LEAVE_WITHIN);
-        self.life.leave(cx.now.mono);
-    }
-
-    /// Has the broker requested a controlled shutdown that the controller has not granted?
-    #[must_use]
-    pub fn awaits_controlled_shutdown(&self) -> bool {
-        self.life.is_leaving()
-    }
-
-    fn shut_down_if_left(&mut self, cx: &mut Cx) {
-        let is_over = |until: &Instant| *until <= cx.now.mono || !self.life.is_leaving();
-        if self.leaves_until.as_ref().is_some_and(is_over) {
-            self.shut_down(cx);
-        }
-    }
-
-    fn shut_down(&mut self, cx: &mut Cx) {
-        if self.phase == Phase::Stopping {
-            return;
-        }
-        if self.leaves_until.take().is_none() {
-            cx.out.event(Event::Stopping);
-        }
-        self.phase = Phase::Stopping;
-        self.api.pause();
-        let controller = self.rooms.quorum.leader();
-        if let Some(other) = controller.filter(|leader| *leader != self.rooms.node) {
-            self.life.say_farewell(cx, other, &self.rooms.image);
-        }
-        self.rooms.quorum.stop(cx);
-        let (groups, mut world) = self.rooms.coordinate();
-        groups.stop(cx, &mut world);
-        // Who has not registered says nothing of what the life before had.
-        let entry = self.life.entry(&self.rooms.image);
-        let epoch = entry.map_or(-1, |broker| broker.broker_epoch);
-        self.rooms.store.shutdown(cx, epoch);
-    }
-
     fn halt(&mut self, cx: &mut Cx, halt: Halt) {
         self.phase = Phase::Halted;
         cx.out.push(Effect::Halt { halt });
@@ -790,7 +742,7 @@ impl Node {
             self.rooms.groups.next_wakeup(),
             self.life_wakeup(),
             self.replication_wakeup(),
-            self.leaves_until.map(|until| (until, Wake::Broker)),
+            self.handover.map(shutdown::Handover::next_wakeup),
         ];
         rooms.into_iter().flatten().min()
     }

@@ -1,6 +1,6 @@
 //! DescribeLogDirs: which logs lie in which directory of this broker, and how large they are. KIP-113.
 //!
-//! Directories are told by their paths in `log.dirs`. How much room their disks have is not known here, and told as unknown.
+//! Directories are told by their paths in `log.dirs`. The size of a disk is reported as unknown, and so is its usable space unless it is full.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +73,7 @@ impl Rooms {
                 },
                 log_dir: Str::from(path.clone()),
                 topics: topics.collect(),
+                usable_bytes: if self.store.is_full(at) { 0 } else { -1 },
                 is_cordoned: id.is_some_and(|id| cordoned.is_some_and(|own| own.contains(&id))),
                 ..Default::default()
             }

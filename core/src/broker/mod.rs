@@ -83,6 +83,8 @@ pub struct Life {
     leaves: bool,
     /// Others lead them by now, and everybody knows.
     may_stop: bool,
+    /// The broker cannot follow the metadata log, and lets its session expire.
+    is_suspended: bool,
     /// The in-sync sets that the controller is asked for, and its answer.
     in_sync: Option<AlterPartitionRequest>,
     in_sync_answer: Option<Option<AlterPartitionResponse>>,
@@ -113,6 +115,7 @@ impl Life {
             refused: None,
             leaves: false,
             may_stop: false,
+            is_suspended: false,
             in_sync: None,
             in_sync_answer: None,
             tells_directories: false,
@@ -171,6 +174,10 @@ impl Life {
         if self.asked || (self.next_at > now && !alone) {
             return None;
         }
+        if self.is_suspended && !self.leaves {
+            self.next_at = now + AGAIN;
+            return None;
+        }
         let Some(entry) = self.entry(view.image) else {
             self.next_at = now + AGAIN;
             let Past::Known(previous_broker_epoch) = view.past else {
@@ -217,6 +224,11 @@ impl Life {
                 ..Default::default()
             })
         })
+    }
+
+    /// Stops or resumes the heartbeats. Those of a controlled shutdown are always sent.
+    pub fn suspend_heartbeats(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
     }
 
     /// The broker wants to stop.

@@ -52,7 +52,7 @@ impl LogStore {
             epoch,
             origin,
         } = append;
-        if let Err(full) = self.has_room(id, origin) {
+        if let Err(full) = self.admit_append(id, origin, batch.body.len()) {
             self.refuse(id, &batch.header);
             return Err(full);
         }
@@ -209,17 +209,6 @@ impl LogStore {
             }
             (State::Closed, _) => Err(AppendError::Stopping),
             (State::Deleting, _) => Err(AppendError::Offline("the log was deleted".to_owned())),
-        }
-    }
-
-    /// On a full disk clients are refused: the reserve is not for them.
-    fn has_room(&self, id: LogId, origin: Origin) -> Result<(), AppendError> {
-        let dir = self.log(id).map(|log| &self.dirs[log.dir]);
-        match dir.and_then(|dir| dir.reserve.full.as_ref()) {
-            Some(message) if origin != Origin::Coordinator => {
-                Err(AppendError::Full(message.clone()))
-            }
-            Some(_) | None => Ok(()),
         }
     }
 

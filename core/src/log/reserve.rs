@@ -1,9 +1,8 @@
-//! A full disk: clients' appends are refused, everything else goes on out of a reserve.
+//! A full disk: producers' batches are rejected, and everything else continues out of a reserve.
 //!
-//! Each log directory holds a file of ours, without content, that keeps some room on its device. The first operation that finds no room
-//! gives the reserve up: what keeps the node alive (the metadata log, segments' indexes, checkpoints, the frontier) is tried
-//! again and takes its place; batches of clients are refused until the device has room for the reserve once more. At a clean stop the
-//! file is removed.
+//! Each log directory holds an empty file that reserves space on its device. The first operation that finds the disk full deletes it. Writes
+//! that keep the node alive (the metadata log, indexes, checkpoints, the frontier) are retried in that space, and offset commits get a share
+//! of it. Other batches are rejected until the device has space for the reserve and some headroom. A clean stop removes the file.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +16,18 @@ use super::plan::{Then, may, must};
 use super::segment::name;
 use super::start::METADATA_TOPIC;
 use super::store::{LogStore, Timer, Wait};
+use super::{AppendError, Origin};
 
 /// The file's name.
 pub(super) const RESERVE: &str = "trialog-reserve";
 /// How often a full disk is tried again, in ms.
 const TRY_EVERY_MS: u64 = 1000;
+/// The reserve is exhausted if operations are waiting for space at this many retries in a row.
+const RETRIES_MAX: u8 = 2;
+/// The topic whose batches may use a quarter of the reserve.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// Bytes charged to such a batch for its index entries and its frontier record.
+const BATCH_OVERHEAD: u64 = 256;
 
 /// The room of one log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +37,12 @@ pub(super) struct Reserve {
     /// What an operation lacked last: room, or a file descriptor.
     pub(super) lack: Option<DiskError>,
     state: State,
+    /// Consecutive retries at which operations were waiting for space.
+    retries: u8,
+    /// Bytes of the reserve that the offsets topic has used.
+    lent_bytes: u64,
+    /// Since the last retry, the write of a batch failed although the reserve was released.
+    write_failed: bool,
     /// Steps of plans that found no room: plan and place in its stage.
     steps: Vec<(u64, usize)>,
     /// Writes of batches that found no room: log and last offset.
@@ -41,6 +53,7 @@ pub(super) struct Reserve {
 enum State {
     #[default]
     Absent,
+    /// The file is being allocated; with headroom if the directory is full.
     Making(FileId),
     Held,
     /// It is being given up.
@@ -56,6 +69,46 @@ impl Reserve {
 }
 
 impl LogStore {
+    /// Does the log directory reject producers' batches for lack of disk space?
+    #[must_use]
+    pub fn is_full(&self, dir: usize) -> bool {
+        self.dirs.get(dir).is_some_and(|directory| {
+            let reserve = &directory.reserve;
+            reserve.full.is_some()
+                && reserve.lack == Some(DiskError::Full)
+                && directory.failed.is_none()
+        })
+    }
+
+    /// Is its reserve used up too, so that even the node's own writes keep failing?
+    #[must_use]
+    pub fn is_exhausted(&self, dir: usize) -> bool {
+        self.is_full(dir) && self.dirs[dir].reserve.retries >= RETRIES_MAX
+    }
+
+    /// Rejects a batch of `bytes` if the disk is full and the batch may not use the reserve.
+    pub(super) fn admit_append(
+        &mut self,
+        id: LogId,
+        origin: Origin,
+        bytes: usize,
+    ) -> Result<(), AppendError> {
+        let Some(log) = self.log(id).filter(|_| origin != Origin::Coordinator) else {
+            return Ok(());
+        };
+        let (dir, is_offsets) = (log.dir, log.topic == OFFSETS_TOPIC);
+        let reserve = &mut self.dirs[dir].reserve;
+        let Some(message) = &reserve.full else {
+            return Ok(());
+        };
+        let lent_bytes = reserve.lent_bytes + bytes as u64 + BATCH_OVERHEAD;
+        if !is_offsets || reserve.write_failed || lent_bytes > self.config.reserve_bytes / 4 {
+            return Err(AppendError::Full(message.clone()));
+        }
+        reserve.lent_bytes = lent_bytes;
+        Ok(())
+    }
+
     /// Makes the reserve of a directory unless it is there.
     pub(super) fn make_reserve(&mut self, cx: &mut Cx<'_>, dir: usize) {
         let file = self.fresh_file();
@@ -85,7 +138,9 @@ impl LogStore {
     /// The file is there: it takes its room.
     pub(super) fn on_reserve_created(&mut self, cx: &mut Cx<'_>, dir: usize) {
         if let State::Making(file) = self.dirs[dir].reserve.state {
-            let len = self.config.reserve_bytes;
+            // Without headroom the reserve would fit into the space that it has just released, and the next batch would fail again.
+            let reserve = self.config.reserve_bytes;
+            let len = reserve + if self.is_full(dir) { reserve / 4 } else { 0 };
             let stage = vec![must(DiskOp::Allocate { file, len })];
             self.begin_plan(cx, dir, [stage], Then::ReserveMade);
         }
@@ -100,11 +155,17 @@ impl LogStore {
         }
         let directory = &mut self.dirs[dir];
         if directory.reserve.full.take().is_some() {
+            let reserve = &mut directory.reserve;
+            (reserve.retries, reserve.lent_bytes, reserve.write_failed) = (0, 0, false);
             // The next full disk begins its own.
             self.timers.retain(|(_, timer)| *timer != Timer::Room(dir));
             let message = format!("{} has free space again and accepts writes", directory.path);
             self.note(cx, Level::Info, message);
-            self.try_again(cx, dir);
+            // Releases the headroom. The reserve is then made again in its normal size.
+            match self.dirs[dir].reserve.state {
+                State::Held => self.give_up_reserve(cx, dir),
+                _ => self.try_again(cx, dir),
+            }
         }
     }
 
@@ -176,6 +237,9 @@ impl LogStore {
     pub(super) fn on_reserve_gone(&mut self, cx: &mut Cx<'_>, dir: usize) {
         self.dirs[dir].reserve.state = State::Absent;
         self.try_again(cx, dir);
+        if self.dirs[dir].reserve.full.is_none() {
+            self.make_reserve(cx, dir);
+        }
     }
 
     /// Time to look for room again.
@@ -184,6 +248,12 @@ impl LogStore {
             return;
         }
         self.set_timer(cx, TRY_EVERY_MS, Timer::Room(dir));
+        let reserve = &mut self.dirs[dir].reserve;
+        reserve.write_failed = false;
+        reserve.retries = match reserve.steps.is_empty() && reserve.writes.is_empty() {
+            true => 0,
+            false => reserve.retries.saturating_add(1),
+        };
         self.try_again(cx, dir);
         if self.config.reserve_bytes == 0 {
             self.on_reserve_made(cx, dir);
@@ -200,11 +270,13 @@ impl LogStore {
 
     /// The write of a batch found no room: true if it waits for some, as the metadata log's do.
     pub(super) fn waits_with_write(&mut self, id: LogId, last: Offset) -> bool {
-        let Some(log) = self.log(id).filter(|log| log.topic == METADATA_TOPIC) else {
+        let Some(log) = self.log(id) else {
             return false;
         };
-        let dir = log.dir;
-        if !self.waits_for_room(dir) {
+        let (dir, is_metadata) = (log.dir, log.topic == METADATA_TOPIC);
+        let reserve = &mut self.dirs[dir].reserve;
+        reserve.write_failed |= reserve.state == State::Absent;
+        if !is_metadata || !self.waits_for_room(dir) {
             return false;
         }
         self.dirs[dir].reserve.writes.push((id, last));

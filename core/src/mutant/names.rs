@@ -202,4 +202,12 @@ define! {
     // failover
     LeadWithoutMajority,
     ObserveDeadLeader,
+    LeadOnFullDisk,
+    FollowOnFullDisk,
+    StayOfflineWithSpace,
+    ControlOnFullDisk,
+    HeartbeatOnFullDisk,
+    GiveUpShutdownEarly,
+    StopWithoutHandover,
+    StopBeforeSuccessor,
 }

@@ -46,7 +46,7 @@ impl Node {
         if self.next_telling().is_none_or(|at| at > cx.now.mono) {
             return false;
         }
-        let Some(request) = self.next_directories() else {
+        let Some(request) = self.next_directories(cx) else {
             return false;
         };
         let rooms = &mut self.rooms;
@@ -80,13 +80,13 @@ impl Node {
         can.then_some(self.places.next_at)
     }
 
-    fn next_directories(&mut self) -> Option<AssignReplicasToDirsRequest> {
+    fn next_directories(&mut self, cx: &mut Cx) -> Option<AssignReplicasToDirsRequest> {
         let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
         for _ in 0..PIECE {
             let Some(log) = self.places.due.pop_first() else {
                 break;
             };
-            let Some((directory, topic, index)) = self.place_of(log) else {
+            let Some((directory, topic, index)) = self.place_of(cx, log) else {
                 continue;
             };
             self.places.told.insert(log);
@@ -118,7 +118,7 @@ impl Node {
     }
 
     /// The directory of a log, its topic and partition, if the controller must be told.
-    fn place_of(&self, log: LogId) -> Option<(Uuid, Uuid, i32)> {
+    fn place_of(&self, cx: &mut Cx, log: LogId) -> Option<(Uuid, Uuid, i32)> {
         let rooms = &self.rooms;
         let partition = rooms.partitions.of(log)?;
         let (topic, index) = (partition.topic_id, partition.index.0);
@@ -131,8 +131,14 @@ impl Node {
         let actual = match (view.offline, view.online) {
             (Some(_), _) => Uuid::LOST,
             // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
-            (None, true) if rooms.image.brokers.get(&rooms.node.0)?.log_dirs.is_empty() => {
+            (None, _) if rooms.image.brokers.get(&rooms.node.0)?.log_dirs.is_empty() => {
                 return None;
+            }
+            (None, _)
+                if rooms.store.is_full(view.dir)
+                    && self.steps_aside(cx, &partition.topic, known) =>
+            {
+                Uuid::LOST
             }
             (None, true) => rooms.store.directory_id(view.dir)?,
             // It is being opened.

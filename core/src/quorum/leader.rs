@@ -214,7 +214,8 @@ impl Quorum {
         self.phase = Phase::Stopped;
     }
 
-    fn resign(&mut self, cx: &mut Cx) {
+    /// Ends the epoch if this node leads it, and names the voters with the longest logs as its successors.
+    pub fn resign(&mut self, cx: &mut Cx) {
         let Role::Leader(leading) = &self.role else {
             return;
         };

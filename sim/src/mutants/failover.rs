@@ -8,4 +8,28 @@ bank! {
     /// A broker without the controller role keeps fetching the metadata from a leader that has died, and asks no other voter. The new
     /// controller fences it.
     ObserveDeadLeader: on 5 [Progress],
+
+    /// A broker with a full disk keeps leading, and rejects every write.
+    LeadOnFullDisk: on 3 [Progress],
+
+    /// A follower with a full disk stays in the ISR, so writes wait for `replica.lag.time.max.ms`.
+    FollowOnFullDisk: on 3 [Progress],
+
+    /// A broker whose disk has space again reports its replicas as online only after a restart.
+    StayOfflineWithSpace: on 3 [Progress],
+
+    /// The active controller stays active although it cannot write the metadata log, so nothing fails over.
+    ControlOnFullDisk: on 3 [Progress],
+
+    /// A broker that cannot write the metadata log stays unfenced and serves stale metadata.
+    HeartbeatOnFullDisk: on 3 [Progress],
+
+    /// A broker gives up its controlled shutdown after 5 s, even while that makes progress.
+    GiveUpShutdownEarly: on 3 [Progress],
+
+    /// A broker stops serving before other replicas lead its partitions.
+    StopWithoutHandover: on 3 [Progress],
+
+    /// A quorum leader exits as soon as it has resigned. Voters that it was not connected to wait for their fetch timeout.
+    StopBeforeSuccessor: on 3 [Progress],
 }
