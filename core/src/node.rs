@@ -531,6 +531,7 @@ impl Node {
         if !self.is_broker() {
             return;
         }
+        self.stop_if_replaced(cx);
         self.tell_groups(cx, &delta);
         let brokers = self.rooms.image.brokers.values();
         if brokers.filter(|own| own.in_controlled_shutdown).count() > 0 {

@@ -22,7 +22,9 @@ impl Api {
         let cluster_id = rooms.store.cluster_id().unwrap_or_default();
         let now = cx.now.mono;
         let registered = match rooms.controller.is_active() {
-            true => rooms.controller.register_broker(request, cluster_id, now),
+            true => rooms
+                .controller
+                .register_broker(request, cluster_id, now, cx.mutants),
             false => Err(ErrorCode::NOT_CONTROLLER),
         };
         if let Err(error_code) = registered {

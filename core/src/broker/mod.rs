@@ -4,10 +4,12 @@
 //! Owns what must be said, and when. What the controller answered matters only if it refuses: whether this life is registered, and whether it may
 //! lead, stands in the committed metadata. Whoever is the controller, this node or another, is asked the same.
 
+mod conflict;
 mod past;
 
 use std::time::Duration;
 
+pub use conflict::Conflict;
 pub use past::{Past, is_former_life_whole, previous_epoch};
 
 use crate::config::Config;
@@ -64,6 +66,8 @@ pub struct View<'a> {
 /// One life of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Life {
+    /// Other processes with this broker's id.
+    pub conflict: Conflict,
     node: NodeId,
     interval: Duration,
     /// How this life registers; `None` before its log directories are known.
@@ -100,6 +104,7 @@ impl Life {
         let interval = config.int("broker.heartbeat.interval.ms");
         let node = NodeId(config.node_id());
         Life {
+            conflict: Conflict::default(),
             node,
             interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0).max(1)),
             registration: None,

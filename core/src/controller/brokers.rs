@@ -6,13 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::shutdown::Stop;
+use super::startup::Job;
 use super::{Controller, Registration};
 use crate::config::{Listener, SecurityProtocol};
 use crate::ids::{NodeId, Offset};
 use crate::metadata::features;
+use crate::mutant::{Mutant, Mutants};
 use crate::time::Instant;
 use crate::wire::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, ErrorCode,
+    RegisterBrokerRecord,
 };
 
 /// What each broker said last.
@@ -49,6 +52,7 @@ impl Controller {
         request: &BrokerRegistrationRequest,
         cluster_id: &str,
         now: Instant,
+        mutants: &mut Mutants,
     ) -> Result<(), ErrorCode> {
         if request.cluster_id.as_str() != cluster_id {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
@@ -65,25 +69,6 @@ impl Controller {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let id = request.broker_id;
-        if let Some(known) = self.image.brokers.get(&id) {
-            if known.incarnation_id == request.incarnation_id {
-                self.sessions.insert(id, Session::new(now));
-                return Ok(());
-            }
-            // The same log directories: it is the same broker after a crash, and who held them before is dead.
-            let is_same = !known.log_dirs.is_empty()
-                && known
-                    .log_dirs
-                    .iter()
-                    .any(|dir| request.log_dirs.contains(dir));
-            if !known.fenced && !is_same && self.has_session(id, now) {
-                return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
-            }
-            let ended = self.end_life(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
-            if ended.iter().any(|other| *other != id) {
-                self.fence(ended);
-            }
-        }
         let listener = |own: &crate::wire::broker_registration_request::Listener| {
             Some(Listener {
                 name: own.name.as_str().to_owned(),
@@ -102,7 +87,6 @@ impl Controller {
         let known = self.image.brokers.get(&id);
         let is_clean =
             known.is_some_and(|known| known.broker_epoch == request.previous_broker_epoch);
-        self.sessions.insert(id, Session::new(now));
         let registration = Registration {
             node_id: NodeId(id),
             incarnation: request.incarnation_id,
@@ -112,8 +96,40 @@ impl Controller {
             log_dirs: request.log_dirs.clone(),
             features: features.collect(),
         };
+        if let Some(known) = known {
+            if known.incarnation_id == request.incarnation_id {
+                self.sessions.insert(id, Session::new(now));
+                return Ok(());
+            }
+            if !known.fenced && !self.is_restart(known, &registration, mutants) {
+                return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+            }
+            let ended = self.end_life(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
+            if ended.iter().any(|other| *other != id) {
+                self.fence(ended);
+            }
+        }
+        self.sessions.insert(id, Session::new(now));
         self.register(registration, is_clean);
         Ok(())
+    }
+
+    /// Is the process that registered as `known` gone, so that `new` need not wait for its session to expire? Two processes cannot hold the same
+    /// log directory and the same address. A clone has the same directory ids, but another address.
+    fn is_restart(
+        &self,
+        known: &RegisterBrokerRecord,
+        new: &Registration,
+        mutants: &mut Mutants,
+    ) -> bool {
+        if self.own_broker() == Some(known.broker_id) {
+            return self
+                .me
+                .as_ref()
+                .is_some_and(|me| me.incarnation == new.incarnation);
+        }
+        known.log_dirs.iter().any(|dir| new.log_dirs.contains(dir))
+            && (new.has_addresses_of(known) || mutants.has(Mutant::AdmitClone))
     }
 
     /// The registered life of broker `id` is over. Returns the brokers to fence now; `None` while it is too soon.
@@ -186,7 +202,10 @@ impl Controller {
         let should_shut_down = match (fenced, wants) {
             (true, (_, true)) => true,
             (true, (false, false)) => {
-                if is_caught_up {
+                // The heartbeat of one incarnation must not unfence the next one.
+                let replaces =
+                    |job: &Job| matches!(job, Job::RegisterBroker(new) if new.node_id.0 == id);
+                if is_caught_up && !self.jobs.iter().any(replaces) {
                     self.unfence(NodeId(id));
                 }
                 false
@@ -269,6 +288,17 @@ impl Controller {
 }
 
 impl Registration {
+    /// Does this broker advertise only hosts and ports of the registration `other`?
+    #[must_use]
+    pub fn has_addresses_of(&self, other: &RegisterBrokerRecord) -> bool {
+        self.broker_listeners.iter().all(|listener| {
+            let mut endpoints = other.end_points.iter();
+            endpoints.any(|endpoint| {
+                endpoint.host.as_str() == listener.host && endpoint.port == listener.port
+            })
+        })
+    }
+
     /// How it asks the controller to be registered.
     #[must_use]
     pub fn request(&self, cluster_id: &str) -> BrokerRegistrationRequest {

@@ -5,13 +5,16 @@
 //! nothing that the broker had synced is missing. A start that may have lost records begins the list anew, so that no later start takes
 //! what is left for everything. Where Apache Kafka stopped cleanly, its own marker says the same of one life.
 //!
-//! The file: version, boot id of the machine, whether a log is flushed loosely, incarnation ids from the oldest on, CRC; all big-endian.
-//! Replaced as a whole. Older releases pass over it.
+//! A copy of the directory has the same list but may lack later records, so the file also holds the directory's fingerprint.
+//!
+//! Format, big-endian: version, boot id of the machine, whether a log is flushed loosely, count, fingerprint (since version 2), incarnation
+//! ids from the oldest on, CRC. The file is replaced atomically. A release ignores versions that it does not know.
 
 use bytes::{Buf, Bytes};
 
+use crate::event::Level;
 use crate::ids::{PartitionIndex, Uuid};
-use crate::io::Cx;
+use crate::io::{Cx, LogDirBoot};
 use crate::wire::batch::crc32c;
 
 use super::directory::Directory;
@@ -22,7 +25,7 @@ use super::store::LogStore;
 
 /// The file's name.
 pub(super) const INCARNATIONS: &str = "trialog-incarnations";
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 /// Version, boot id, looseness, count.
 const HEAD_LEN: usize = 2 + 16 + 1 + 4;
 const CRC_LEN: usize = 4;
@@ -36,6 +39,8 @@ pub(super) struct List {
     boot_id: [u8; 16],
     /// Since then a log may have acknowledged what was in the page cache only.
     loose: bool,
+    /// [`LogDirBoot::fingerprint`] when the file was written; 0 if unknown.
+    fingerprint: u64,
     ids: Vec<Uuid>,
 }
 
@@ -56,6 +61,10 @@ pub(super) struct Incarnations {
     missing: Vec<Missing>,
     /// The list is not to be believed, and the file still has it: what shows that stays on the disk meanwhile.
     doubted: bool,
+    /// [`LogDirBoot::fingerprint`] at this start.
+    fingerprint: u64,
+    /// The directory is a copy of the one in which the list was written.
+    copied: bool,
 }
 
 /// A log that a file of its directory speaks of, and that is not there. If its topic is not gone, its records are.
@@ -68,6 +77,14 @@ pub enum Missing {
 }
 
 impl Incarnations {
+    pub(super) fn new(boot: &LogDirBoot) -> Incarnations {
+        Incarnations {
+            fingerprint: boot.fingerprint,
+            copied: boot.copied,
+            ..Incarnations::default()
+        }
+    }
+
     /// Is the file being written?
     pub(super) fn is_busy(&self) -> bool {
         self.writing.is_some()
@@ -78,12 +95,6 @@ impl Incarnations {
         self.doubted
     }
 
-    /// Takes what the file says. One that is damaged proves nothing.
-    pub(super) fn read(&mut self, file: Bytes) {
-        self.synced = decode(file).unwrap_or_default();
-        self.wanted = self.synced.clone();
-    }
-
     /// May a log of this directory acknowledge what is only written? The file must say so before: after a power cut there may be less.
     fn allows_loose(&self) -> bool {
         let is_empty = self.synced.ids.is_empty() && self.wanted.ids.is_empty();
@@ -92,6 +103,28 @@ impl Incarnations {
 }
 
 impl LogStore {
+    /// Loads the list of a log directory. A corrupt file counts as an empty list.
+    pub(super) fn load_incarnations(&mut self, cx: &mut Cx<'_>, dir: usize, file: Bytes) {
+        let list = &mut self.dirs[dir].incarnations;
+        list.synced = decode(file).unwrap_or_default();
+        list.wanted = list.synced.clone();
+        list.copied |= ![0, list.fingerprint].contains(&list.synced.fingerprint);
+        if list.copied {
+            let message = format!(
+                "log directory {} is a copy: it was restored, cloned or moved to another file system. This node cannot join while the original runs with the same node.id",
+                self.dirs[dir].path
+            );
+            self.note(cx, Level::Warn, message);
+        }
+    }
+
+    /// Is any log directory a copy? Its list then does not prove that it has the latest records.
+    #[must_use]
+    pub fn has_copied_directory(&self) -> bool {
+        self.working_directories()
+            .any(|directory| directory.incarnations.copied)
+    }
+
     /// Every log of the directory is open or offline: is what is there everything that was there?
     pub(super) fn judge_directory(&mut self, dir: usize, start: &Start) {
         for (key, mark) in &start.proven {
@@ -111,7 +144,7 @@ impl LogStore {
         let kept_cache = was_clean || same_boot || !own.synced.loose;
         let ours = was_clean || start.had_frontier;
         own.whole = !failed && !start.broken && ours && kept_cache;
-        let found = own.whole && missing.is_empty();
+        let found = own.whole && missing.is_empty() && !own.copied;
         own.doubted = !own.synced.ids.is_empty() && !found;
         own.missing = missing;
     }
@@ -159,6 +192,7 @@ impl LogStore {
             own.wanted = List {
                 boot_id,
                 loose: false,
+                fingerprint: own.fingerprint,
                 ids,
             };
             self.write_incarnations(cx, dir);
@@ -214,12 +248,13 @@ impl LogStore {
 }
 
 fn encode(list: &List) -> Bytes {
-    let mut file = Vec::with_capacity(HEAD_LEN + list.ids.len() * 16 + CRC_LEN);
+    let mut file = Vec::with_capacity(HEAD_LEN + size_of::<u64>() + list.ids.len() * 16 + CRC_LEN);
     file.extend_from_slice(&VERSION.to_be_bytes());
     file.extend_from_slice(&list.boot_id);
     file.push(u8::from(list.loose));
     let count = u32::try_from(list.ids.len()).unwrap_or(u32::MAX);
     file.extend_from_slice(&count.to_be_bytes());
+    file.extend_from_slice(&list.fingerprint.to_be_bytes());
     for id in &list.ids {
         file.extend_from_slice(&id.0);
     }
@@ -231,12 +266,18 @@ fn encode(list: &List) -> Bytes {
 fn decode(mut file: Bytes) -> Option<List> {
     let body = file.len().checked_sub(CRC_LEN)?;
     let crc = crc32c(&file[..body]);
-    if body < HEAD_LEN || file.split_off(body).get_u32() != crc || file.get_u16() != VERSION {
+    if body < HEAD_LEN || file.split_off(body).get_u32() != crc {
         return None;
     }
+    let version = file.get_u16();
     let mut boot_id = [0; 16];
     file.copy_to_slice(&mut boot_id);
     let (loose, count) = (file.get_u8() != 0, file.get_u32() as usize);
+    let fingerprint = match version {
+        1 => 0,
+        VERSION => file.try_get_u64().ok()?,
+        _ => return None,
+    };
     if file.len() != count.checked_mul(16)? {
         return None;
     }
@@ -248,6 +289,7 @@ fn decode(mut file: Bytes) -> Option<List> {
     Some(List {
         boot_id,
         loose,
+        fingerprint,
         ids: ids.collect(),
     })
 }
@@ -257,10 +299,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn version_1_is_read_without_a_fingerprint() {
+        let mut file = [&[0, 1][..], &[3; 16], &[1, 0, 0, 0, 1], &[9; 16]].concat();
+        file.extend(crc32c(&file).to_be_bytes());
+        let expected = List {
+            boot_id: [3; 16],
+            loose: true,
+            fingerprint: 0,
+            ids: vec![Uuid([9; 16])],
+        };
+        assert_eq!(decode(file.into()), Some(expected));
+    }
+
+    #[test]
     fn a_damaged_file_lists_nothing() {
         let list = List {
             boot_id: [3; 16],
             loose: true,
+            fingerprint: 7,
             ids: vec![Uuid([1; 16]), Uuid([2; 16])],
         };
         let file = encode(&list);

@@ -195,7 +195,7 @@ impl LogStore {
                 }
             }
             (StartFile::Incarnations, Some(content)) => {
-                self.dirs[dir].incarnations.read(content);
+                self.load_incarnations(cx, dir, content);
             }
             (StartFile::IndexIntervals, Some(content)) => {
                 self.dirs[dir].index_intervals.read(&content);

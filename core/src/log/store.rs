@@ -21,6 +21,7 @@ use super::blocks::Cold;
 use super::config::{LogConfig, Sizes, StoreConfig};
 use super::directory::Directory;
 use super::files::{FileRead, FileThen};
+use super::incarnations::Incarnations;
 use super::notice::{LogView, Notice, ReadId};
 use super::partition_log::{Log, State};
 use super::plan::{Plan, Step, Then};
@@ -152,7 +153,11 @@ impl LogStore {
             dirs: boot
                 .log_dirs
                 .iter()
-                .map(|dir| Directory::new(dir.dir, dir.path.clone()))
+                .map(|dir| {
+                    let mut directory = Directory::new(dir.dir, dir.path.clone());
+                    directory.incarnations = Incarnations::new(dir);
+                    directory
+                })
                 .collect(),
             logs: Vec::new(),
             by_topic: BTreeMap::new(),

@@ -71,7 +71,9 @@ impl Node {
         match said {
             Said::Registration(request) => {
                 let cluster_id = rooms.store.cluster_id().unwrap_or_default();
-                let registered = rooms.controller.register_broker(&request, cluster_id, now);
+                let registered = rooms
+                    .controller
+                    .register_broker(&request, cluster_id, now, cx.mutants);
                 if let Err(code) = registered {
                     if code == ErrorCode::NOT_CONTROLLER {
                         return false;
@@ -100,6 +102,9 @@ impl Node {
         if self.life.entry(image).is_some() || !here && !self.rooms.quorum.is_caught_up() {
             return Past::Unknown;
         }
+        if !here && self.waits_for_other_process(cx) {
+            return Past::Unknown;
+        }
         if !self.logs_found {
             return Past::Reading;
         }
@@ -118,7 +123,9 @@ impl Node {
             let found = cx.mutants.instead(Mutant::ClaimFormerEpoch, found, || true);
             let listed = known.is_some_and(|known| {
                 let epoch = store.clean_epoch();
-                is_former_life_whole(known, &online, |id| store.remembers(id), epoch)
+                let is_copy =
+                    store.has_copied_directory() && !cx.mutants.has(Mutant::TrustCopiedDirectory);
+                is_former_life_whole(known, &online, |id| !is_copy && store.remembers(id), epoch)
             });
             let rule = Mutant::TrustWholeLogs;
             let listed = cx.mutants.instead(rule, listed, || known.is_some());
@@ -140,6 +147,48 @@ impl Node {
         Past::Known(previous_epoch(known, &online, |id| {
             rooms.store.remembers(id)
         }))
+    }
+
+    /// May the registered incarnation of this broker still be running elsewhere? Then this one neither fences nor replaces it.
+    fn waits_for_other_process(&mut self, cx: &mut Cx) -> bool {
+        let Rooms {
+            node,
+            image,
+            store,
+            config,
+            quorum,
+            ..
+        } = &self.rooms;
+        let (Some(me), Some(registered)) = (&self.me, image.brokers.get(&node.0)) else {
+            return false;
+        };
+        let conflict = &mut self.life.conflict;
+        if registered.fenced {
+            return conflict.yields(cx.now.mono, config)
+                && !store.remembers(registered.incarnation_id);
+        }
+        let has_stopped = store.clean_epoch() == Some(registered.broker_epoch);
+        let is_copy = store.has_copied_directory() && !has_stopped;
+        if !is_copy && me.has_addresses_of(registered) {
+            return false;
+        }
+        if let Err(message) = conflict.wait(cx, config, quorum.epoch(), registered) {
+            self.halt(cx, Halt::Fatal(message));
+        }
+        true
+    }
+
+    /// Stops this node if the committed metadata shows that another process serves under its id.
+    pub(super) fn stop_if_replaced(&mut self, cx: &mut Cx) {
+        if let Some(me) = &self.me
+            && let Some(registered) = self.rooms.image.brokers.get(&me.node_id.0)
+            && let Err(message) =
+                self.life
+                    .conflict
+                    .observe(cx.now.mono, me.incarnation, registered)
+        {
+            self.halt(cx, Halt::Fatal(message));
+        }
     }
 
     /// The ids of the log directories that work.

@@ -170,7 +170,12 @@ fn a_registration_tells_whether_records_may_be_lost() {
             ..registration.request("cluster")
         };
         let now = crate::time::Instant(1);
-        let taken = world.controller.register_broker(&request, "cluster", now);
+        let taken = world.controller.register_broker(
+            &request,
+            "cluster",
+            now,
+            &mut crate::mutant::Mutants::default(),
+        );
         assert_eq!(taken, Ok(()));
         world.settle();
         let eligible = if is_clean { vec![1, 2, 3] } else { vec![1, 3] };

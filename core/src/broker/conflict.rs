@@ -1,0 +1,109 @@
+//! Two processes with one `node.id`: the newcomer waits and then gives up, and a process that has been replaced stops.
+
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::event::{Event, Level};
+use crate::ids::{LeaderEpoch, Uuid};
+use crate::io::Cx;
+use crate::time::Instant;
+use crate::wire::RegisterBrokerRecord;
+
+/// What this broker knows about other processes that use its id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conflict {
+    /// The committed metadata has shown this incarnation as the registered one.
+    was_registered: bool,
+    /// When another incarnation replaced this one in the metadata.
+    replaced_at: Option<Instant>,
+    /// Since when this broker waits for another incarnation to be fenced, and under which controller epoch.
+    waiting: Option<(Instant, LeaderEpoch)>,
+}
+
+impl Conflict {
+    /// Follows the committed registration of this broker's id.
+    ///
+    /// # Errors
+    /// Another process has replaced this one and is serving. This one must stop, or both would act as the same replica.
+    pub fn observe(
+        &mut self,
+        now: Instant,
+        incarnation: Uuid,
+        registered: &RegisterBrokerRecord,
+    ) -> Result<(), String> {
+        if registered.incarnation_id == incarnation {
+            *self = Conflict {
+                was_registered: true,
+                ..Conflict::default()
+            };
+        } else if self.was_registered {
+            // A fenced registration may come from the delayed request of a process that is dead.
+            self.replaced_at.get_or_insert(now);
+            if !registered.fenced {
+                return Err(format!(
+                    "{} has replaced this process. {ADVICE}",
+                    describe(registered)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Was this broker replaced less than a session ago? If it registered again at once, two processes could displace each other for ever.
+    #[must_use]
+    pub fn yields(&self, now: Instant, config: &Config) -> bool {
+        let session = duration(config, "broker.session.timeout.ms");
+        self.replaced_at.is_some_and(|at| now.since(at) < session)
+    }
+
+    /// Notes that this broker cannot register while `registered` is unfenced, and logs why.
+    ///
+    /// # Errors
+    /// The other process has stayed alive for `initial.broker.registration.timeout.ms`. A clone that kept waiting would take over at that
+    /// process's next restart.
+    pub fn wait(
+        &mut self,
+        cx: &mut Cx,
+        config: &Config,
+        controller_epoch: LeaderEpoch,
+        registered: &RegisterBrokerRecord,
+    ) -> Result<(), String> {
+        if self.waiting.is_none() {
+            let message = format!(
+                "{} is still registered, so this process waits for its session to expire. {ADVICE}",
+                describe(registered)
+            );
+            let level = Level::Warn;
+            cx.out.event(Event::Note { level, message });
+        }
+        // A new controller gives every broker a new session.
+        self.waiting
+            .take_if(|(_, epoch)| *epoch != controller_epoch);
+        let (since, _) = *self.waiting.get_or_insert((cx.now.mono, controller_epoch));
+        let timeout = duration(config, "initial.broker.registration.timeout.ms");
+        if cx.now.mono.since(since) < timeout {
+            return Ok(());
+        }
+        Err(format!(
+            "{} is still registered after {} ms (initial.broker.registration.timeout.ms). {ADVICE}",
+            describe(registered),
+            timeout.as_millis()
+        ))
+    }
+}
+
+const ADVICE: &str = "If both are meant to run, give one of them its own node.id and freshly formatted log directories";
+
+fn describe(broker: &RegisterBrokerRecord) -> String {
+    let address = broker.end_points.first();
+    let address = address.map(|endpoint| format!(" at {}:{}", endpoint.host, endpoint.port));
+    format!(
+        "another broker with node.id={}{}",
+        broker.broker_id,
+        address.unwrap_or_default()
+    )
+}
+
+fn duration(config: &Config, name: &str) -> Duration {
+    Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0))
+}
