@@ -81,11 +81,23 @@ pub enum Fault {
     DistantRestart,
     /// A machine loses its outgoing connections, and for a while its DNS lookups take seconds.
     SlowConnect,
+    /// After the final read, a broker is wiped and formatted, even if it holds the only replica of a partition.
+    DisksWiped,
+    /// After the final read, all nodes crash, and one broker is restored from a file copy.
+    DisksRestored,
+    /// After the final read, all nodes crash, and one broker is rolled back to a block-level snapshot, which it cannot detect.
+    DisksRolledBack,
+    /// A clone of a running broker tries to register.
+    ClonedBroker,
+    /// An outdated copy of a log appears in the node's other log directory.
+    DuplicateLog,
+    /// A node crashes while it deletes a topic, and the log that is left is unreadable.
+    UnreadableLeftover,
 }
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 33] = [
+    pub const ALL: [Fault; 39] = [
         Fault::ProcessCrash,
         Fault::PowerCut,
         Fault::CleanRestart,
@@ -119,6 +131,12 @@ impl Fault {
         Fault::RotOfNumber,
         Fault::DeathInTruncation,
         Fault::DistantRestart,
+        Fault::DisksWiped,
+        Fault::DisksRestored,
+        Fault::DisksRolledBack,
+        Fault::ClonedBroker,
+        Fault::DuplicateLog,
+        Fault::UnreadableLeftover,
     ];
 
     /// Its name in reports.
@@ -151,6 +169,12 @@ impl Fault {
             Fault::PowerCuts => "power-cuts",
             Fault::WorstMajority => "worst-majority",
             Fault::DisksReplaced => "disks-replaced",
+            Fault::DisksWiped => "disks-wiped",
+            Fault::DisksRestored => "disks-restored",
+            Fault::DisksRolledBack => "disks-rolled-back",
+            Fault::ClonedBroker => "cloned-broker",
+            Fault::DuplicateLog => "duplicate-log",
+            Fault::UnreadableLeftover => "unreadable-leftover",
             Fault::LateExpansion => "late-expansion",
             Fault::TwoElections => "two-elections",
             Fault::LaterBatch => "later-batch",
@@ -174,6 +198,10 @@ impl Fault {
                 | Fault::PowerCuts
                 | Fault::WorstMajority
                 | Fault::DisksReplaced
+                | Fault::DisksWiped
+                | Fault::DisksRestored
+                | Fault::DisksRolledBack
+                | Fault::ClonedBroker
                 | Fault::LateExpansion
                 | Fault::TwoElections
                 | Fault::DistantRestart
@@ -202,6 +230,12 @@ impl Fault {
             Fault::LatentErrorBeside => (8, 25),
             Fault::RotBeside | Fault::RotOfNumber => (12, 10),
             Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
+            Fault::DisksWiped
+            | Fault::DisksRestored
+            | Fault::DisksRolledBack
+            | Fault::ClonedBroker
+            | Fault::DuplicateLog
+            | Fault::UnreadableLeftover => (0, 8),
             Fault::LinkClog => (60, 8),
             Fault::DistantRestart => (30, 15),
             Fault::SlowConnect => (0, 25),
@@ -386,6 +420,12 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         | Fault::PowerCuts
         | Fault::WorstMajority
         | Fault::DisksReplaced
+        | Fault::DisksWiped
+        | Fault::DisksRestored
+        | Fault::DisksRolledBack
+        | Fault::ClonedBroker
+        | Fault::DuplicateLog
+        | Fault::UnreadableLeftover
         | Fault::LateExpansion
         | Fault::TwoElections
         | Fault::LaterBatch

@@ -281,6 +281,12 @@ impl Net {
         conn
     }
 
+    /// The id of a connection from a node outside the simulated network. Bytes sent on it are dropped.
+    pub fn unrouted_connection(&mut self) -> ConnId {
+        self.next += 1;
+        ConnId(BETWEEN_NODES | self.next)
+    }
+
     /// A node opens a connection.
     pub fn node_connects(
         &mut self,

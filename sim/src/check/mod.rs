@@ -182,6 +182,11 @@ impl Judge {
         self.rotten.entry(tp).or_default().insert(machine);
     }
 
+    /// Discards the violation unless it is of one of these invariants. For faults after the final read, which destroy records on purpose.
+    pub fn retain_violation(&mut self, invariants: &[Invariant]) {
+        self.violation
+            .take_if(|violation| !invariants.contains(&violation.invariant));
+    }
     /// `partition.metadata` of a replica rotted, or a file that the broker reads together with it.
     pub fn topic_id_rots(&mut self, machine: MachineId, tp: Tp) {
         self.nameless.push((machine, tp));

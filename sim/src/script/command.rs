@@ -63,6 +63,8 @@ enum Command {
     CutOff(MachineId, Option<MachineId>),
     Heal,
     Settle,
+    BackUp(MachineId),
+    DestroyDisks(MachineId, Fault),
     Copies(String, i32),
     Lead((String, i32), i32),
 }
@@ -155,6 +157,14 @@ impl Order {
             }
             Command::Pause(machine, ms) => world.script_pause(machine, ms),
             Command::CutOff(machine, from) => world.script_cut_off(machine, from),
+            Command::BackUp(machine) => {
+                world.back_up(machine);
+                "backed up".to_owned()
+            }
+            Command::DestroyDisks(machine, fault) => {
+                let error = world.destroy_disks(machine, fault).err();
+                error.unwrap_or("done").to_owned()
+            }
             Command::Heal => world.script_heal(),
             Command::Settle => world.script_settle(),
             Command::Copies(topic, index) => world.script_copies(&topic, index),
@@ -191,6 +201,8 @@ impl Command {
             | Command::CutOff(..)
             | Command::Heal
             | Command::Settle
+            | Command::BackUp(_)
+            | Command::DestroyDisks(..)
             | Command::Copies(..)
             | Command::Lead(..) => false,
         }
@@ -352,6 +364,7 @@ fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
 
 /// What happens between nodes alone.
 fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
+    let destroy = |node, fault| Some(Command::DestroyDisks(machine(node, nodes)?, fault));
     let call = |call| Some(Command::Call(call));
     match words {
         ["describe", topic] => call(Call::Describe((*topic).to_owned())),
@@ -390,6 +403,10 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
             group: (*group).to_owned(),
             tp: partition(tp)?,
         }),
+        ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
+        ["restore", node] => destroy(node, Fault::DisksRestored),
+        ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
+        ["wipe", node] => destroy(node, Fault::DisksWiped),
         ["heal"] => Some(Command::Heal),
         ["settle"] => Some(Command::Settle),
         ["copies", tp] => {

@@ -6,13 +6,16 @@
 mod ambush;
 mod api_probes;
 mod clients;
+mod cloned;
 mod coordinators;
 mod decay;
+mod disasters;
 mod distant;
 mod ending;
 mod failover;
 mod handover;
 mod leadership;
+mod leftovers;
 mod links;
 mod liveness;
 mod node;
@@ -168,6 +171,8 @@ pub(crate) struct World {
     replicas: Replicas,
     compares_replicas: bool,
     fencing: Fencing,
+    disasters: disasters::Disasters,
+    leftovers: leftovers::Leftovers,
     cluster: ClusterChecker,
     api_probes: api_probes::ApiProbes,
     coordinators: Coordinators,
@@ -336,6 +341,8 @@ impl World {
             replicas: Replicas::default(),
             compares_replicas: false,
             fencing: Fencing::default(),
+            disasters: disasters::Disasters::default(),
+            leftovers: leftovers::Leftovers::default(),
             cluster: ClusterChecker::default(),
             api_probes: api_probes::ApiProbes::default(),
             coordinators: Coordinators::default(),
@@ -402,6 +409,7 @@ impl World {
                 );
             }
         }
+        self.run_disaster();
     }
 
     fn report(mut self, seed: u64) -> Report {
@@ -657,6 +665,7 @@ impl World {
     }
 
     fn start(&mut self, machine: MachineId) {
+        self.install_duplicate(machine);
         self.note_of(machine, || "start".to_owned());
         self.machines[machine].start(self.now);
         self.net.process_started(machine);

@@ -89,6 +89,7 @@ impl World {
                 let known = node.map_or(Offset(-1), |node| node.image().offset);
                 if let Some(node) = node.filter(|_| self.is_cluster && known > self.newest) {
                     self.judge.metadata_is(node.image());
+                    super::cloned::check(node.image(), &mut self.judge);
                     self.fencing.metadata_is(node.image(), &mut self.judge);
                     // Scripts may ask for unclean elections, which lose committed records.
                     if self.compares_replicas {
@@ -285,6 +286,7 @@ impl World {
     }
 
     pub(super) fn disk_asked(&mut self, machine: MachineId, token: Token, op: DiskOp) {
+        self.interrupt_deletion(machine, &op);
         let asked = &mut self.machines[machine];
         let id = match asked.disk.submit(op) {
             Ok(id) => id,

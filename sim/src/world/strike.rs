@@ -146,6 +146,12 @@ impl World {
             Fault::WorstMajority => self.undermines = true,
             Fault::LateExpansion => self.delays_expansion = true,
             Fault::TwoElections => self.begin_two_elections(),
+            Fault::DisksWiped | Fault::DisksRestored | Fault::DisksRolledBack => {
+                self.plan_disaster(machine, fault);
+            }
+            Fault::ClonedBroker => self.register_clone(machine),
+            Fault::DuplicateLog => self.duplicate_log(machine),
+            Fault::UnreadableLeftover => self.leftovers.interrupts_deletion = true,
             Fault::DisksReplaced => {
                 struck.new_disks = NEW_DISKS_WITHIN;
                 self.die(machine, Fault::PowerCut);
@@ -264,11 +270,11 @@ impl World {
         let disk = &self.machines[machine].disk;
         let metadata = disk.content(root, &[dir], "partition.metadata")?;
         let index = index.parse().ok()?;
-        // A replica that moved away and back while a log directory had failed leaves an old copy there, which the broker takes offline.
+        // A replica that moved away and back while a log directory had failed leaves an old copy there, which the broker sets aside.
         let used = store
             .find(id, PartitionIndex(index))
             .and_then(|log| store.view(log));
-        let is_used = !self.is_cluster || used.is_none_or(|view| view.dir == root);
+        let is_used = used.is_none_or(|view| view.dir == root);
         (exists && is_used && metadata.ends_with(id.to_string().as_bytes()))
             .then_some(Tp { topic, index })
     }

@@ -1,0 +1,113 @@
+//! A clone of a running broker tries to register: it has the same node id, directory ids and broker epoch, but another address.
+//!
+//! Only its request is simulated. The controller must not replace a broker whose session is alive (Kafka's
+//! `ClusterControlManager.registerBroker`).
+
+use trialog_core::ids::{ConnId, ListenerId, Uuid};
+use trialog_core::io::{CloseReason, Input, Wake};
+use trialog_core::metadata::Image;
+use trialog_core::wire::broker_registration_request::{Feature, Listener};
+use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
+
+use super::World;
+use crate::check::{About, Invariant, Judge};
+use crate::faults::Fault;
+use crate::machine::{Machine, machine_of};
+use crate::net::MachineId;
+
+/// The incarnation id of every clone.
+const CLONE: Uuid = Uuid([0xc1; 16]);
+
+impl World {
+    /// Sends the registration of a clone of this machine's broker to the active controller.
+    pub(super) fn register_clone(&mut self, machine: MachineId) {
+        let mut controllers = self.machines.iter().enumerate();
+        let found = controllers
+            .find_map(|(at, controller)| Some((at, self.clone_request(controller, machine)?)));
+        let Some((controller, request)) = found.filter(|_| self.is_cluster) else {
+            return;
+        };
+        self.fault_of(machine, About::Node, || {
+            "a clone of this broker tries to register".to_owned()
+        });
+        self.count(Fault::ClonedBroker.name());
+        let version = ApiKey::BrokerRegistration.latest_stable_version();
+        let frame =
+            request_frame(version, 1, Some("clone".into()), &request).expect("a valid request");
+        let frame = frame.to_bytes().slice(size_of::<u32>()..);
+        let conn: ConnId = self.net.unrouted_connection();
+        let listener = ListenerId(self.machines[controller].roles().broker.into());
+        let peer = "10.9.9.9:5000".to_owned();
+        self.step(
+            controller,
+            Input::Opened {
+                conn,
+                listener,
+                peer,
+            },
+        );
+        self.step(controller, Input::Frame { conn, frame });
+        let reason = CloseReason::Failed;
+        self.step(controller, Input::Closed { conn, reason });
+    }
+
+    /// The clone's request, if `controller` is active and idle, so that it decides at once and by an image in which the original is unfenced.
+    fn clone_request(
+        &self,
+        controller: &Machine,
+        original: MachineId,
+    ) -> Option<BrokerRegistrationRequest> {
+        let node = controller
+            .node()
+            .filter(|node| node.is_ready() && node.quorum().is_leading())?;
+        let is_idle = controller.paused_until <= self.now
+            && !controller.stopping
+            && !node.in_transaction()
+            && node.quorum().next_offset() == node.image().offset.next()
+            && controller
+                .wants()
+                .is_none_or(|(_, why)| why != Wake::Continue);
+        let mut brokers = node.image().brokers.values();
+        let broker = brokers.find(|broker| machine_of(broker.broker_id) == Some(original))?;
+        let cluster_id = node.store().cluster_id()?;
+        (is_idle && !broker.fenced).then(|| request_like(broker, cluster_id))
+    }
+}
+
+/// Checks that no clone has replaced a broker in the committed metadata.
+pub(super) fn check(image: &Image, judge: &mut Judge) {
+    let mut brokers = image.brokers.values();
+    if let Some(broker) = brokers.find(|broker| broker.incarnation_id == CLONE) {
+        let message = format!(
+            "a clone replaced broker {} while its session was alive",
+            broker.broker_id
+        );
+        judge.violate(Invariant::Fencing, message);
+    }
+}
+
+fn request_like(broker: &RegisterBrokerRecord, cluster_id: &str) -> BrokerRegistrationRequest {
+    let listeners = broker.end_points.iter().map(|endpoint| Listener {
+        name: endpoint.name.clone(),
+        host: "clone".into(),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
+        ..Default::default()
+    });
+    let features = broker.features.iter().map(|feature| Feature {
+        name: feature.name.clone(),
+        min_supported_version: feature.min_supported_version,
+        max_supported_version: feature.max_supported_version,
+        ..Default::default()
+    });
+    BrokerRegistrationRequest {
+        broker_id: broker.broker_id,
+        cluster_id: cluster_id.to_owned().into(),
+        incarnation_id: CLONE,
+        listeners: listeners.collect(),
+        features: features.collect(),
+        log_dirs: broker.log_dirs.clone(),
+        previous_broker_epoch: broker.broker_epoch,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,285 @@
+//! Faults that destroy acknowledged records on one broker: its disks are wiped, restored from a file copy, or rolled back to a snapshot.
+//!
+//! They are injected after the final read, without clients, so the checkers of the main run need no exemption for the lost records. This
+//! module checks what must still hold: every partition is served again, and the other brokers keep what they had.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{Offset, PartitionIndex, Uuid};
+use trialog_core::io::Name;
+use trialog_core::metadata::Resource;
+use trialog_core::partition::Partition;
+
+use super::node::newest;
+use super::{Event, Stage, World};
+use crate::check::{About, Invariant};
+use crate::choice::Subsystem;
+use crate::client::SECOND;
+use crate::disk::Disk;
+use crate::faults::Fault;
+use crate::machine::{Machine, machine_of};
+use crate::net::{MachineId, Party};
+
+/// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
+const RECOVERS_WITHIN: u64 = 60 * SECOND;
+/// How long followers are watched after every broker serves again, in nanoseconds.
+const WATCH: u64 = 2 * SECOND;
+
+type Key = (Uuid, PartitionIndex);
+
+/// The disasters that a run has drawn.
+#[derive(Debug, Default)]
+pub(super) struct Disasters {
+    planned: BTreeMap<Fault, MachineId>,
+    backups: BTreeMap<MachineId, Disk>,
+}
+
+impl World {
+    /// Plans `fault` for the end of the run, and takes the backup that it needs now.
+    pub(super) fn plan_disaster(&mut self, machine: MachineId, fault: Fault) {
+        let victim = &self.machines[machine];
+        let mut others = self
+            .machines
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| *at != machine);
+        let is_possible = self.is_cluster
+            && victim.roles().broker
+            && victim.serves()
+            && !victim.hurt
+            && others.any(|(_, other)| other.roles().controller);
+        if is_possible && !self.disasters.planned.contains_key(&fault) {
+            self.disasters.planned.insert(fault, machine);
+            if fault != Fault::DisksWiped && !self.disasters.backups.contains_key(&machine) {
+                self.back_up(machine);
+            }
+        }
+    }
+
+    /// Copies the disks of a machine as a process sees them now.
+    pub(crate) fn back_up(&mut self, machine: MachineId) {
+        let mut backup = self.machines[machine].disk.clone();
+        backup.crash(&mut self.choices);
+        backup.set_full(false);
+        self.disasters.backups.insert(machine, backup);
+    }
+
+    /// Wipes or restores the disks of a machine whose process has ended.
+    ///
+    /// # Errors
+    /// The process runs, or the machine has no backup.
+    pub(crate) fn destroy_disks(
+        &mut self,
+        machine: MachineId,
+        fault: Fault,
+    ) -> Result<(), &'static str> {
+        const INCARNATIONS: &str = "trialog-incarnations";
+        let victim = &mut self.machines[machine];
+        if victim.runs() {
+            return Err("the node is running");
+        }
+        if fault == Fault::DisksWiped {
+            victim.replace_disks();
+            return Ok(());
+        }
+        let backup = self.disasters.backups.get(&machine);
+        let mut backup = backup.ok_or("the node has no backup")?.clone();
+        // The worst case: the broker has not restarted since the backup, so its list of incarnations reveals nothing.
+        for root in 0..backup.roots() {
+            let list = victim.disk.content(root, &[], INCARNATIONS);
+            if let Some((name, list)) = Name::new(INCARNATIONS).zip(list) {
+                backup.install(root, None, &name, list);
+            }
+        }
+        victim.disk = backup;
+        victim.fingerprint += u64::from(fault == Fault::DisksRestored);
+        Ok(())
+    }
+
+    /// Injects one of the planned disasters, if the run has passed and left a healthy cluster.
+    pub(super) fn run_disaster(&mut self) {
+        let planned = Vec::from_iter(std::mem::take(&mut self.disasters.planned));
+        if planned.is_empty() || self.stage != Stage::Over || self.judge.violation().is_some() {
+            return;
+        }
+        let Some(committed) = self.committed_if_healthy() else {
+            return;
+        };
+        let (fault, victim) = self.choices.pick(&planned, Subsystem::FaultShape, 700);
+        self.restarts = false;
+        // When all nodes fail together, every replica stays eligible to lead.
+        for machine in 0..self.machines.len() {
+            if machine == victim || fault != Fault::DisksWiped {
+                self.end_process(machine, Fault::ProcessCrash, 0);
+            }
+        }
+        if self.destroy_disks(victim, fault).is_ok() {
+            self.fault_of(victim, About::Node, || fault.name().to_owned());
+            self.count(fault.name());
+            self.recover(victim, fault, &committed);
+        }
+    }
+
+    /// The offset that must survive in each partition. `None` unless all nodes serve the same metadata and all replicas are intact and in sync.
+    fn committed_if_healthy(&self) -> Option<BTreeMap<Key, Offset>> {
+        let image = newest(&self.machines)?;
+        let is_current = |machine: &Machine| {
+            let node = machine.node().filter(|node| node.is_ready());
+            node.is_some_and(|node| node.quorum().next_offset() == image.offset.next())
+        };
+        self.machines.iter().all(is_current).then_some(())?;
+        let partitions = image.topics.partitions_after(None);
+        let committed = partitions.map(|(topic, index, state)| {
+            let name = &image.topics.by_id(topic)?.name;
+            let about = self.judge.about_dir(&format!("{name}-{index}"), None);
+            let is_corrupt = matches!(about, About::Partition(tp, _) if self.judge.is_rotten(tp));
+            (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
+            let key = (topic, PartitionIndex(index));
+            let config = image.config(&Resource::topic(name.clone()));
+            let may_lose = state.replicas.len() == 1
+                || config.keys().any(|name| name.starts_with("flush."))
+                || config.contains_key("unclean.leader.election.enable");
+            let end = self.serving_leader(key)?.0.high_watermark();
+            Some((key, if may_lose { Offset(0) } else { end }))
+        });
+        committed.collect()
+    }
+
+    /// The leader of a partition and the end of its log, if it serves.
+    fn serving_leader(&self, (topic, index): Key) -> Option<(&Partition, Offset)> {
+        let state = newest(&self.machines)?.topics.partition(topic, index.0)?;
+        let node = self.machines[machine_of(state.leader.0)?].node()?;
+        let replica = node.partitions().find(topic, index)?;
+        replica.usable(None).ok()?;
+        Some((replica, node.store().view(replica.log)?.end))
+    }
+
+    fn recover(&mut self, victim: MachineId, fault: Fault, committed: &BTreeMap<Key, Offset>) {
+        // One broker starts late if the quorum can spare it, so that the victim has a chance to be elected.
+        let voters = self
+            .machines
+            .iter()
+            .filter(|machine| machine.roles().controller)
+            .count();
+        let late = (0..self.brokers)
+            .find(|at| *at != victim && (voters >= 3 || !self.machines[*at].roles().controller));
+        let mut watch = Watch {
+            victim,
+            committed,
+            high_watermarks: BTreeMap::new(),
+        };
+        for absent in [late, None] {
+            for machine in (0..self.machines.len()).filter(|at| Some(*at) != absent) {
+                if !self.machines[machine].runs() {
+                    self.start(machine);
+                }
+            }
+            self.run_nodes(&mut watch, RECOVERS_WITHIN, |world| {
+                world
+                    .machines
+                    .iter()
+                    .all(|machine| machine.serves() || !machine.runs())
+            });
+        }
+        self.run_nodes(&mut watch, WATCH, |_| false);
+        self.run_nodes(&mut watch, RECOVERS_WITHIN, |world| {
+            committed
+                .keys()
+                .all(|key| world.serving_leader(*key).is_some())
+        });
+        for (key, expected) in committed {
+            let (invariant, problem) = match self.serving_leader(*key) {
+                None => (Invariant::Progress, "has no leader that serves".to_owned()),
+                // A broker cannot detect the rollback of a snapshot. Then the other replicas keep the records, which `Watch` checks.
+                Some((_, end)) if end < *expected && fault != Fault::DisksRolledBack => (
+                    Invariant::Lost,
+                    format!(
+                        "ends at offset {end} on its leader, but was committed up to {expected}"
+                    ),
+                ),
+                Some(_) => continue,
+            };
+            let topic = newest(&self.machines).and_then(|image| image.topics.by_id(key.0));
+            let name = topic.map_or("", |topic| topic.name.as_str());
+            let message = format!(
+                "after {} on node {}, {name}-{} {problem}",
+                fault.name(),
+                victim + 1,
+                key.1
+            );
+            self.judge.violate(invariant, message);
+        }
+    }
+
+    /// Runs the nodes until `done`, for at most `timeout` nanoseconds. Of the main run's checks, only those of a node itself still apply.
+    fn run_nodes(&mut self, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&World) -> bool) {
+        let deadline = self.now + timeout;
+        while self.judge.violation().is_none() && self.now < deadline && !done(self) {
+            let Some(Reverse(next)) = self.heap.peek() else {
+                return;
+            };
+            if !matches!(
+                next.event,
+                Event::Disk { .. }
+                    | Event::Worked { .. }
+                    | Event::Wakeup { .. }
+                    | Event::Net(Party::Node(_), _)
+            ) {
+                self.heap.pop();
+                continue;
+            }
+            self.happen();
+            if self.at_this_instant <= super::SPIN_LIMIT {
+                self.judge
+                    .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
+            }
+            if let Err(message) = watch.check(&self.machines) {
+                self.judge
+                    .violate(Invariant::HighWatermarkRegressed, message);
+            }
+        }
+    }
+}
+
+/// Checks that the brokers with intact disks keep the records that they know to be committed.
+struct Watch<'a> {
+    victim: MachineId,
+    committed: &'a BTreeMap<Key, Offset>,
+    /// The high watermarks of the replicas that are truncating, from before the truncation.
+    high_watermarks: BTreeMap<(MachineId, Key), Offset>,
+}
+
+impl Watch<'_> {
+    fn check(&mut self, machines: &[Machine]) -> Result<(), String> {
+        let intact = machines
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| *at != self.victim);
+        for (at, node) in intact.filter_map(|(at, machine)| Some((at, machine.node()?))) {
+            for replica in node.partitions().iter() {
+                let (key, now) = ((replica.topic_id, replica.index), replica.high_watermark());
+                if replica.is_truncating() {
+                    let has_records = node
+                        .store()
+                        .view(replica.log)
+                        .is_some_and(|view| view.start < now);
+                    let committed = self.committed.get(&key).filter(|_| has_records);
+                    let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
+                    self.high_watermarks.entry((at, key)).or_insert(kept);
+                } else if let Some(before) = self.high_watermarks.remove(&(at, key))
+                    && now < before
+                {
+                    return Err(format!(
+                        "{}-{}: node {} truncated to {now}, below its high watermark {before}, after node {} lost records",
+                        replica.topic,
+                        replica.index,
+                        at + 1,
+                        self.victim + 1
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
