@@ -7,6 +7,7 @@ mod commands;
 mod crashfs;
 mod dev_cluster;
 mod hostile;
+mod identity;
 mod joining;
 mod many_partitions;
 mod readme;
