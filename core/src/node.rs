@@ -840,6 +840,8 @@ impl Node {
     /// If one is broken: a mistake of ours.
     pub fn check(&self) {
         self.api.check();
+        self.rooms.store.check();
+        self.rooms.quorum.check();
         for partition in self.rooms.partitions.iter() {
             if let Some(view) = self.rooms.store.view(partition.log) {
                 partition.check(view.start, view.end);

@@ -117,6 +117,12 @@ impl Workload {
             let interval = "log.retention.check.interval.ms".to_owned();
             properties.entry(interval).or_insert("2000".to_owned());
         }
+        // Most runs check retention often. The others show that no segment expires before a check.
+        let interval = draw.pick(&["500", "2000", "2000", "10000", "300000"], 190);
+        let interval = properties
+            .entry("log.retention.check.interval.ms".to_owned())
+            .or_insert(interval.to_owned());
+        judge.set_retention_interval(interval.parse::<u64>().expect("a number") * MILLISECOND);
         if nodes > 1 {
             let mut set =
                 |name: &str, value: usize| properties.insert(name.to_owned(), value.to_string());

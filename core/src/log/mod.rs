@@ -45,6 +45,7 @@ mod frontier;
 mod incarnations;
 mod index;
 mod index_intervals;
+mod invariants;
 mod lookup;
 mod notice;
 mod offline;

@@ -154,6 +154,8 @@ pub(super) struct Log {
     pub(super) removing: bool,
     /// Its oldest segment goes as soon as nobody reads it.
     pub(super) retention_waits: bool,
+    /// The high watermark when the retention check in progress reached this log. Only segments below it expire by time or size.
+    pub(super) expires_below: Option<Offset>,
     /// Its directory could not be made whole: its ids may name nothing.
     pub(super) unmade: bool,
     /// Operations of reads that use its files.
@@ -217,6 +219,7 @@ impl Log {
             stray: false,
             removing: false,
             retention_waits: false,
+            expires_below: None,
             unmade: false,
             readers: BTreeSet::new(),
             truncations: 0,

@@ -1,7 +1,7 @@
 //! Retention by time and size, and DeleteRecords. Kafka's `UnifiedLog.deleteOldSegments`; KIP-107.
 //!
 //! A segment goes from the front of the log only, whole, and only below the high watermark; its files get the suffix `.deleted` at
-//! once and are removed after `file.delete.delay.ms`.
+//! once and are removed after `file.delete.delay.ms`. Segments expire only in the periodic check; those below the log start go at any time.
 
 use crate::ids::{LogId, Offset};
 use crate::io::{Cx, DiskOp};
@@ -18,7 +18,10 @@ use super::store::{Continue, LogStore, Timer};
 
 /// What retention found for the oldest segment of a log.
 enum Verdict {
+    /// The check of this log is over.
     Keep,
+    /// The segment is still being written, sealed or removed: the check resumes after that.
+    Busy,
     Delete,
     /// It is the active one: it is rolled, and goes when it is sealed.
     Roll,
@@ -70,6 +73,7 @@ impl LogStore {
             }
             if let Some(log) = self.log_mut(id).filter(|log| log.is_online()) {
                 log.producers.expire(cx.now.wall.0, expiration, cx.mutants);
+                log.expires_below = Some(log.high_watermark);
                 if !self.apply_retention(cx, id) {
                     // Goes on when the segment's index has been read.
                     self.retention_cursor = Some(id);
@@ -96,8 +100,9 @@ impl LogStore {
             return true;
         };
         log.retention_waits = false;
-        match judge(log, cx.now.wall.0, cx.mutants) {
-            Verdict::Keep => {}
+        match verdict(log, cx.now.wall.0, cx.mutants) {
+            Verdict::Keep => log.expires_below = None,
+            Verdict::Busy => {}
             Verdict::Unknown(segment) => {
                 self.load_max_timestamp(cx, id, segment);
                 return false;
@@ -256,7 +261,7 @@ impl LogStore {
 }
 
 /// May the oldest segment go? Kafka's three reasons: time, size, below the start.
-fn judge(log: &Log, now_ms: i64, mutants: &mut Mutants) -> Verdict {
+fn verdict(log: &Log, now_ms: i64, mutants: &mut Mutants) -> Verdict {
     let Some(first) = log.segments.first().filter(|_| log.configured) else {
         return Verdict::Keep;
     };
@@ -271,12 +276,13 @@ fn judge(log: &Log, now_ms: i64, mutants: &mut Mutants) -> Verdict {
         first.sealed && log.segments[1].entry_synced
     };
     if !settled || !ready {
-        return Verdict::Keep;
+        return Verdict::Busy;
     }
     if !is_active && end <= log.start {
         return Verdict::Delete;
     }
-    if !log.config.delete {
+    let is_checked = log.expires_below.is_some_and(|limit| end <= limit);
+    if !log.config.delete || !(is_checked || mutants.has(Mutant::ExpireAtEveryRoll)) {
         return Verdict::Keep;
     }
     let too_large = log.config.retention_bytes >= 0 && {

@@ -64,6 +64,7 @@ define! {
     KeepProducersOfCut,
     TrustCheckpointDigits,
     TrustTimeIndex,
+    ExpireAtEveryRoll,
 
     // requests
     FixedConnectTimeout,

@@ -9,6 +9,7 @@ mod cluster_id;
 mod commits;
 mod copying;
 mod follower;
+mod invariants;
 mod leader;
 mod observer;
 pub mod records;

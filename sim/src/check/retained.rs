@@ -10,8 +10,26 @@ use super::{Invariant, Judge, Sight, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
-/// Of each machine: a first segment, and since when it has been due.
-pub(super) type Due = BTreeMap<MachineId, BTreeMap<String, (i64, u64)>>;
+/// When retention is due.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Due {
+    /// For each machine and log: its first segment, and since when that has been expired.
+    segments: BTreeMap<MachineId, BTreeMap<String, (i64, u64)>>,
+    /// No node checks retention before this time.
+    pub(super) first_check: u64,
+}
+
+impl Due {
+    /// Forgets the expired segments of a machine.
+    pub(super) fn remove(&mut self, machine: &MachineId) {
+        self.segments.remove(machine);
+    }
+
+    /// Forgets the expired segments of all machines.
+    pub(super) fn clear(&mut self) {
+        self.segments.clear();
+    }
+}
 
 /// How a node checks retention.
 #[derive(Clone, Copy, Debug)]
@@ -23,9 +41,15 @@ pub struct Checks {
 }
 
 impl Judge {
+    /// Sets the nodes' `log.retention.check.interval.ms`, in nanoseconds.
+    pub fn set_retention_interval(&mut self, interval: u64) {
+        // A node's clock may run fast.
+        self.due.first_check = interval - interval / 100;
+    }
+
     /// Looks for a first segment that has been due for longer than some checks take.
     pub fn audit_retention(&mut self, dirs: &[(usize, String)], checks: Checks, sight: &Sight<'_>) {
-        let before = self.due.remove(&sight.machine).unwrap_or_default();
+        let before = self.due.segments.remove(&sight.machine).unwrap_or_default();
         let mut due = BTreeMap::new();
         for (root, dir) in dirs {
             let Some(base) = self.due_segment((*root, dir), checks, sight) else {
@@ -47,7 +71,7 @@ impl Judge {
                 );
             }
         }
-        self.due.insert(sight.machine, due);
+        self.due.segments.insert(sight.machine, due);
     }
 
     fn due_segment(

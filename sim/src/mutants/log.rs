@@ -242,4 +242,7 @@ bank! {
 
     /// Retention believes a time index that makes a fresh segment look old, and deletes the segment.
     TrustTimeIndex: on 1 [Lost],
+
+    /// Retention runs whenever a segment rolls. Backdated records are deleted before a consumer can read them.
+    ExpireAtEveryRoll: on 1 [Lost],
 }

@@ -14,6 +14,7 @@ mod readme;
 mod record;
 mod record_cluster;
 mod replica_waits;
+mod retention;
 mod sim_disk;
 mod sim_scenarios;
 mod sim_seeds;

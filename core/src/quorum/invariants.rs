@@ -1,0 +1,49 @@
+//! The invariants of a voter or observer, as assertions.
+
+use super::{Phase, Quorum, Role};
+
+impl Quorum {
+    /// Asserts the invariants of a node that takes part in the quorum.
+    ///
+    /// # Panics
+    /// If one is broken, which is a bug of the node.
+    pub fn check(&self) {
+        if self.phase != Phase::Voting {
+            return;
+        }
+        let (applied, committed, synced, end) =
+            (self.handed, self.high_watermark, self.synced, self.next);
+        // A lone voter applies its whole log before it commits the first record of its epoch.
+        assert!(
+            (applied <= committed || self.is_alone()) && committed <= end && synced <= end,
+            "the metadata log is applied to {applied}, committed to {committed}, synced to {synced} and ends at {end}"
+        );
+        assert!(
+            self.held.is_empty() || self.saving.is_some() || self.unsaved,
+            "requests wait for a write of quorum-state that is not in progress"
+        );
+        let (me, state) = (self.config.node_id, &self.state);
+        match &self.role {
+            Role::Leader(leading) => {
+                assert!(state.leader == me, "node {me} leads with {state:?}");
+                assert!(
+                    !leading.voters.contains_key(&me),
+                    "node {me} counts itself twice"
+                );
+                for (voter, progress) in &leading.voters {
+                    assert!(
+                        progress.end <= end,
+                        "voter {voter} counts as synced to {}, beyond the leader's end {end}",
+                        progress.end
+                    );
+                }
+            }
+            Role::Follower(_) => assert!(state.leader != me, "node {me} follows itself"),
+            Role::Candidate(_) => assert!(
+                self.is_alone() || self.config.static_voters.contains_key(&me),
+                "node {me} is a candidate but not a voter"
+            ),
+            Role::Unattached { .. } => {}
+        }
+    }
+}
