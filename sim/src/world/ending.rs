@@ -20,9 +20,6 @@ const PROGRESS_WITHIN: u64 = 60 * SECOND;
 /// Clients that have done too little go on for so many nanoseconds at most.
 const CALM: u64 = 60 * SECOND;
 
-/// Whether runs include the liveness phases and the checks of clean stops.
-pub(super) const ENABLED: bool = false;
-
 impl World {
     /// Are the files that are derived from each log as the log is? `stopped`: by a clean stop, after which all are trusted.
     pub(super) fn audit_derived(&mut self, machine: MachineId, stopped: bool) {
@@ -85,10 +82,9 @@ impl World {
     /// The random faults end. Only a node whose disk has failed is restarted: a restart would clear whatever is stuck in memory.
     pub(super) fn heal(&mut self) {
         self.note(|| "HEAL: the random faults are over".to_owned());
-        let keeps_lost =
-            ENABLED && self.is_cluster && self.choices.below(4, Subsystem::Swarm, 705) == 0;
+        let keeps_lost = self.is_cluster && self.choices.below(4, Subsystem::Swarm, 705) == 0;
         self.repair(keeps_lost);
-        match ENABLED && (self.is_cluster || self.machines.len() == 1) {
+        match self.is_cluster || self.machines.len() == 1 {
             true => self.begin_liveness(),
             false => self.end_liveness(true),
         }
@@ -141,7 +137,7 @@ impl World {
         if let Some(gone) = self.gone {
             self.end_process(gone, Fault::PowerCut, 3600 * SECOND);
         }
-        if !ENABLED || recovered && self.choices.below(3, Subsystem::Swarm, 706) == 0 {
+        if recovered && self.choices.below(3, Subsystem::Swarm, 706) == 0 {
             self.restart_all();
         }
         self.stage = Stage::Calm {

@@ -42,8 +42,7 @@ impl World {
     /// The node of `machine` has made a step.
     pub(super) fn check_handover(&mut self, machine: MachineId) {
         let problem = self.unannounced_resignation().or_else(|| {
-            let is_stopping =
-                super::ending::ENABLED && self.is_cluster && self.machines[machine].stopping;
+            let is_stopping = self.is_cluster && self.machines[machine].stopping;
             is_stopping.then(|| {
                 self.abandoned_shutdown(machine)
                     .or_else(|| self.write_gap(machine))
