@@ -2,6 +2,7 @@
 #![cfg(not(madsim))]
 
 mod cluster;
+mod disk_full;
 mod groups;
 #[cfg(feature = "librdkafka")]
 mod groups_faults;
