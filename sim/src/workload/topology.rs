@@ -18,7 +18,7 @@ pub fn node_properties(
     let racks = choices.pick(&[0, 2, 2, 3], Subsystem::Workload, subject("racks"));
     // The default interval of five minutes outlasts a run.
     let rebalances = choices.pick(
-        &[None, Some(false)],
+        &[None, None, Some(true), Some(false)],
         Subsystem::Workload,
         subject("rebalance"),
     );

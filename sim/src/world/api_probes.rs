@@ -32,7 +32,10 @@ struct Connection {
 impl World {
     /// Some seeds send no probes, because any input can hide a missing wakeup.
     pub(super) fn plan_api_probes(&mut self) {
-        self.api_probes.interval = self.choices.pick(&[0], Subsystem::Workload, TAG) * MILLISECOND;
+        self.api_probes.interval = self
+            .choices
+            .pick(&[0, 100, 400, 400], Subsystem::Workload, TAG)
+            * MILLISECOND;
         if self.api_probes.interval > 0 {
             self.schedule(self.api_probes.interval, Event::ApiProbe);
         }

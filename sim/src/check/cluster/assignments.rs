@@ -212,6 +212,12 @@ pub(super) fn check_reassignment(
             Assignment,
             "the reassignment lost track of the original replicas {original:?}"
         );
+        // Only a new target turns an added replica into an original one, to keep the sole copy of committed records.
+        ensure!(
+            !requested.is_empty() || is_same_set(&original, &original_replicas(after)),
+            Assignment,
+            "the reassignment stopped waiting for a new replica"
+        );
     } else {
         ensure!(
             is_same_set(&original, &goal) || can_complete(&original, &goal, &after.isr),

@@ -20,6 +20,7 @@ use super::sessions::Sessions;
 use super::{Checked, Context, PartitionId, ensure};
 use crate::check::traffic::{Call, Reply};
 use crate::client::SECOND;
+use crate::machine::machine_of;
 
 #[derive(Debug, Default)]
 pub(super) struct ControllerModel {
@@ -166,6 +167,14 @@ impl Term {
                     new.fenced && old.is_none_or(|old| old.broker_epoch < new.broker_epoch),
                     BrokerSession,
                     "broker {id} must register fenced and with a higher broker epoch"
+                );
+                let configured = machine_of(id)
+                    .and_then(|at| cx.machines.get(at)?.properties().get("broker.rack"));
+                ensure!(
+                    new.rack.as_deref() == configured.map(String::as_str),
+                    Assignment,
+                    "broker {id} is in rack {configured:?} but was registered with {:?}",
+                    new.rack
                 );
                 let is_clean = sessions.registered(old, new);
                 self.broker_left(id, is_clean);

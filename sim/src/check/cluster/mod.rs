@@ -29,9 +29,6 @@ use crate::net::MachineId;
 /// How late a running node may act on a timer, in nanoseconds. A starved node delays each chunk of work by up to 300 ms.
 const TIMER_SLACK: u64 = 2 * SECOND;
 
-/// Off until the models have been validated on healthy nodes.
-const REPORTS_ALARMS: bool = false;
-
 /// A topic id and a partition index.
 type PartitionId = (Uuid, i32);
 
@@ -262,8 +259,9 @@ impl Alarm {
             ),
             None => (About::Node, self.message),
         };
-        if REPORTS_ALARMS {
-            judge.violate_of(about, self.invariant, message);
-        }
+        judge.violate_of(about, self.invariant, message);
     }
 }
+
+#[cfg(test)]
+mod tests;
