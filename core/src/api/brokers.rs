@@ -85,6 +85,9 @@ impl Api {
                 };
                 rooms.controller.heartbeat(&caught_up, cx.now.mono)
             }
+            true if is_routine && cx.mutants.has(Mutant::ExtendBrokerSession) => rooms
+                .controller
+                .heartbeat(request, cx.now.mono + super::millis(60_000)),
             true => rooms.controller.heartbeat(request, cx.now.mono),
             false => BrokerHeartbeatResponse {
                 error_code: ErrorCode::NOT_CONTROLLER,

@@ -2,9 +2,11 @@
 
 use super::connection::Begin;
 use super::{
-    Api, Asked, BEGUN_AT_ONCE, Queued, Rooms, Serving, body, forward, list_config_resources,
+    Api, Asked, BEGUN_AT_ONCE, Queued, Rooms, Serving, body, forward, init_producer_id,
+    list_config_resources,
 };
 use crate::io::Cx;
+use crate::mutant::Mutant;
 use crate::wire::{
     ApiKey, DecodeError, ErrorCode, Reader, RequestHeader, SaslAuthenticateRequest,
     SaslHandshakeRequest,
@@ -83,7 +85,11 @@ impl Api {
                     Err(error) => self.malformed(cx, asked.id, error),
                 };
             }
-            if asked.api == ApiKey::InitProducerId && self.producer_ids.is_used_up() {
+            if asked.api == ApiKey::InitProducerId
+                && self.producer_ids.is_used_up()
+                && (needs_producer_id(rooms, &request)
+                    || cx.mutants.has(Mutant::AwaitIdsBeforeValidation))
+            {
                 return self.wait_for_ids(rooms, cx, request);
             }
         }
@@ -313,4 +319,11 @@ pub(super) fn changes_metadata(api: ApiKey) -> bool {
             | ApiKey::AlterPartition
             | ApiKey::AssignReplicasToDirs
     )
+}
+
+/// Whether this InitProducerId is valid. One that will be rejected must not wait for the controller.
+fn needs_producer_id(rooms: &Rooms, request: &Queued) -> bool {
+    let timeout_ms_max = rooms.config.int("transaction.max.timeout.ms");
+    body(&mut request.body.clone(), request.asked)
+        .is_ok_and(|request| init_producer_id::check(&request, timeout_ms_max).is_ok())
 }

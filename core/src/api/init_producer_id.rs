@@ -83,7 +83,7 @@ pub fn handle(
     Outcome { records, response }
 }
 
-fn check(request: &InitProducerIdRequest, timeout_ms_max: i64) -> Result<(), ErrorCode> {
+pub(super) fn check(request: &InitProducerIdRequest, timeout_ms_max: i64) -> Result<(), ErrorCode> {
     let timeout_ms = i64::from(request.transaction_timeout_ms);
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return Err(ErrorCode::INVALID_REQUEST);

@@ -141,6 +141,10 @@ define! {
     ShrinkIsrEarly,
     KeepLaggingFollower,
     AppendBelowMinIsr,
+    ExtendBrokerSession,
+    DropFailedAlterPartition,
+    KeepReassignedLog,
+    AwaitIdsBeforeValidation,
 
     // quorum
     NameSnapshotTooFar,

@@ -229,7 +229,7 @@ impl Node {
             });
         }
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if !request.topics.is_empty() {
+        if !request.topics.is_empty() && !cx.mutants.has(Mutant::DropFailedAlterPartition) {
             request.broker_epoch = self.rooms.broker_epoch();
             self.watch.undecided = Some(request);
             self.watch.retry_at = cx.now.mono + PAUSE;

@@ -230,6 +230,11 @@ impl Replicas {
             if partitions.find(id, PartitionIndex(index)).is_some()
                 && !cx.mutants.has(Mutant::LeadWhatHasMoved)
             {
+                if cx.mutants.has(Mutant::KeepReassignedLog) {
+                    let removed = partitions.remove(id, PartitionIndex(index));
+                    return released
+                        .extend(removed.map(|mut replica| (replica.log, replica.give_up())));
+                }
                 if let Some(log) = store.find(id, PartitionIndex(index)) {
                     store.delete_moved(cx, log);
                     self.opening.remove(&log);

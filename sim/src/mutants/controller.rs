@@ -79,4 +79,16 @@ bank! {
 
     /// A leader appends with acks=all although the ISR is below `min.insync.replicas`.
     AppendBelowMinIsr: on 3 [Isr],
+
+    /// A heartbeat renews a session for a minute too long, so a dead broker keeps its partitions.
+    ExtendBrokerSession: on 3 [BrokerSession, Progress],
+
+    /// A leader does not retry an AlterPartition that got no response. The ISR of that partition stays as it is.
+    DropFailedAlterPartition: on 3 [Isr, Progress],
+
+    /// A broker stops serving a replica that was reassigned, but leaves its log on disk.
+    KeepReassignedLog: on 3 [Assignment],
+
+    /// An InitProducerId that must be rejected waits for a block of producer ids. Without a controller it gets a retriable error.
+    AwaitIdsBeforeValidation: on 3 [Protocol],
 }
