@@ -15,6 +15,7 @@ mod record;
 mod record_cluster;
 mod replica_waits;
 mod retention;
+mod sim_coverage;
 mod sim_disk;
 mod sim_scenarios;
 mod sim_seeds;

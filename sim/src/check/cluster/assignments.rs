@@ -173,7 +173,8 @@ pub(super) fn check_reassignment(
     requested: &[Option<Vec<i32>>],
 ) -> Checked {
     let (original, goal) = (original_replicas(before), target_replicas(after));
-    if is_reassigning(after) {
+    // Kafka's `PartitionChangeBuilder.build` also tries to complete before it elects, so a leader from outside the ISR does not count yet.
+    if is_reassigning(after) && before.isr.contains(&after.leader.0) {
         ensure!(
             !can_complete(&original_replicas(after), &goal, &after.isr),
             Assignment,

@@ -9,7 +9,8 @@ use trialog_core::ids::{LeaderEpoch, NodeId, Offset};
 use trialog_core::metadata::Partition;
 use trialog_core::quorum::records::Content;
 use trialog_core::wire::{
-    BrokerHeartbeatRequest, ErrorCode, MetadataRecord, PartitionChangeRecord,
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, ErrorCode, MetadataRecord,
+    PartitionChangeRecord,
 };
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
@@ -69,6 +70,12 @@ impl ControllerModel {
     }
 
     pub fn broker_response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+        if let Some(response) = reply.decode::<BrokerRegistrationRequest>()
+            && response.error_code == ErrorCode::DUPLICATE_BROKER_REGISTRATION
+            && let Some(request) = reply.call.decode()
+        {
+            self.sessions.duplicate_rejected(&request);
+        }
         let (Some(term), Some(request), Some(response)) = (
             &mut self.term,
             reply.call.decode(),

@@ -69,6 +69,7 @@ impl HeartbeatModel {
     pub fn stepped(&mut self, cx: Context<'_>, traffic: &Traffic) -> Checked {
         self.next.take_if(|next| {
             !cx.node.is_ready()
+                || cx.disk_was_full
                 || cx.node.quorum().leader() != Some(next.controller)
                 || !traffic.is_idle(next.conn)
         });

@@ -11,6 +11,7 @@ mod isr;
 mod leftovers;
 mod metadata;
 mod partitions;
+mod retries;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ struct Process {
     elections: elections::VoterModel,
     heartbeats: heartbeats::HeartbeatModel,
     isr: isr::IsrModel,
+    retries: retries::RetryModel,
     leftovers: leftovers::Leftovers,
 }
 
@@ -138,6 +140,7 @@ impl ClusterChecker {
             Some(Packet::Response(reply)) => {
                 process.elections.response_received(cx, &reply);
                 process.heartbeats.response_received(cx, &reply);
+                process.retries.response_received(&reply);
             }
             None => {}
         }
@@ -180,6 +183,7 @@ impl ClusterChecker {
         if has_peers {
             process.isr.stepped(cx, &mut self.proposals)?;
             process.controller.stepped(cx, &self.proposals)?;
+            process.retries.stepped(cx)?;
             process.elections.stepped(cx, &mut self.quorum_epoch)?;
         }
         for effect in effects {

@@ -65,7 +65,10 @@ impl Change<'_> {
 
     /// Replicas that are missing from the ELR. A registration after an unclean shutdown must follow.
     pub fn disqualified(&self) -> Vec<i32> {
-        let mut missing = minus(&self.expected_elr(), &self.after.elr);
+        let mut missing = match self.is_unclean() && !self.allows_unclean {
+            true => self.before.elr.clone(),
+            false => minus(&self.expected_elr(), &self.after.elr),
+        };
         missing.retain(|id| !self.has_moved(*id));
         missing
     }
@@ -96,8 +99,8 @@ impl Change<'_> {
             "broker {leader} was elected while fenced, shutting down or offline"
         );
         if self.is_unclean() {
-            let is_last_resort =
-                before.last_known_elr == [leader] && before.isr.is_empty() && before.elr.is_empty();
+            // The same record may empty the ELR (Kafka's `PartitionChangeBuilder.canElectLastKnownLeader`); `disqualified` requires a cause for that.
+            let is_last_resort = before.last_known_elr == [leader] && before.isr.is_empty();
             ensure!(
                 self.allows_unclean || is_last_resort,
                 Election,

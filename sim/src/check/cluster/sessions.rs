@@ -52,6 +52,12 @@ impl Sessions {
         }
     }
 
+    /// The sender was a clone, so its request says nothing about the registered broker.
+    pub fn duplicate_rejected(&mut self, request: &BrokerRegistrationRequest) {
+        self.registrations
+            .remove(&(request.broker_id, request.incarnation_id));
+    }
+
     pub fn heartbeat_received(&mut self, now: u64, request: &BrokerHeartbeatRequest) {
         let session = self
             .sessions

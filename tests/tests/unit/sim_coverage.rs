@@ -1,0 +1,68 @@
+//! The simulator's report of the APIs and error codes that a run never exercised.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use trialog_sim::Options;
+use trialog_sim::coverage::Coverage;
+
+/// Collects the names after `ErrorCode::` in the sources under `path`, without their tests.
+fn collect_error_codes(path: &Path, codes: &mut BTreeSet<String>) {
+    if path.file_stem().is_some_and(|stem| stem == "tests") {
+        return;
+    }
+    if path.is_dir() {
+        for entry in path.read_dir().expect("a readable directory") {
+            collect_error_codes(&entry.expect("an entry").path(), codes);
+        }
+        return;
+    }
+    let source = std::fs::read_to_string(path).expect("a text file");
+    let code = source
+        .split("#[cfg(test)]\nmod tests {")
+        .next()
+        .unwrap_or_default();
+    for rest in code.split("ErrorCode::").skip(1) {
+        codes.insert(
+            rest.chars()
+                .take_while(|c| c.is_ascii_uppercase() || *c == '_')
+                .collect(),
+        );
+    }
+}
+
+#[test]
+fn the_report_knows_every_error_code_of_the_node() {
+    let mut codes = BTreeSet::new();
+    collect_error_codes(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src"),
+        &mut codes,
+    );
+    assert!(codes.contains("NOT_CONTROLLER"), "no sources were read");
+    for known in Coverage::default()
+        .unexercised_errors()
+        .into_iter()
+        .chain(["", "NONE"])
+    {
+        codes.remove(known);
+    }
+    assert!(codes.is_empty(), "add {codes:?} to sim/src/error_codes.txt");
+}
+
+#[test]
+fn cluster_seeds_exercise_every_served_api() {
+    let options = Options {
+        nodes: 3,
+        ..Options::default()
+    };
+    let mut coverage = Coverage::default();
+    let is_complete = (1..=40).any(|seed| {
+        coverage.merge(&trialog_sim::run(seed, &options).coverage);
+        coverage.unexercised_apis().is_empty()
+    });
+    assert!(
+        is_complete,
+        "never exercised: {:?}",
+        coverage.unexercised_apis()
+    );
+}
