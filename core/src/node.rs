@@ -840,6 +840,7 @@ impl Node {
     /// If one is broken: a mistake of ours.
     pub fn check(&self) {
         self.api.check();
+        self.rooms.groups.check(&self.rooms.store);
         self.rooms.store.check();
         self.rooms.quorum.check();
         for partition in self.rooms.partitions.iter() {

@@ -455,13 +455,14 @@ impl NodeModel {
         if self.shards.is_empty() && self.open.is_empty() {
             return Ok(());
         }
-        let wakeup = step
+        // A node without any wakeup has halted.
+        let Some((wakeup, _)) = step
             .node
             .next_wakeup()
-            .map_or(Instant(u64::MAX), |(at, _)| at);
-        if wakeup <= step.now.mono {
+            .filter(|(at, _)| *at > step.now.mono)
+        else {
             return Ok(());
-        }
+        };
         if let Some((deadline, group)) = &self.next_deadline
             && *deadline < wakeup
         {
