@@ -76,11 +76,9 @@ impl Judge {
         let topic = sight.image.topics.id(name)?;
         let properties = self.topic_properties(topic)?;
         let bytes = properties.get(SEGMENT_BYTES)?;
-        // A broker of a cluster may lag behind the metadata, and an abandoned request may still change the limit.
+        // A broker of a cluster may lag behind the metadata.
         let known = sight.image.config(&Resource::topic(name.to_owned().into()));
-        if self.spread.is_some()
-            && (known.get(SEGMENT_BYTES) != Some(bytes) || self.is_unclear(name))
-        {
+        if self.spread.is_some() && known.get(SEGMENT_BYTES) != Some(bytes) {
             return None;
         }
         let bytes = bytes.parse().ok()?;

@@ -4,18 +4,25 @@
 //! or deleted is on the medium, it holds no more than was asked for, and it was not held back. Owns the requests that wait, the
 //! sessions of fetches (KIP-227), and since when each log is known to be committed how far.
 
+mod deadlines;
 mod fetch;
+mod followers;
+mod offsets;
+mod produce;
+mod timeline;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use trialog_core::ids::{ConnId, Offset, Uuid};
+use trialog_core::ids::{ConnId, Offset, PartitionIndex, Uuid};
+use trialog_core::log::LogView;
 use trialog_core::metadata::Image;
-use trialog_core::wire::batch::BatchHeader;
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
 use trialog_core::wire::{
-    ApiKey, DeleteRecordsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, Message, Parts,
-    ProduceRequest, Reader, Request, RequestHeader, Str, decode_response,
+    ApiKey, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, Message, Parts, ProduceRequest,
+    Reader, Request, RequestHeader, Str, decode_response,
 };
 
 use super::medium::{self, Place};
@@ -23,7 +30,9 @@ use super::replicas::is_loose;
 use super::{About, Invariant, Judge, TopicNo, Tp, name_of};
 use crate::client::{MILLISECOND, SECOND, number_in};
 use crate::disk::Disk;
+use crate::machine::Machine;
 use crate::net::MachineId;
+use timeline::{Term, Timeline};
 
 /// Bytes before the frame of an answer: its length.
 const LENGTH: usize = 4;
@@ -43,7 +52,7 @@ pub struct Sight<'a> {
     /// The machine of the node.
     pub machine: MachineId,
     /// All machines.
-    pub machines: &'a [crate::machine::Machine],
+    pub machines: &'a [Machine],
     /// No fault of this node's own process or disk has delayed it since this time.
     pub local_calm_since: u64,
     /// Nothing has held the node up since.
@@ -69,14 +78,10 @@ type Named = (Str, Uuid);
 #[derive(Clone, Debug)]
 enum Ask {
     Fetch(fetch::Ask),
-    /// How many records each partition gets, if the answer comes when they are committed.
-    Produce(Vec<(Named, i32, i64)>),
-    /// The timestamps that were asked for.
-    Offsets(Vec<(Str, i32, i64)>),
-    DeleteRecords,
-    /// It waits for the other members of a group.
-    Group,
-    /// What an admin wants of topics.
+    Produce(produce::Produce),
+    Offsets(ListOffsetsRequest),
+    DeleteRecords(DeleteRecordsRequest),
+    /// The changes of topics that an admin requests.
     Topics(Vec<topics::Change>),
     Other,
 }
@@ -84,6 +89,7 @@ enum Ask {
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
     machine: MachineId,
+    conn: ConnId,
     api: ApiKey,
     version: i16,
     correlation: i32,
@@ -96,15 +102,7 @@ pub(super) struct Waiting {
 struct Known {
     places: BTreeMap<MachineId, Place>,
     /// From when on it was known to be committed up to where.
-    ends: Vec<(u64, i64)>,
-}
-
-impl Known {
-    /// Since when there is known to be a committed record at `offset`.
-    fn since(&self, offset: i64) -> Option<u64> {
-        let at = self.ends.partition_point(|(_, end)| *end <= offset);
-        self.ends.get(at).map(|(since, _)| *since)
-    }
+    ends: Timeline,
 }
 
 /// Everything that passed.
@@ -116,8 +114,15 @@ pub(super) struct Door {
     topics: topics::Topics,
     /// How many processes of each machine have ended.
     ended: BTreeMap<MachineId, u64>,
-    /// Until when each topic may be changed by a request that nobody waits for: its node may still ask the controller.
-    unclear: BTreeMap<String, u64>,
+    terms: BTreeMap<(MachineId, Log), Term>,
+    peers: followers::Peers,
+    acks: produce::LeaderAcks,
+    /// The greatest log start offset that each follower has reported in a fetch.
+    follower_starts: BTreeMap<(Log, i32), i64>,
+    /// Connections on which a node fetches the metadata log.
+    quorum_conns: BTreeSet<ConnId>,
+    /// When the network last dropped a connection between nodes without notifying them.
+    silent_drop: Option<u64>,
     /// When the last answer of a connection left: the next one does not leave before.
     free: BTreeMap<ConnId, u64>,
     /// When each node first saw each topic, and how far its image went that was looked at last.
@@ -143,6 +148,7 @@ impl Door {
     /// Takes note of new topics: a name may come to another one while a request waits.
     fn sees(&mut self, machine: MachineId, image: &Image, now: u64) {
         if self.seen.insert(machine, image.offset) != Some(image.offset) {
+            self.peers.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.born.entry((machine, topic.id)).or_insert(now);
                 if topic.partitions.values().any(|own| own.replicas.len() > 1) {
@@ -159,27 +165,53 @@ impl Door {
     /// Two brokers that forward changes of one topic may answer in another order than the controller decided in.
     fn note_overlap(&mut self, changes: &[topics::Change], now: u64) {
         for other in self.waiting.values().flatten().flat_map(Waiting::changes) {
-            if changes.iter().any(|own| own.topic() == other.topic()) {
-                self.unclear
-                    .insert(other.topic().to_owned(), now + FORWARDED);
+            for change in changes
+                .iter()
+                .filter(|change| change.topic() == other.topic())
+            {
+                self.topics.abandon(change, now);
+                self.topics.abandon(other, now);
             }
-        }
-    }
-
-    /// Nobody will know what became of these.
-    fn give_up(&mut self, waiting: impl Iterator<Item = Waiting>, now: u64) {
-        for waiting in waiting {
-            for change in waiting.changes() {
-                let until = now + FORWARDED;
-                self.unclear.insert(change.topic().to_owned(), until);
-            }
-            self.topics
-                .change(waiting.changes(), &[], &Image::default());
         }
     }
 }
 
-impl Sight<'_> {
+impl<'a> Sight<'a> {
+    fn node(&self) -> Option<&'a Node> {
+        self.machines.get(self.machine)?.node()
+    }
+
+    fn replica(&self, log: Log) -> Option<&'a Partition> {
+        self.node()?
+            .partitions()
+            .find(log.topic, PartitionIndex(log.index))
+    }
+
+    fn view(&self, log: Log) -> Option<LogView<'a>> {
+        self.node()?.store().view(self.replica(log)?.log)
+    }
+
+    fn property(&self, name: &str) -> i64 {
+        self.machines
+            .get(self.machine)
+            .map_or(0, |machine| machine.property(name))
+    }
+
+    /// The most nanoseconds that this node needs for work without a sync.
+    fn local_prompt(&self) -> u64 {
+        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
+        30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.piece))
+    }
+
+    /// The most nanoseconds that this node needs for a request that waits for nobody else.
+    fn local_slack(&self) -> u64 {
+        let pace = self.machines.get(self.machine).map(|machine| machine.pace);
+        2 * SECOND
+            + pace.map_or(0, |pace| {
+                100 * (pace.disk + pace.sync + pace.work + pace.piece)
+            })
+    }
+
     fn name(&self, log: Log) -> String {
         let topic = self.image.topics.by_id(log.topic);
         let name = topic.map_or_else(|| log.topic.to_string(), |topic| topic.name.to_string());
@@ -240,16 +272,64 @@ impl Judge {
             .then_some(Log { topic, index })
     }
 
-    /// The node of a machine receives a request from another node.
-    pub fn peer_request_comes(&mut self, _: MachineId, _: ConnId, _: &Bytes) {}
+    fn violate_at(
+        &mut self,
+        log: Log,
+        offset: i64,
+        invariant: Invariant,
+        message: &str,
+        sight: &Sight<'_>,
+    ) {
+        let name = sight.name(log);
+        self.violate_of(
+            self.about_dir(&name, Some(offset)),
+            invariant,
+            format!("{name}: {message}"),
+        );
+    }
 
-    /// The network has dropped a connection between two nodes without notifying them.
-    pub fn connection_dropped_silently(&mut self) {}
+    /// A step has left the node of `machine` with this image.
+    pub(super) fn image_is(&mut self, machine: MachineId, image: &Image) {
+        self.door.sees(machine, image, self.now);
+    }
+
+    /// The node of `machine` receives a request from another node. The fetches of followers are checked like those of consumers.
+    pub fn peer_request_comes(&mut self, machine: MachineId, conn: ConnId, frame: &Bytes) {
+        if self.door.quorum_conns.contains(&conn) {
+            return;
+        }
+        let mut reader = Reader::new(frame.clone());
+        if let Ok(header) = RequestHeader::decode(&mut reader)
+            && header.api == ApiKey::Fetch
+            && let Some(request) = body::<FetchRequest>(&mut reader, header.version)
+        {
+            let from = request.replica_state.replica_id;
+            for topic in &request.topics {
+                if topic.topic_id == Uuid::METADATA_TOPIC {
+                    self.door.quorum_conns.insert(conn);
+                    return;
+                }
+                for partition in &topic.partitions {
+                    let log = Log {
+                        topic: topic.topic_id,
+                        index: partition.partition,
+                    };
+                    let start = self.door.follower_starts.entry((log, from)).or_default();
+                    *start = partition.log_start_offset.max(*start);
+                }
+            }
+            self.door.peers.fetch_arrives(machine, from, conn, self.now);
+            self.enqueue(machine, conn, &header, Ask::Fetch(fetch::Ask::of(&request)));
+        }
+    }
 
     /// True if a request on `conn` waits for a response that must be checked.
     #[must_use]
     pub fn awaits_response(&self, conn: ConnId) -> bool {
-        self.door.waiting.contains_key(&conn)
+        self.door
+            .waiting
+            .get(&conn)
+            .is_some_and(|waiting| !waiting.is_empty())
     }
 
     /// The node of a machine is given a request.
@@ -273,30 +353,31 @@ impl Judge {
             ApiKey::Produce => match body::<ProduceRequest>(&mut reader, version) {
                 // It is not answered.
                 Some(body) if body.acks == 0 => return,
-                Some(body) if body.acks == -1 => Some(Ask::Produce(appended(&body))),
-                Some(_) | None => None,
+                body => body.map(produce::Produce::of).map(Ask::Produce),
             },
-            ApiKey::ListOffsets => {
-                body(&mut reader, version).map(|body| Ask::Offsets(timestamps(&body)))
-            }
-            ApiKey::DeleteRecords => Some(Ask::DeleteRecords),
-            ApiKey::JoinGroup | ApiKey::SyncGroup => Some(Ask::Group),
-            api => topics::changes(api, &mut reader, version).map(Ask::Topics),
+            ApiKey::ListOffsets => body(&mut reader, version).map(Ask::Offsets),
+            ApiKey::DeleteRecords => body(&mut reader, version).map(Ask::DeleteRecords),
+            api => topics::changes(api, &mut reader, version, &self.door.topics).map(Ask::Topics),
         };
         if let Some(Ask::Topics(changes)) = &ask {
             self.door.note_overlap(changes, self.now);
         }
+        self.enqueue(machine, conn, &header, ask.unwrap_or(Ask::Other));
+    }
+
+    fn enqueue(&mut self, machine: MachineId, conn: ConnId, header: &RequestHeader, ask: Ask) {
         self.door
             .waiting
             .entry(conn)
             .or_default()
             .push_back(Waiting {
                 machine,
+                conn,
                 api: header.api,
-                version,
+                version: header.version,
                 correlation: header.correlation_id,
                 arrived: self.now,
-                ask: ask.unwrap_or(Ask::Other),
+                ask,
             });
     }
 
@@ -304,7 +385,9 @@ impl Judge {
     pub fn connection_ends(&mut self, conn: ConnId) {
         self.door.free.remove(&conn);
         let waiting = self.door.waiting.remove(&conn);
-        self.door.give_up(waiting.into_iter().flatten(), self.now);
+        for change in waiting.iter().flatten().flat_map(Waiting::changes) {
+            self.door.topics.abandon(change, self.now);
+        }
     }
 
     /// The process of a machine is over, and its sessions with it.
@@ -318,14 +401,20 @@ impl Judge {
             self.connection_ends(conn);
         }
         self.door.sessions.remove(&machine);
+        self.door.terms.retain(|(leader, _), _| *leader != machine);
+        self.door.acks.process_ended(machine);
         *self.door.ended.entry(machine).or_default() += 1;
         self.due.remove(&machine);
     }
 
-    /// May a request that nobody waits for still change the topic of this name?
+    /// True if an abandoned request may still create or delete a topic of this name.
     pub(super) fn is_unclear(&self, name: &str) -> bool {
-        let until = self.door.unclear.get(name);
-        until.is_some_and(|until| *until > self.now)
+        self.door.topics.may_be_created(name) || self.door.topics.may_be_deleted(name)
+    }
+
+    /// True if an abandoned request may still create a topic of this name.
+    pub(super) fn may_be_created(&self, name: &str) -> bool {
+        self.door.topics.may_be_created(name)
     }
 
     /// How many processes of a node have ended so far.
@@ -350,16 +439,15 @@ impl Judge {
             .skip(LENGTH)
             .take(4)
             .fold(0, |id, byte| id << 8 | i32::from(*byte));
-        let waiting = self
-            .door
-            .waiting
-            .get_mut(&conn)
-            .and_then(VecDeque::pop_front);
-        let Some(asked) = waiting.filter(|first| first.correlation == correlation) else {
+        let waiting = self.door.waiting.get_mut(&conn).filter(|waiting| {
+            waiting
+                .front()
+                .is_some_and(|first| first.correlation == correlation)
+        });
+        let Some(asked) = waiting.and_then(VecDeque::pop_front) else {
             return;
         };
-        self.is_in_time(conn, &asked, sight);
-        self.door.free.insert(conn, self.now);
+        self.check_deadline(&asked, sight);
         let version = asked.version;
         match &asked.ask {
             Ask::Fetch(ask) => {
@@ -371,62 +459,36 @@ impl Judge {
                     }
                 }
             }
-            Ask::Produce(batches) => {
-                let answer = answer::<ProduceRequest>(parts, version);
-                for topic in answer.into_iter().flat_map(|answer| answer.responses) {
-                    let named = (topic.name, topic.topic_id);
-                    for told in topic.partition_responses {
-                        let sent = batches
-                            .iter()
-                            .find(|(to, index, _)| *to == named && *index == told.index);
-                        let is_told = told.error_code == ErrorCode::NONE && told.base_offset >= 0;
-                        if let Some((_, _, count)) = sent.filter(|_| is_told) {
-                            let end = told.base_offset + count;
-                            let log = self.log(asked.arrived, &named, told.index, sight);
-                            self.is_committed("an acknowledgement", log, end, sight);
-                        }
-                    }
+            Ask::Produce(produce) => {
+                if let Some(response) = answer::<ProduceRequest>(parts, version) {
+                    self.check_produce(&asked, produce, &response, sight);
                 }
             }
-            Ask::Offsets(targets) => {
-                let answer = answer::<ListOffsetsRequest>(parts, version);
-                for topic in answer.into_iter().flat_map(|answer| answer.topics) {
-                    let named = (topic.name, Uuid::ZERO);
-                    for told in topic.partitions {
-                        let target = targets.iter().find(|(name, index, _)| {
-                            *name == named.0 && *index == told.partition_index
-                        });
-                        // What has a time is a record; the others are ends.
-                        let record = target.is_some_and(|(.., at)| *at >= 0 || *at == -3);
-                        let end = told.offset + i64::from(record && told.offset >= 0);
-                        let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                        self.is_committed("a ListOffsets response", log, end, sight);
-                    }
+            Ask::Offsets(body) => {
+                if let Some(response) = answer::<ListOffsetsRequest>(parts, version) {
+                    self.check_list_offsets(&asked, body, &response, sight);
                 }
             }
-            Ask::DeleteRecords => {
-                let answer = answer::<DeleteRecordsRequest>(parts, version);
-                for topic in answer.into_iter().flat_map(|answer| answer.topics) {
-                    let named = (topic.name, Uuid::ZERO);
-                    for told in topic.partitions {
-                        if told.error_code == ErrorCode::NONE {
-                            let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                            self.is_deleted(log, told.low_watermark, sight);
-                        }
-                    }
+            Ask::DeleteRecords(body) => {
+                if let Some(response) = answer::<DeleteRecordsRequest>(parts, version) {
+                    self.check_delete_records(&asked, body, &response, sight);
                 }
             }
             Ask::Topics(changes) => {
-                let mut done = topics::done(changes, parts, version);
-                // A broker may still forward an abandoned request, which then changes the new topic of that name.
-                done.retain(|name| self.spread.is_none() || !self.is_unclear(name));
-                self.door.topics.change(changes, &done, sight.newest);
+                let results = topics::results(asked.api, parts, version).unwrap_or_default();
+                for change in changes {
+                    let error = results.get(change.topic()).copied();
+                    self.door
+                        .topics
+                        .complete(change, error, sight.newest, self.now);
+                }
             }
-            Ask::Group | Ask::Other => {}
+            Ask::Other => {}
         }
+        self.door.free.insert(conn, self.now);
     }
 
-    /// The properties of a topic, if it is sure what they are.
+    /// Those properties of a topic that no abandoned request can still change.
     pub(super) fn topic_properties(&self, topic: Uuid) -> Option<&BTreeMap<String, String>> {
         self.door.topics.properties(topic)
     }
@@ -436,58 +498,18 @@ impl Judge {
         self.door.topics.altered(topic)
     }
 
-    /// Compares what admins were told with the node's image of the metadata.
+    /// Compares the responses to admins with the newest image of the metadata.
     pub fn audit_topics(&mut self, sight: &Sight<'_>) {
-        let image = sight.image;
         let waiting = self.door.waiting.values().flatten();
         let changing = waiting
             .flat_map(Waiting::changes)
             .map(topics::Change::topic);
-        let mut changing: BTreeSet<&str> = changing.collect();
-        if self.spread.is_some() {
-            let unclear = self.door.unclear.iter();
-            let unclear = unclear.filter(|(_, until)| **until > self.now);
-            changing.extend(unclear.map(|(name, _)| name.as_str()));
+        let changing: BTreeSet<&str> = changing.collect();
+        if let Some(difference) = self.door.topics.difference(sight.image, &changing) {
+            return self.violate(Invariant::Replay, difference);
         }
-        if let Some(difference) = self.door.topics.difference(image, &changing) {
-            self.violate(Invariant::Replay, difference);
-        }
-    }
-
-    /// Has a request waited for so long that something has forgotten it?
-    fn is_in_time(&mut self, conn: ConnId, asked: &Waiting, sight: &Sight<'_>) {
-        let waits = match &asked.ask {
-            Ask::Fetch(ask) => ask.max_wait(),
-            Ask::Group => return,
-            // Other nodes take part in it, and may be away.
-            _ if self.spread.is_some() => FORWARDED,
-            // These wait so long for new logs or a checkpoint, which a full disk holds up.
-            Ask::Topics(_) | Ask::DeleteRecords => 5 * SECOND,
-            _ => 0,
-        };
-        let free = self.door.free.get(&conn).copied().unwrap_or(0);
-        let since = free.max(asked.arrived).max(sight.calm_since) + waits;
-        let late = self.now.saturating_sub(since);
-        if late > sight.patience {
-            self.violate_of(
-                About::Conn(conn),
-                Invariant::Late,
-                format!(
-                    "the response to {} on {conn:?} was due {} ms ago",
-                    asked.api.name(),
-                    late / MILLISECOND
-                ),
-            );
-        }
-    }
-
-    /// Looks at the requests that still wait.
-    pub fn audit_waiting(&mut self, sight: &Sight<'_>) {
-        let firsts = self.door.waiting.iter();
-        let firsts = firsts.filter_map(|(conn, waiting)| Some((*conn, waiting.front()?.clone())));
-        for (conn, first) in firsts.collect::<Vec<_>>() {
-            self.is_in_time(conn, &first, sight);
-        }
+        self.door.topics.settle(sight, &changing, self.now);
+        self.settle_deleted_topics(sight.image);
     }
 
     /// An answer says that a log is committed up to `end`.
@@ -497,13 +519,13 @@ impl Judge {
         };
         let now = self.now;
         let known = self.door.logs.entry(log).or_default();
-        if known.ends.last().is_some_and(|(_, last)| *last >= end) {
+        if known.ends.last() >= end {
             return;
         }
         if is_loose(sight.image, log.topic) {
             return;
         }
-        known.ends.push((now, end));
+        known.ends.advance(now, end);
         let Some((root, dir)) = sight.place(log) else {
             return;
         };
@@ -525,47 +547,8 @@ impl Judge {
         }
     }
 
-    /// An answer says that the records of a log below `start` are deleted.
-    fn is_deleted(&mut self, log: Option<Log>, start: i64, sight: &Sight<'_>) {
-        let place = log.and_then(|log| sight.place(log));
-        let Some((root, dir)) = place else {
-            return;
-        };
-        let lasting = medium::start(sight.disk, (root, &dir));
-        if lasting < start && !self.is_worn(&dir) {
-            self.violate_of(
-                self.about_dir(&dir, Some(start - 1)),
-                Invariant::Unsynced,
-                format!("a response gives {dir} the log start offset {start}, but on disk it is {lasting}"),
-            );
-        }
-    }
-
     /// Did something of the log in this directory rot?
     pub(super) fn is_worn(&self, dir: &str) -> bool {
         matches!(self.about_dir(dir, None), About::Partition(tp, _) if self.is_rotten(tp))
     }
-}
-
-/// How many records each partition of a request gets.
-fn appended(body: &ProduceRequest) -> Vec<(Named, i32, i64)> {
-    let topics = body.topic_data.iter();
-    let batches = topics.flat_map(|topic| {
-        let named = (topic.name.clone(), topic.topic_id);
-        topic.partition_data.iter().filter_map(move |partition| {
-            let batch = BatchHeader::decode(partition.records.as_ref()?).ok()?;
-            Some((named.clone(), partition.index, i64::from(batch.count)))
-        })
-    });
-    batches.collect()
-}
-
-fn timestamps(body: &ListOffsetsRequest) -> Vec<(Str, i32, i64)> {
-    let topics = body.topics.iter();
-    let asked = topics.flat_map(|topic| {
-        let name = topic.name.clone();
-        let partitions = topic.partitions.iter();
-        partitions.map(move |asked| (name.clone(), asked.partition_index, asked.timestamp))
-    });
-    asked.collect()
 }

@@ -1,37 +1,56 @@
 //! Who leads which partition by the newest metadata: a node that was cut off may still take itself for the leader, and what it answers is old.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use trialog_core::coordinator::partition_for;
+use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 
-use super::{Bounds, GroupNo, Judge, Tp};
+use super::{Bounds, GroupNo, Judge, TopicNo, Tp};
 use crate::client::{group_name, number_in};
 
 /// Who leads by the newest metadata.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leaders {
     partitions: BTreeMap<Tp, i32>,
-    /// Where a replica that is not in sync may lead next.
-    eligible: BTreeSet<Tp>,
+    topics: BTreeMap<Uuid, TopicNo>,
+    /// The eligible leader replicas, where there are any.
+    eligible: BTreeMap<Tp, Vec<i32>>,
     /// Of the offsets topic, in order: they coordinate the groups.
     coordinators: Vec<i32>,
+}
+
+impl Leaders {
+    /// A partition of a workload topic that still exists.
+    pub(super) fn partition(&self, topic: Uuid, index: i32) -> Option<Tp> {
+        self.topics.get(&topic).map(|&topic| Tp { topic, index })
+    }
 }
 
 impl Judge {
     /// Some node serves from `image`, the newest one so far.
     pub fn metadata_is(&mut self, image: &Image) {
-        let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeSet::new());
+        let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
+        let mut topics = BTreeMap::new();
         for topic in image.topics.iter() {
             let number = number_in(&topic.name).and_then(|name| self.newest_of_name(name));
             let Some(number) = number else { continue };
+            topics.insert(topic.id, number);
             partitions.extend(topic.partitions.iter().map(|(index, partition)| {
                 let tp = Tp {
                     topic: number,
                     index: *index,
                 };
                 if !partition.elr.is_empty() {
-                    eligible.insert(tp);
+                    eligible.insert(tp, partition.elr.clone());
+                }
+                if let Some(model) = self.partitions.get_mut(&tp) {
+                    if let Some(start) = model.missed_deletions.get(&partition.leader.0) {
+                        model.deleted_end = model.deleted_end.min(*start);
+                    }
+                    model
+                        .missed_deletions
+                        .retain(|node, _| partition.elr.contains(node));
                 }
                 (tp, partition.leader.0)
             }));
@@ -42,6 +61,7 @@ impl Judge {
             .flat_map(|topic| topic.partitions.values());
         self.leaders = Leaders {
             partitions,
+            topics,
             eligible,
             coordinators: offsets.map(|partition| partition.leader.0).collect(),
         };
@@ -62,9 +82,20 @@ impl Judge {
         !self.is_copied(tp) || self.leaders.partitions.get(&tp).copied() == node
     }
 
-    /// May a replica lead next that was away when records were deleted? It still has them, as with Kafka.
-    pub(crate) fn may_restore(&self, tp: Tp) -> bool {
-        self.leaders.eligible.contains(&tp)
+    /// The leader confirms that the `live` replicas have deleted the records below `start`.
+    ///
+    /// The records may return only if a replica that was fenced is elected from the ELR: Kafka's `Partition.lowWatermarkIfLeader` skips fenced
+    /// brokers, and `PartitionChangeBuilder.isValidNewLeader` elects them later.
+    pub(super) fn deletion_confirmed(&mut self, tp: Tp, start: i64, live: &[i32]) {
+        let model = self.partitions.entry(tp).or_default();
+        let eligible = self.leaders.eligible.get(&tp).into_iter().flatten();
+        for node in eligible.filter(|node| !live.contains(node)) {
+            model
+                .missed_deletions
+                .entry(*node)
+                .or_insert(model.deleted_end);
+        }
+        self.records_deleted(tp, start);
     }
 
     /// Does `node` coordinate the group? One that was cut off goes on to answer members that another node has given up. `None` is the only node.

@@ -20,6 +20,10 @@ pub(super) struct PartitionModel {
     pub(super) delete_limit: i64,
     /// Everything below is deleted for ever: somebody was told so.
     pub(super) deleted_end: i64,
+    /// Eligible leader replicas that were fenced during a deletion, each with `deleted_end` before that deletion.
+    pub(super) missed_deletions: BTreeMap<i32, i64>,
+    /// The greatest log start offset of a leader that rejected a batch.
+    pub(super) start_at_rejection: i64,
     /// The first and the last offset that was read of each leader epoch.
     pub(super) epochs: BTreeMap<i32, (i64, i64)>,
     /// Answers to judge again when more is known.

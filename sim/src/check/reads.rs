@@ -45,7 +45,7 @@ impl Judge {
         if self.is_gone(tp.topic) {
             return;
         }
-        // A new leader learns from its followers how far everything is committed.
+        // A new leader may start with a lower high watermark. `check_high_watermark` covers replicated partitions within a leader epoch.
         if poll.high_watermark < poll.bounds.promised && !self.is_copied(tp) {
             self.violate_of(
                 tp.at_both(poll.high_watermark, poll.bounds.promised - 1),
@@ -137,6 +137,7 @@ impl Judge {
             return false;
         }
         self.stands(tp, record.offset, id);
+        self.check_leader_ack(tp, record, id);
         self.read_in_epoch(consumer, tp, record);
         if record.log_append_time && send.to == tp {
             self.stamped(id, record.timestamp);

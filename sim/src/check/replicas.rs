@@ -27,6 +27,8 @@ type Key = (Uuid, PartitionIndex);
 struct Seen {
     life: u64,
     high_watermark: Offset,
+    written: Offset,
+    durable: Offset,
     epoch: LeaderEpoch,
     is_truncating: bool,
 }
@@ -175,12 +177,15 @@ impl Replicas {
             return;
         };
         let (id, life) = (machine + 1, machines[machine].life);
+        judge.image_is(machine, node.image());
         let seen = self.seen.entry(machine).or_default();
         for replica in node.partitions().iter().filter(|own| own.is_open()) {
             let (high_watermark, epoch) =
                 (replica.high_watermark(), replica.assignment().leader_epoch);
             let now = Seen {
                 is_truncating: replica.is_truncating(),
+                written: replica.written(),
+                durable: replica.durable(),
                 life,
                 high_watermark,
                 epoch,
@@ -189,6 +194,11 @@ impl Replicas {
             seen.resize(seen.len().max(at + 1), None);
             let before = seen[at].replace(now).filter(|before| before.life == life);
             if before == Some(now) {
+                continue;
+            }
+            judge.replica_changed(machine, replica);
+            let committed = |seen: Seen| (seen.high_watermark, seen.epoch, seen.is_truncating);
+            if before.map(committed) == Some(committed(now)) {
                 continue;
             }
             let key = (replica.topic_id, replica.index);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::wire::batch::Compression;
 
 use trialog_core::ids::Offset;
+use trialog_core::metadata::Image;
 
 use super::{About, Invariant, Judge, TopicNo, Tp};
 use crate::client::topic_name;
@@ -182,12 +183,26 @@ impl Judge {
 
     /// The deletion was acknowledged.
     pub fn deleted(&mut self, topic: TopicNo) {
-        let may_return = self.spread.is_some() && self.is_unclear(&topic_name(topic));
+        let may_return = self.spread.is_some() && self.may_be_created(&topic_name(topic));
         if let Some(model) = self.topics.get_mut(&topic) {
             model.may_return = may_return;
             model.state = TopicState::Gone;
         }
         self.told_of(topic);
+    }
+
+    /// A deleted topic must stay deleted once the newest `image` lacks it and no abandoned request can create it any more.
+    pub(super) fn settle_deleted_topics(&mut self, image: &Image) {
+        let doubtful = self.topics.iter().filter(|(_, model)| model.may_return);
+        for topic in doubtful.map(|(topic, _)| *topic).collect::<Vec<_>>() {
+            let name = topic_name(topic);
+            if image.topics.id(&name).is_none()
+                && !self.may_be_created(&name)
+                && let Some(model) = self.topics.get_mut(&topic)
+            {
+                model.may_return = false;
+            }
+        }
     }
 
     /// What is known of a topic.

@@ -402,7 +402,7 @@ impl Admin {
                 // Mostly a little, so that something is left to judge.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
                 let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
-                Task::DeleteRecords(tp, offset)
+                Task::DeleteRecords(tp, offset.min(to))
             }
             8 => self.configure(cx),
             9 => wrong(cx),
@@ -666,8 +666,8 @@ impl Admin {
                                 format!("records of {tp} below {offset} were deleted, and the log begins at {}", told.low_watermark),
                             );
                         }
-                        // A deposed leader deletes only from its own log, as in Kafka.
-                        if cx.judge.leads(*tp, self.session.node()) && !cx.judge.may_restore(*tp) {
+                        // The deletion in a replicated partition was recorded when the response left its leader.
+                        if !cx.judge.is_copied(*tp) {
                             cx.judge.records_deleted(*tp, told.low_watermark);
                         }
                         self.done(cx);

@@ -5,6 +5,7 @@
 //! everything of its partition that was tried, and the epoch is bumped.
 
 mod answers;
+mod probes;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -114,6 +115,8 @@ enum Tag {
     Produce(Vec<(Tp, u64)>),
     /// A copy of a batch of a former epoch.
     Late(Tp),
+    /// ListOffsets or DeleteRecords. The response is checked when it leaves the node.
+    Probe,
     Init,
     Metadata,
 }
@@ -318,7 +321,7 @@ impl Producer {
                         self.again(cx.now, tp, serial);
                     }
                 }
-                Tag::Late(_) | Tag::Init | Tag::Metadata => {}
+                Tag::Late(_) | Tag::Probe | Tag::Init | Tag::Metadata => {}
             }
         }
     }

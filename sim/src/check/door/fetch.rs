@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, batch};
 
+use super::followers::Fetched;
 use super::{Judge, Log, Named, Sight, Waiting};
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
@@ -16,11 +17,15 @@ const BATCH_MAX: i64 = 64 << 10;
 pub(super) struct Want {
     offset: i64,
     max_bytes: i32,
+    /// The last request named it; otherwise only its session has it.
+    is_named: bool,
 }
 
 /// A request.
 #[derive(Clone, Debug)]
 pub(super) struct Ask {
+    /// The node id and broker epoch of a follower.
+    follower: Option<(i32, i64)>,
     session: i32,
     epoch: i32,
     max_wait: i32,
@@ -52,6 +57,7 @@ impl Ask {
                 let want = Want {
                     offset: asked.fetch_offset,
                     max_bytes: asked.partition_max_bytes,
+                    is_named: true,
                 };
                 (named.clone(), asked.partition, want)
             })
@@ -61,7 +67,9 @@ impl Ask {
             let partitions = topic.partitions.iter();
             partitions.map(move |index| (named.clone(), *index))
         });
+        let node = body.replica_id.max(body.replica_state.replica_id);
         Ask {
+            follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
             session: body.session_id,
             epoch: body.session_epoch,
             max_wait: body.max_wait_ms,
@@ -87,6 +95,9 @@ impl Ask {
             true => sessions.remove(&self.session).unwrap_or_default(),
             false => BTreeMap::new(),
         };
+        for want in all.values_mut() {
+            want.is_named = false;
+        }
         let wanted = self.wanted.iter();
         all.extend(wanted.filter_map(|(named, index, want)| Some((log(named, *index)?, *want))));
         // Who asks for a partition and forgets it in one request has forgotten it, as with Kafka.
@@ -126,17 +137,33 @@ impl Judge {
         let log = |named: &Named, index| self.log(asked.arrived, named, index, sight);
         let all = ask.all(&mut sessions, log);
         let mut told_of = BTreeSet::new();
+        let mut rejected = BTreeSet::new();
         let mut answered = Answered::default();
         for topic in &answer.responses {
             let named = (topic.topic.clone(), topic.topic_id);
             for told in &topic.partitions {
                 let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                if told.error_code == ErrorCode::NONE {
-                    let end = told.high_watermark;
-                    self.is_committed("a high watermark", log, end, sight);
+                let has_failed =
+                    told.error_code != ErrorCode::NONE || told.diverging_epoch.epoch >= 0;
+                match log {
+                    Some(log) if has_failed => {
+                        rejected.insert(log);
+                    }
+                    Some(log) => {
+                        self.check_high_watermark(asked, log, told.high_watermark, sight);
+                        if ask.follower.is_none() {
+                            self.is_committed(
+                                "a high watermark",
+                                Some(log),
+                                told.high_watermark,
+                                sight,
+                            );
+                        }
+                    }
+                    None => {}
                 }
                 let records = told.records.as_ref().filter(|records| !records.is_empty());
-                let is_served = told.error_code != ErrorCode::NONE || records.is_some();
+                let is_served = has_failed || records.is_some();
                 answered.failed |= told.error_code != ErrorCode::NONE;
                 let served = log.filter(|_| is_served);
                 let asked_for = served.and_then(|log| Some((log, *all.get(&log)?)));
@@ -177,7 +204,16 @@ impl Judge {
             let is_there = || sight.image.topics.by_id(log.topic).is_some();
             if has_room(want) && !told_of.contains(log) && is_there() {
                 self.is_due(asked, ask, *log, *want, sight);
-                self.is_left_out(asked, *log, *want, sight);
+                self.is_left_out(asked, ask, *log, *want, sight);
+            }
+            if let Some((node, broker_epoch)) = ask.follower.filter(|_| !rejected.contains(log)) {
+                let fetched = Fetched {
+                    node,
+                    broker_epoch,
+                    offset: want.offset,
+                    is_named: want.is_named,
+                };
+                self.follower_fetched(asked, *log, fetched, sight);
             }
         }
         if answer.session_id != 0 {
@@ -196,14 +232,14 @@ impl Judge {
     /// A fetch that one record satisfies is answered as soon as there is one.
     fn is_due(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
         let Some(since) = self
-            .readable_since(log, want)
+            .readable_since(asked, ask, log, want, sight)
             .filter(|_| ask.min_bytes <= 1)
         else {
             return;
         };
         // What was there before may have to come from the disk.
-        let waited = self.now.saturating_sub(since.max(sight.calm_since));
-        if since > asked.arrived && waited > sight.prompt {
+        let waited = self.now.saturating_sub(since.max(sight.local_calm_since));
+        if since > asked.arrived && waited > sight.local_prompt() {
             let (name, from) = (sight.name(log), want.offset);
             self.violate_of(
                 self.about_dir(&name, Some(from)),
@@ -217,8 +253,8 @@ impl Judge {
     }
 
     /// Nothing was told of a partition, and there was room.
-    fn is_left_out(&mut self, asked: &Waiting, log: Log, want: Want, sight: &Sight<'_>) {
-        let since = self.readable_since(log, want);
+    fn is_left_out(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
+        let since = self.readable_since(asked, ask, log, want, sight);
         if since.is_some_and(|since| since < asked.arrived) {
             let (name, from) = (sight.name(log), want.offset);
             self.violate_of(
@@ -230,11 +266,24 @@ impl Judge {
     }
 
     /// Since when a record is known to be there that was asked for.
-    fn readable_since(&self, log: Log, want: Want) -> Option<u64> {
-        // What one leader knows to be committed the next one learns again.
+    fn readable_since(
+        &self,
+        request: &Waiting,
+        ask: &Ask,
+        log: Log,
+        want: Want,
+        sight: &Sight<'_>,
+    ) -> Option<u64> {
+        if let Some(term) = self.term(request, log, sight) {
+            return match ask.follower {
+                Some(_) => term.written.passed(want.offset),
+                None => term.committed.passed(want.offset),
+            };
+        }
+        // A new leader starts from the high watermark that it had as a follower (Kafka's `Partition.makeLeader`).
         if self.door.replicated.contains(&log.topic) {
             return None;
         }
-        self.door.logs.get(&log)?.since(want.offset)
+        self.door.logs.get(&log)?.ends.passed(want.offset)
     }
 }

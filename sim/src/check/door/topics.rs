@@ -1,18 +1,23 @@
 //! A second opinion on the metadata: topics by what admins were told, and by nothing else.
 //!
 //! Whatever replays the metadata log with the node's own code agrees with a mistake in it. This model is small: a topic has an id for ever,
-//! so many partitions, and the properties that were set. Where an answer never came, it has no opinion.
+//! so many partitions, and the properties that were set. A request with an unknown outcome excuses only the change that it asked for, and only
+//! until it can no longer take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, Resource};
 use trialog_core::wire::{
-    ApiKey, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
-    IncrementalAlterConfigsRequest, Parts, Reader, Str,
+    AlterConfigsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    ErrorCode, IncrementalAlterConfigsRequest, Parts, Reader, Str,
 };
 
-use super::{answer, body};
+use super::{FORWARDED, Sight, answer, body};
+use crate::client::SECOND;
+
+/// A broker does not forward a request again once its client is gone. The last attempt ends within this many nanoseconds.
+const LAST_ATTEMPT: u64 = 10 * SECOND;
 
 /// `config_operation` of IncrementalAlterConfigs.
 const SET: i8 = 0;
@@ -43,10 +48,16 @@ impl Change {
 }
 
 /// The changes that a request asks for, in its order; `None` if it is about something else.
-pub(super) fn changes(api: ApiKey, reader: &mut Reader, version: i16) -> Option<Vec<Change>> {
+pub(super) fn changes(
+    api: ApiKey,
+    reader: &mut Reader,
+    version: i16,
+    known: &Topics,
+) -> Option<Vec<Change>> {
     let changes = match api {
         ApiKey::CreateTopics => {
-            let body: CreateTopicsRequest = body(reader, version)?;
+            let body =
+                body::<CreateTopicsRequest>(reader, version).filter(|body| !body.validate_only)?;
             let topics = body.topics.into_iter().map(|new| {
                 let configs = new.configs.into_iter();
                 let configs =
@@ -57,19 +68,25 @@ pub(super) fn changes(api: ApiKey, reader: &mut Reader, version: i16) -> Option<
         }
         ApiKey::DeleteTopics => {
             let body: DeleteTopicsRequest = body(reader, version)?;
-            let named = body.topics.into_iter().filter_map(|topic| topic.name);
+            let named = body.topics.into_iter().filter_map(|topic| {
+                topic
+                    .name
+                    .or_else(|| Some(known.living.get(&topic.topic_id)?.name.clone().into()))
+            });
             let names = named.chain(body.topic_names);
             names.map(|name| Change::Delete(name.to_string())).collect()
         }
         ApiKey::CreatePartitions => {
-            let body: CreatePartitionsRequest = body(reader, version)?;
+            let body = body::<CreatePartitionsRequest>(reader, version)
+                .filter(|body| !body.validate_only)?;
             let topics = body.topics.into_iter();
             topics
                 .map(|topic| Change::Grow(topic.name.to_string(), topic.count))
                 .collect()
         }
         ApiKey::IncrementalAlterConfigs => {
-            let body: IncrementalAlterConfigsRequest = body(reader, version)?;
+            let body = body::<IncrementalAlterConfigsRequest>(reader, version)
+                .filter(|body| !body.validate_only)?;
             let topics = body.resources.into_iter();
             let topics = topics.filter(|resource| resource.resource_type == Resource::TOPIC);
             let topics = topics.map(|resource| {
@@ -90,129 +107,276 @@ pub(super) fn changes(api: ApiKey, reader: &mut Reader, version: i16) -> Option<
             });
             topics.collect()
         }
+        ApiKey::AlterConfigs => {
+            let body =
+                body::<AlterConfigsRequest>(reader, version).filter(|body| !body.validate_only)?;
+            let topics = body
+                .resources
+                .iter()
+                .filter(|resource| resource.resource_type == Resource::TOPIC);
+            topics
+                .map(|topic| Change::Unclear(topic.resource_name.to_string()))
+                .collect()
+        }
         _ => return None,
     };
     Some(changes)
 }
 
-/// The topics of an answer that were changed as they were to be.
-pub(super) fn done(changes: &[Change], parts: &Parts, version: i16) -> Vec<String> {
-    let good = |name: Str, error: ErrorCode| (error == ErrorCode::NONE).then(|| name.to_string());
-    let done: Option<Vec<String>> = match changes.first() {
-        Some(Change::Create(..)) => answer::<CreateTopicsRequest>(parts, version).map(|answer| {
-            let topics = answer.topics.into_iter();
+/// The error code of each topic in a response.
+pub(super) fn results(
+    api: ApiKey,
+    parts: &Parts,
+    version: i16,
+) -> Option<BTreeMap<String, ErrorCode>> {
+    let results: Vec<(Str, ErrorCode)> = match api {
+        ApiKey::CreateTopics => {
+            let topics = answer::<CreateTopicsRequest>(parts, version)?
+                .topics
+                .into_iter();
+            topics.map(|topic| (topic.name, topic.error_code)).collect()
+        }
+        ApiKey::DeleteTopics => {
+            let topics = answer::<DeleteTopicsRequest>(parts, version)?
+                .responses
+                .into_iter();
             topics
-                .filter_map(|told| good(told.name, told.error_code))
+                .filter_map(|topic| Some((topic.name?, topic.error_code)))
                 .collect()
-        }),
-        Some(Change::Delete(_)) => answer::<DeleteTopicsRequest>(parts, version).map(|answer| {
-            let topics = answer.responses.into_iter();
+        }
+        ApiKey::CreatePartitions => {
+            let topics = answer::<CreatePartitionsRequest>(parts, version)?
+                .results
+                .into_iter();
+            topics.map(|topic| (topic.name, topic.error_code)).collect()
+        }
+        ApiKey::IncrementalAlterConfigs => {
+            let topics = answer::<IncrementalAlterConfigsRequest>(parts, version)?
+                .responses
+                .into_iter();
             topics
-                .filter_map(|told| good(told.name?, told.error_code))
+                .map(|topic| (topic.resource_name, topic.error_code))
                 .collect()
-        }),
-        Some(Change::Grow(..)) => answer::<CreatePartitionsRequest>(parts, version).map(|answer| {
-            let topics = answer.results.into_iter();
+        }
+        ApiKey::AlterConfigs => {
+            let topics = answer::<AlterConfigsRequest>(parts, version)?
+                .responses
+                .into_iter();
             topics
-                .filter_map(|told| good(told.name, told.error_code))
+                .map(|topic| (topic.resource_name, topic.error_code))
                 .collect()
-        }),
-        Some(Change::Configure(..)) => answer::<IncrementalAlterConfigsRequest>(parts, version)
-            .map(|answer| {
-                let resources = answer.responses.into_iter();
-                resources
-                    .filter_map(|told| good(told.resource_name, told.error_code))
-                    .collect()
-            }),
-        Some(Change::Unclear(_)) | None => None,
+        }
+        _ => return None,
     };
-    done.unwrap_or_default()
+    Some(
+        results
+            .into_iter()
+            .map(|(name, error)| (name.to_string(), error))
+            .collect(),
+    )
 }
+
+type Properties = BTreeMap<String, String>;
 
 #[derive(Clone, Debug)]
 struct Topic {
     name: String,
     partitions: i32,
-    properties: BTreeMap<String, String>,
-    /// How often they were set.
+    properties: Properties,
+    /// The `properties` that no unresolved change could alter.
+    certain: Properties,
+    /// How often the properties may have changed.
     altered: u64,
 }
 
-/// The topics that this model is sure of.
+/// A change that may or may not have happened.
+#[derive(Clone, Debug)]
+struct Unresolved {
+    change: Change,
+    /// When its client stopped waiting, if it can still take effect; `None` if the controller has decided.
+    abandoned_at: Option<u64>,
+}
+
+/// The topics according to the responses that admins got.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topics {
     living: BTreeMap<Uuid, Topic>,
     deleted: BTreeMap<Uuid, String>,
+    unresolved: Vec<Unresolved>,
+}
+
+impl Topic {
+    fn new(name: &str, partitions: i32, properties: &Properties) -> Topic {
+        Topic {
+            name: name.to_owned(),
+            partitions,
+            properties: properties.clone(),
+            certain: Properties::new(),
+            altered: 0,
+        }
+    }
+}
+
+impl Change {
+    /// True if it may give the property `key` a value that `matches`.
+    fn may_set(&self, key: &str, matches: impl Fn(Option<&String>) -> bool) -> bool {
+        match self {
+            Change::Configure(_, configs) => configs
+                .iter()
+                .any(|(name, value)| name == key && matches(value.as_ref())),
+            Change::Unclear(_) => true,
+            Change::Create(..) | Change::Delete(_) | Change::Grow(..) => false,
+        }
+    }
+}
+
+fn changes_of<'a>(unresolved: &'a [Unresolved], name: &'a str) -> impl Iterator<Item = &'a Change> {
+    unresolved
+        .iter()
+        .map(|entry| &entry.change)
+        .filter(move |change| change.topic() == name)
+}
+
+/// The partition count and the properties of a topic in `image`.
+fn state_in(image: &Image, id: Uuid) -> Option<(i32, &Properties)> {
+    let topic = image.topics.by_id(id)?;
+    Some((
+        i32::try_from(topic.partitions.len()).ok()?,
+        image.config(&Resource::topic(topic.name.clone())),
+    ))
 }
 
 impl Topics {
-    /// The properties of a topic, if they are known.
-    pub(super) fn properties(&self, id: Uuid) -> Option<&BTreeMap<String, String>> {
-        self.living.get(&id).map(|topic| &topic.properties)
+    /// Those properties of a topic whose values are certain.
+    pub(super) fn properties(&self, id: Uuid) -> Option<&Properties> {
+        self.living.get(&id).map(|topic| &topic.certain)
     }
 
-    /// How often the properties of a topic were set.
+    /// How often the properties of a topic may have changed.
     pub(super) fn altered(&self, id: Uuid) -> u64 {
         self.living.get(&id).map_or(0, |topic| topic.altered)
     }
 
-    /// These changes were answered. What is not in `done` may have happened or not.
-    pub(super) fn change(&mut self, changes: &[Change], done: &[String], image: &Image) {
-        for change in changes {
-            let name = change.topic();
-            let mut living = self.living.iter();
-            let id = living
-                .find(|(_, topic)| topic.name == name)
-                .map(|(id, _)| *id);
-            let is_done = done.iter().any(|done| done == name);
-            let known = id.and_then(|id| self.living.get_mut(&id));
-            match (change, known, id) {
-                (Change::Create(_, partitions, properties), _, _) if is_done => {
-                    if let Some(id) = image.topics.id(name) {
-                        let topic = Topic {
-                            name: name.to_owned(),
-                            partitions: *partitions,
-                            properties: properties.clone(),
-                            altered: 0,
-                        };
-                        self.living.insert(id, topic);
-                    }
-                }
-                (Change::Delete(_), Some(_), Some(id)) if is_done => {
-                    self.living.remove(&id);
-                    self.deleted.insert(id, name.to_owned());
-                }
-                (Change::Grow(_, partitions), Some(topic), _) if is_done => {
-                    topic.partitions = *partitions;
-                }
-                (Change::Configure(_, configs), Some(topic), _) if is_done => {
-                    topic.altered += 1;
-                    for (name, value) in configs {
-                        match value {
-                            Some(value) => topic.properties.insert(name.clone(), value.clone()),
-                            None => topic.properties.remove(name),
-                        };
-                    }
-                }
-                // Who is told that there is such a topic, or none, has changed nothing.
-                (Change::Create(..), _, _) | (_, None, _) => {}
-                (_, Some(_), Some(id)) => {
-                    self.living.remove(&id);
-                }
-                (_, Some(_), None) => {}
-            }
+    pub(super) fn may_be_created(&self, name: &str) -> bool {
+        self.abandoned(name)
+            .any(|change| matches!(change, Change::Create(..)))
+    }
+
+    pub(super) fn may_be_deleted(&self, name: &str) -> bool {
+        self.abandoned(name)
+            .any(|change| matches!(change, Change::Delete(_)))
+    }
+
+    fn abandoned(&self, name: &str) -> impl Iterator<Item = &Change> {
+        let abandoned = self
+            .unresolved
+            .iter()
+            .filter(|entry| entry.abandoned_at.is_some());
+        abandoned
+            .map(|entry| &entry.change)
+            .filter(move |change| change.topic() == name)
+    }
+
+    /// Nobody will learn whether, or in which order, `change` takes effect.
+    pub(super) fn abandon(&mut self, change: &Change, now: u64) {
+        self.add_unresolved(change, Some(now));
+    }
+
+    fn add_unresolved(&mut self, change: &Change, abandoned_at: Option<u64>) {
+        self.unresolved.push(Unresolved {
+            change: change.clone(),
+            abandoned_at,
+        });
+        self.update_certain();
+    }
+
+    fn update_certain(&mut self) {
+        for topic in self.living.values_mut() {
+            let mut certain = topic.properties.clone();
+            certain.retain(|key, value| {
+                !changes_of(&self.unresolved, &topic.name)
+                    .any(|change| change.may_set(key, |new| new != Some(value)))
+            });
+            topic.altered += u64::from(certain != topic.certain);
+            topic.certain = certain;
         }
     }
 
-    /// Where the node's image is not as admins were told; topics that are `changing` are left out.
+    /// A response reports `error` for `change`, or omits it.
+    pub(super) fn complete(
+        &mut self,
+        change: &Change,
+        error: Option<ErrorCode>,
+        image: &Image,
+        now: u64,
+    ) {
+        match (change, error.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)) {
+            (_, ErrorCode::NONE) => self.apply(change, image),
+            // A broker forwards a request again after a lost connection (Kafka's `NodeToControllerRequestThread.handleResponse`), so the first
+            // attempt may have made the change.
+            (Change::Create(..), ErrorCode::TOPIC_ALREADY_EXISTS)
+            | (
+                Change::Delete(_),
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID,
+            )
+            | (Change::Grow(..), ErrorCode::INVALID_PARTITIONS) => {
+                self.add_unresolved(change, None)
+            }
+            (
+                _,
+                ErrorCode::REQUEST_TIMED_OUT
+                | ErrorCode::NOT_CONTROLLER
+                | ErrorCode::UNKNOWN_SERVER_ERROR,
+            ) => self.abandon(change, now),
+            _ => {}
+        }
+    }
+
+    fn apply(&mut self, change: &Change, image: &Image) {
+        let name = change.topic();
+        let may_be_replaced =
+            changes_of(&self.unresolved, name).any(|change| matches!(change, Change::Delete(_)));
+        let known = self.living.iter_mut().find(|(_, topic)| topic.name == name);
+        match (change, known) {
+            (Change::Create(_, partitions @ 1.., properties), _) if !may_be_replaced => {
+                // The image lags behind if the controller has just crashed.
+                if let Some(id) = image
+                    .topics
+                    .id(name)
+                    .filter(|id| !self.deleted.contains_key(id))
+                {
+                    self.living
+                        .insert(id, Topic::new(name, *partitions, properties));
+                }
+            }
+            (Change::Delete(_), Some((&id, _))) => {
+                self.living.remove(&id);
+                self.deleted.insert(id, name.to_owned());
+            }
+            (Change::Grow(_, partitions), Some((_, topic))) => topic.partitions = *partitions,
+            (Change::Configure(_, configs), Some((_, topic))) => {
+                for (key, value) in configs {
+                    match value {
+                        Some(value) => topic.properties.insert(key.clone(), value.clone()),
+                        None => topic.properties.remove(key),
+                    };
+                }
+            }
+            (Change::Create(..) | Change::Unclear(_), _) => self.add_unresolved(change, None),
+            (_, None) => {}
+        }
+        self.update_certain();
+    }
+
+    /// Describes a topic of `image` that no outcome of the admins' requests explains. Skips the topics that are `changing`.
     pub(super) fn difference(&self, image: &Image, changing: &BTreeSet<&str>) -> Option<String> {
-        let back = self
+        if let Some((id, name)) = self
             .deleted
             .iter()
-            .find(|(id, _)| image.topics.by_id(**id).is_some());
-        if let Some((id, name)) = back {
+            .find(|(id, _)| image.topics.by_id(**id).is_some())
+        {
             return Some(format!(
-                "{name} ({id}) was deleted, but is still in the metadata image"
+                "{name} ({id}) was deleted, but it is in the metadata image"
             ));
         }
         let mut settled = self
@@ -220,25 +384,55 @@ impl Topics {
             .iter()
             .filter(|(_, topic)| !changing.contains(topic.name.as_str()));
         settled.find_map(|(id, topic)| {
-            let name = &topic.name;
-            let Some(found) = image.topics.by_id(*id) else {
-                return Some(format!(
-                    "{name} ({id}) was created, but is missing from the metadata image"
-                ));
-            };
-            let (count, wanted) = (found.partitions.len(), topic.partitions);
-            if i32::try_from(count) != Ok(wanted) {
-                return Some(format!(
-                    "{name} has {count} partitions in the metadata image; expected {wanted}"
-                ));
+let name = &topic.name;
+let unresolved = || changes_of(&self.unresolved, name);
+let Some((count, properties)) = state_in(image, *id) else {
+let is_explained = unresolved().any(|change| matches!(change, Change::Delete(_)));
+return (!is_explained).then(|| format!("{name} ({id}) was created, but it is missing from the metadata image")); };
+let expected = topic.partitions;
+let has_grown = count > expected && unresolved().any(|change| matches!(change, Change::Grow(_, to) if *to == count));
+if count != expected && !has_grown { return Some(format!("{name} has {count} partitions in the metadata image instead of {expected}")); }
+properties.keys().chain(topic.properties.keys()).find_map(|key| {
+let (found, expected) = (properties.get(key), topic.properties.get(key));
+let is_explained = found == expected || unresolved().any(|change| change.may_set(key, |new| new == found));
+(!is_explained).then(|| format!("{key} of {name} is {found:?} in the metadata image instead of {expected:?}")) }) })
+    }
+
+    /// Takes the outcome of unresolved changes from the newest image, which has no [`Topics::difference`]. Drops those that can no longer take effect.
+    pub(super) fn settle(&mut self, sight: &Sight<'_>, changing: &BTreeSet<&str>, now: u64) {
+        let image = sight.image;
+        let names = self.unresolved.iter().map(|entry| entry.change.topic());
+        for name in names.filter(|name| !changing.contains(name)) {
+            let current = image.topics.id(name);
+            let gone = self
+                .living
+                .extract_if(.., |id, topic| topic.name == name && Some(*id) != current);
+            self.deleted
+                .extend(gone.map(|(id, topic)| (id, topic.name)));
+            if let Some(id) = current
+                && let Some((partitions, properties)) = state_in(image, id)
+            {
+                let topic = self
+                    .living
+                    .entry(id)
+                    .or_insert_with(|| Topic::new(name, partitions, properties));
+                topic.partitions = partitions;
+                topic.properties.clone_from(properties);
             }
-            let has = image.config(&Resource::topic(found.name.clone()));
-            (*has != topic.properties).then(|| {
-                format!(
-                    "{name} has the properties {has:?} in the metadata image; expected {:?}",
-                    topic.properties
-                )
-            })
-        })
+        }
+        // Without faults the last attempt arrives, and its records are then committed or truncated.
+        let expiry = |abandoned: u64| {
+            (abandoned + LAST_ATTEMPT)
+                .max(sight.calm_since)
+                .saturating_add(sight.patience)
+                .min(abandoned + FORWARDED)
+        };
+        self.unresolved.retain(|entry| {
+            changing.contains(entry.change.topic())
+                || entry
+                    .abandoned_at
+                    .is_some_and(|abandoned| now < expiry(abandoned))
+        });
+        self.update_certain();
     }
 }

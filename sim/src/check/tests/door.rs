@@ -11,13 +11,16 @@ use trialog_core::wire::delete_records_response::{
 };
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_core::wire::fetch_response::{FetchableTopicResponse, PartitionData};
+use trialog_core::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use trialog_core::wire::produce_request::{PartitionProduceData, TopicProduceData};
 use trialog_core::wire::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use trialog_core::wire::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    FetchRequest, FetchResponse, HeartbeatRequest, HeartbeatResponse, MetadataRecord,
-    PartitionRecord, ProduceRequest, ProduceResponse, Request, TopicRecord, request_frame,
-    response_frame,
+    FetchRequest, FetchResponse, HeartbeatRequest, HeartbeatResponse,
+    IncrementalAlterConfigsRequest, MetadataRecord, PartitionRecord, ProduceRequest,
+    ProduceResponse, Request, TopicRecord, request_frame, response_frame,
 };
 
 use super::*;
@@ -333,6 +336,46 @@ fn the_image_is_what_admins_were_told() {
     node.image.configs.clear();
     node.judge.audit_topics(&sight(&node.disk, &node.image));
     assert_eq!(broken(&node.judge), Some(Invariant::Replay));
+}
+
+#[test]
+fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
+    for (seconds, value, is_excused) in [(5, "2000", true), (5, "3000", false), (20, "2000", false)]
+    {
+        let mut node = configured("retention.ms", "1000");
+        let config = AlterableConfig {
+            name: "retention.ms".into(),
+            value: Some("2000".into()),
+            ..Default::default()
+        };
+        let resource = AlterConfigsResource {
+            resource_type: Resource::TOPIC,
+            resource_name: TOPIC.into(),
+            configs: vec![config],
+            ..Default::default()
+        };
+        node.asked(
+            0,
+            &IncrementalAlterConfigsRequest {
+                resources: vec![resource],
+                ..Default::default()
+            },
+        );
+        node.judge.connection_ends(CONN);
+        node.judge.at(seconds * SECOND);
+        node.judge.audit_topics(&sight(&node.disk, &node.image));
+        assert_eq!(node.judge.violation(), None);
+        let properties = BTreeMap::from([("retention.ms".to_owned(), value.to_owned())]);
+        node.image
+            .configs
+            .insert(Resource::topic(TOPIC.into()), properties);
+        node.judge.audit_topics(&sight(&node.disk, &node.image));
+        assert_eq!(
+            broken(&node.judge),
+            (!is_excused).then_some(Invariant::Replay),
+            "{value} after {seconds} s"
+        );
+    }
 }
 
 #[test]

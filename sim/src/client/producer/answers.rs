@@ -54,6 +54,7 @@ impl Producer {
                     self.late_told(cx, tp, &answer);
                 }
             }
+            Tag::Probe => {}
             Tag::Init => {
                 self.asking = false;
                 let answer = Session::<Tag>::decode::<InitProducerIdRequest>(cx, version, frame);
@@ -197,6 +198,9 @@ impl Producer {
                 }
                 let base = (told.base_offset >= 0).then_some(told.base_offset);
                 cx.judge.acked(&batch.ids(), tp, base, self.settings.acks);
+                if let Some(base) = base.filter(|_| self.settings.acks == 1) {
+                    self.probe_end(cx, tp, base + batch.records.len() as i64);
+                }
             }
             if let Some(lane) = self.lanes.get_mut(&tp) {
                 lane.unproven = false;
@@ -211,10 +215,10 @@ impl Producer {
             // In a topic that has the name of a deleted one, a late batch of a former epoch may have been the first that it had.
             let exists = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
             let known = self.lanes.get(&tp).is_some_and(|lane| lane.known);
-            // As in Kafka, a replica that began to copy after a batch was deleted cannot recognize its retry.
-            let deletes = cx.judge.retains(tp) || cx.judge.kept_from(tp) > 0;
-            let is_retry = self.batch(tp, serial).is_some_and(|own| own.attempts > 1);
-            let may_be_forgotten = is_retry && deletes && cx.judge.is_copied(tp);
+            let retry = self.batch(tp, serial).filter(|batch| batch.attempts > 1);
+            let record = retry.and_then(|batch| batch.records.first());
+            let may_be_forgotten =
+                record.is_some_and(|record| cx.judge.was_attempt_deleted(tp, record.id));
             if first && known && exists && !may_be_forgotten && self.leaders.are_newest(cx, tp) {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
                 cx.judge.violate(

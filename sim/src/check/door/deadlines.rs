@@ -1,0 +1,136 @@
+//! The deadline of each request. Only requests for the controller may be delayed by faults of other nodes.
+
+use trialog_core::wire::ApiKey;
+
+use super::{Ask, FORWARDED, Judge, Sight, Waiting};
+use crate::check::{About, Invariant};
+use crate::client::{MILLISECOND, SECOND};
+
+/// A request waits this long for a new log or a checkpoint, which a full disk holds up.
+const DISK_TIMEOUT: u64 = 5 * SECOND;
+/// A broker forwards a request again if the controller has not responded for this long.
+const FORWARD_ATTEMPT: u64 = 10 * SECOND;
+/// InitProducerId waits this long for a block of producer ids.
+const PRODUCER_IDS_TIMEOUT: u64 = 2 * SECOND;
+
+/// What a request may wait for. Times are in nanoseconds.
+enum Wait {
+    /// Anything, but only this long.
+    Timeout(u64),
+    /// A commit of the metadata log. A broker that is not the active controller gives up after this long.
+    Controller(u64),
+    /// Other members of a group.
+    Rebalance,
+}
+
+pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
+    ms.try_into().unwrap_or(0).saturating_mul(MILLISECOND)
+}
+
+fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
+    match (&request.ask, request.api) {
+        (Ask::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
+        (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
+        (Ask::Topics(_) | Ask::DeleteRecords(_), _) if !is_cluster => Wait::Timeout(DISK_TIMEOUT),
+        _ if !is_cluster => Wait::Timeout(0),
+        (Ask::Produce(produce), _) if produce.awaits_commit => Wait::Timeout(produce.timeout),
+        (Ask::Produce(produce), _) => Wait::Timeout(DISK_TIMEOUT.min(produce.timeout / 2)),
+        (Ask::DeleteRecords(deletion), _) => {
+            Wait::Timeout(DISK_TIMEOUT.max(nanos(deletion.timeout_ms)))
+        }
+        (_, ApiKey::WriteTxnMarkers) => Wait::Timeout(nanos(sight.property("request.timeout.ms"))),
+        (
+            _,
+            ApiKey::Heartbeat
+            | ApiKey::LeaveGroup
+            | ApiKey::OffsetCommit
+            | ApiKey::OffsetFetch
+            | ApiKey::OffsetDelete
+            | ApiKey::DescribeGroups
+            | ApiKey::ListGroups
+            | ApiKey::DeleteGroups
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ConsumerGroupDescribe,
+        ) => Wait::Timeout(nanos(sight.property("offsets.commit.timeout.ms"))),
+        (_, ApiKey::InitProducerId) => Wait::Controller(PRODUCER_IDS_TIMEOUT),
+        (
+            _,
+            ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::UpdateFeatures
+            | ApiKey::ElectLeaders
+            | ApiKey::UnregisterBroker
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::DescribeQuorum,
+        ) => Wait::Controller(FORWARDED),
+        _ => Wait::Timeout(0),
+    }
+}
+
+impl Judge {
+    /// The network has dropped a connection between two nodes without notifying them.
+    pub fn connection_dropped_silently(&mut self) {
+        self.door.silent_drop = Some(self.now);
+    }
+
+    /// Checks the deadlines of the requests that wait at one node.
+    pub fn audit_waiting(&mut self, sight: &Sight<'_>) {
+        let firsts = self
+            .door
+            .waiting
+            .values()
+            .filter_map(|waiting| waiting.front());
+        let firsts = firsts.filter(|request| request.machine == sight.machine);
+        for request in firsts.cloned().collect::<Vec<_>>() {
+            self.check_deadline(&request, sight);
+        }
+    }
+
+    /// Since when the node has been able to work on `request` and to respond to it.
+    pub(super) fn unblocked_since(&self, request: &Waiting, sight: &Sight<'_>) -> u64 {
+        let previous_response = self.door.free.get(&request.conn).copied().unwrap_or(0);
+        previous_response
+            .max(request.arrived)
+            .max(sight.local_calm_since)
+    }
+
+    pub(super) fn check_deadline(&mut self, request: &Waiting, sight: &Sight<'_>) {
+        let since = self.unblocked_since(request, sight);
+        let after = |timeout: u64| {
+            since
+                .saturating_add(timeout)
+                .saturating_add(sight.local_slack())
+        };
+        let deadline = match wait_of(request, self.spread.is_some(), sight) {
+            Wait::Rebalance => return,
+            Wait::Timeout(timeout) => after(timeout),
+            Wait::Controller(timeout) => {
+                let calm = since.max(sight.calm_since);
+                let reachable = self
+                    .door
+                    .silent_drop
+                    .map_or(calm, |dropped| calm.max(dropped) + FORWARD_ATTEMPT);
+                let committed = reachable.saturating_add(sight.patience);
+                match sight.node().is_some_and(|node| node.quorum().is_leading()) {
+                    true => committed,
+                    false => committed.min(after(timeout)),
+                }
+            }
+        };
+        if self.now > deadline {
+            let (api, conn) = (request.api.name(), request.conn);
+            let (waited, allowed) = (
+                (self.now - since) / MILLISECOND,
+                (deadline - since) / MILLISECOND,
+            );
+            let message = format!(
+                "{api} on {conn:?} had no response for {waited} ms; it was due within {allowed} ms"
+            );
+            self.violate_of(About::Conn(conn), Invariant::Late, message);
+        }
+    }
+}

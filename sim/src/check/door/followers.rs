@@ -1,0 +1,241 @@
+//! A model of how far a leader's high watermark may and must move, built from the fetches of its followers.
+//!
+//! It follows Kafka's `Partition.maybeIncrementLeaderHW`: the high watermark waits for the maximal ISR and for eligible followers that are caught up,
+//! and for nobody else. The model learns of a fetch when the leader responds to it without an error.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{ConnId, NodeId, Uuid};
+use trialog_core::metadata::Image;
+use trialog_core::partition::Partition;
+
+use super::{Judge, Log, Sight, Waiting};
+use crate::check::Invariant;
+use crate::client::{MILLISECOND, SECOND};
+use crate::net::MachineId;
+
+/// A follower's fetch of one partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fetched {
+    pub(super) node: i32,
+    pub(super) broker_epoch: i64,
+    pub(super) offset: i64,
+    /// The request named the partition; otherwise only its fetch session did.
+    pub(super) is_named: bool,
+}
+
+/// The state of a partition when its leader last responded to one follower.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Follower {
+    /// [`Fetcher::serial`] of the fetch.
+    serial: u64,
+    offset: i64,
+    /// When the last request that named the partition arrived.
+    named_at: u64,
+    responded_at: u64,
+    leader_end: i64,
+    high_watermark: i64,
+    partition_epoch: i32,
+    /// The follower is outside the ISR, and the high watermark must wait for it until this time.
+    awaited_until: u64,
+}
+
+/// The last fetch that a broker received from another one.
+#[derive(Clone, Copy, Debug)]
+struct Fetcher {
+    conn: ConnId,
+    /// Counts its fetches.
+    serial: u64,
+    arrived: u64,
+}
+
+/// The broker epoch of an eligible broker, and since when an image has shown it as eligible.
+type Eligible = BTreeMap<i32, (i64, u64)>;
+
+/// What each broker knows about the others.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peers {
+    fetchers: BTreeMap<(MachineId, i32), Fetcher>,
+    eligible: BTreeMap<MachineId, Eligible>,
+}
+
+impl Peers {
+    pub(super) fn fetch_arrives(
+        &mut self,
+        machine: MachineId,
+        from: i32,
+        conn: ConnId,
+        arrived: u64,
+    ) {
+        let last = self.fetchers.get(&(machine, from));
+        // A gap tells the model that it may have missed a fetch on the previous connection.
+        let serial = last.map_or(0, |last| last.serial + 1 + u64::from(last.conn != conn));
+        self.fetchers.insert(
+            (machine, from),
+            Fetcher {
+                conn,
+                serial,
+                arrived,
+            },
+        );
+    }
+
+    pub(super) fn image_changed(&mut self, machine: MachineId, image: &Image, now: u64) {
+        let before = self.eligible.remove(&machine).unwrap_or_default();
+        let brokers = image.brokers.values();
+        let eligible = brokers
+            .filter(|broker| !broker.fenced && !broker.in_controlled_shutdown)
+            .map(|broker| {
+                let known = before
+                    .get(&broker.broker_id)
+                    .filter(|(epoch, _)| *epoch == broker.broker_epoch);
+                (
+                    broker.broker_id,
+                    known.copied().unwrap_or((broker.broker_epoch, now)),
+                )
+            });
+        self.eligible.insert(machine, eligible.collect());
+    }
+
+    fn was_eligible(&self, machine: MachineId, fetch: Fetched, time: u64) -> bool {
+        let known = self
+            .eligible
+            .get(&machine)
+            .and_then(|brokers| brokers.get(&fetch.node));
+        known.is_some_and(|(epoch, since)| *epoch == fetch.broker_epoch && *since < time)
+    }
+}
+
+/// `replica.lag.time.max.ms` in nanoseconds.
+fn lag_max(sight: &Sight<'_>) -> u64 {
+    sight
+        .property("replica.lag.time.max.ms")
+        .unsigned_abs()
+        .saturating_mul(MILLISECOND)
+}
+
+impl Judge {
+    /// The leader of `log` has accepted a follower's fetch.
+    pub(super) fn follower_fetched(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        fetch: Fetched,
+        sight: &Sight<'_>,
+    ) {
+        let peers = &self.door.peers;
+        let fetcher = peers.fetchers.get(&(sight.machine, fetch.node));
+        let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
+        let (Some(fetcher), Some(term), Some(leader)) =
+            (fetcher, self.term(request, log, sight), sight.replica(log))
+        else {
+            return;
+        };
+        let assignment = leader.assignment();
+        let last = term.followers.get(&fetch.node).copied().filter(|last| {
+            last.serial + 1 == fetcher.serial && last.partition_epoch == assignment.partition_epoch
+        });
+        let mut follower = Follower {
+            serial: fetcher.serial,
+            offset: fetch.offset,
+            named_at: match fetch.is_named {
+                true => request.arrived,
+                false => last.map_or(0, |last| last.named_at),
+            },
+            responded_at: self.now,
+            leader_end: leader.written().0,
+            high_watermark: leader.high_watermark().0,
+            partition_epoch: assignment.partition_epoch,
+            awaited_until: 0,
+        };
+        if let Some(last) = last
+            && !assignment.isr.contains(&NodeId(fetch.node))
+            && peers.was_eligible(sight.machine, fetch, last.responded_at)
+            && let Some(state) = sight.image.topics.partition(log.topic, log.index)
+            && state.partition_epoch == assignment.partition_epoch
+            && state.directory(NodeId(fetch.node)) != Some(Uuid::LOST)
+        {
+            follower.awaited_until = match fetch.is_named && fetch.offset >= last.leader_end {
+                // Clocks drift by less than a thousandth.
+                true => last.named_at.saturating_add(lag_max(sight) / 1000 * 999),
+                false => last.awaited_until,
+            };
+            let limit = last.high_watermark.max(last.offset).max(fetch.offset);
+            if self.now < last.awaited_until && follower.high_watermark > limit {
+                let message = format!(
+                    "the high watermark moved to {} without waiting for node {}, which is caught up at {} and eligible to join the ISR",
+                    follower.high_watermark, fetch.node, fetch.offset
+                );
+                self.violate_at(log, limit, Invariant::Progress, &message, sight);
+            }
+        }
+        if let Some(term) = self.door.terms.get_mut(&(sight.machine, log)) {
+            term.followers.insert(fetch.node, follower);
+        }
+        self.check_commit_is_not_overdue(request, log, sight);
+    }
+
+    /// Checks that the leader has committed what all replicas that count have synced.
+    pub(super) fn check_commit_is_not_overdue(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        sight: &Sight<'_>,
+    ) {
+        if let Some(leader) = sight.replica(log)
+            && leader.high_watermark() < leader.written()
+            && let Some(due) = self.committable(request, log, leader, sight)
+            && leader.high_watermark().0 < due
+        {
+            let end = leader.high_watermark().0;
+            let message = format!(
+                "the high watermark stays at {end}, although every replica that counts has synced up to {due}"
+            );
+            self.violate_at(log, end, Invariant::Late, &message, sight);
+        }
+    }
+
+    fn committable(
+        &self,
+        request: &Waiting,
+        log: Log,
+        leader: &Partition,
+        sight: &Sight<'_>,
+    ) -> Option<i64> {
+        let term = self.term(request, log, sight)?;
+        let (assignment, proposed) = (leader.assignment(), leader.proposed().unwrap_or_default());
+        if !leader.is_open() || !leader.has_enough_replicas() {
+            return None;
+        }
+        let mut due = term.synced;
+        for node in assignment
+            .replicas
+            .iter()
+            .filter(|node| **node != assignment.leader)
+        {
+            let fetcher = self.door.peers.fetchers.get(&(sight.machine, node.0));
+            let is_member =
+                assignment.isr.contains(node) || proposed.iter().any(|(id, _)| id == node);
+            let known = term.followers.get(&node.0);
+            if !is_member {
+                // A follower lags from its last fetch, or from the first write that it lacks.
+                let lacks_since = term.written.passed(leader.high_watermark().0)?;
+                let since = fetcher
+                    .map_or(0, |fetcher| fetcher.arrived)
+                    .max(lacks_since)
+                    .max(sight.local_calm_since);
+                // The leader reviews its followers twice a second.
+                if self.now.saturating_sub(since)
+                    > lag_max(sight).saturating_add(SECOND + sight.local_prompt())
+                {
+                    continue;
+                }
+            }
+            let (known, fetcher) = (known?, fetcher?);
+            // A follower that reconnected may have lost records.
+            (fetcher.serial <= known.serial + 1).then_some(())?;
+            due = due.min(known.offset);
+        }
+        Some(due)
+    }
+}

@@ -1,0 +1,182 @@
+//! Checks ListOffsets and DeleteRecords responses against earlier acknowledgements, the disk, and the fetches of followers.
+
+use trialog_core::ids::{NodeId, Uuid};
+use trialog_core::wire::{
+    DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, ListOffsetsRequest, ListOffsetsResponse,
+};
+
+use super::{Judge, Log, Sight, Waiting};
+use crate::check::{Invariant, medium};
+use crate::machine::machine_of;
+
+/// The timestamp or offset that stands for the high watermark.
+const LATEST: i64 = -1;
+const MAX_TIMESTAMP: i64 = -3;
+/// `replica_id` of a consumer. Other readers see uncommitted records.
+const CONSUMER: i32 = -1;
+
+impl Judge {
+    pub(super) fn check_list_offsets(
+        &mut self,
+        request: &Waiting,
+        body: &ListOffsetsRequest,
+        response: &ListOffsetsResponse,
+        sight: &Sight<'_>,
+    ) {
+        for topic in response
+            .topics
+            .iter()
+            .filter(|_| body.replica_id == CONSUMER)
+        {
+            let named = (topic.name.clone(), Uuid::ZERO);
+            for result in topic
+                .partitions
+                .iter()
+                .filter(|result| result.error_code == ErrorCode::NONE)
+            {
+                let topics = body
+                    .topics
+                    .iter()
+                    .filter(|wanted| wanted.name == topic.name);
+                let wanted = topics
+                    .flat_map(|topic| &topic.partitions)
+                    .find(|wanted| wanted.partition_index == result.partition_index);
+                let log = self.log(request.arrived, &named, result.partition_index, sight);
+                let (Some(wanted), Some(log)) = (wanted, log) else {
+                    continue;
+                };
+                let is_record =
+                    matches!(wanted.timestamp, MAX_TIMESTAMP | 0..) && result.offset >= 0;
+                self.is_committed(
+                    "a lookup",
+                    Some(log),
+                    result.offset + i64::from(is_record),
+                    sight,
+                );
+                // `read_committed` stops at an open transaction.
+                if wanted.timestamp == LATEST && body.isolation_level == 0 {
+                    self.check_high_watermark(request, log, result.offset, sight);
+                    self.check_end_is_fresh(request, log, result.offset, sight);
+                }
+            }
+        }
+    }
+
+    pub(super) fn check_delete_records(
+        &mut self,
+        request: &Waiting,
+        body: &DeleteRecordsRequest,
+        response: &DeleteRecordsResponse,
+        sight: &Sight<'_>,
+    ) {
+        for topic in &response.topics {
+            let named = (topic.name.clone(), Uuid::ZERO);
+            for result in &topic.partitions {
+                let topics = body
+                    .topics
+                    .iter()
+                    .filter(|wanted| wanted.name == topic.name);
+                let wanted = topics
+                    .flat_map(|topic| &topic.partitions)
+                    .rfind(|wanted| wanted.partition_index == result.partition_index);
+                let Some(log) = self.log(request.arrived, &named, result.partition_index, sight)
+                else {
+                    continue;
+                };
+                match (result.error_code, wanted.map(|wanted| wanted.offset)) {
+                    (ErrorCode::NONE, offset) => {
+                        self.check_start_is_durable(log, result.low_watermark, sight);
+                        self.check_followers_deleted(request, log, result.low_watermark, sight);
+                        if offset == Some(LATEST) {
+                            self.check_end_is_fresh(request, log, result.low_watermark, sight);
+                        }
+                    }
+                    (ErrorCode::OFFSET_OUT_OF_RANGE, Some(offset @ 0..)) => {
+                        self.check_end_is_fresh(request, log, offset - 1, sight);
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// A response implies that the log ends at `end` or earlier. Kafka's sole replica commits in `Partition.appendRecordsToLeader`, before it
+    /// acknowledges a write.
+    fn check_end_is_fresh(&mut self, request: &Waiting, log: Log, end: i64, sight: &Sight<'_>) {
+        let acknowledged = self.door.acks.sole_end(request, log, sight);
+        if end < acknowledged {
+            let api = request.api.name();
+            let message = format!(
+                "{api} used a stale end offset of at most {end}: the sole replica had acknowledged offsets below {acknowledged}"
+            );
+            self.violate_at(log, end, Invariant::Late, &message, sight);
+        }
+    }
+
+    fn check_start_is_durable(&mut self, log: Log, start: i64, sight: &Sight<'_>) {
+        let Some((root, dir)) = sight.place(log) else {
+            return;
+        };
+        let durable = medium::start(sight.disk, (root, &dir));
+        if durable < start && !self.is_worn(&dir) {
+            let message = format!(
+                "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"
+            );
+            self.violate_at(log, start - 1, Invariant::Unsynced, &message, sight);
+        }
+    }
+
+    /// Kafka's `Partition.lowWatermarkIfLeader` waits for every replica that is not fenced, in the ISR or not.
+    fn check_followers_deleted(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        start: i64,
+        sight: &Sight<'_>,
+    ) {
+        let mut confirmed = Vec::new();
+        let (Some(leader), Some(state)) = (
+            sight.replica(log),
+            sight.image.topics.partition(log.topic, log.index),
+        ) else {
+            return;
+        };
+        for &NodeId(node) in &leader.assignment().replicas {
+            let is_live = sight
+                .image
+                .brokers
+                .get(&node)
+                .is_some_and(|broker| !broker.fenced)
+                && state.directory(NodeId(node)) != Some(Uuid::LOST);
+            let Some(machine) =
+                machine_of(node).filter(|machine| is_live || *machine == sight.machine)
+            else {
+                continue;
+            };
+            confirmed.push(node);
+            let reported = self
+                .door
+                .follower_starts
+                .get(&(log, node))
+                .copied()
+                .unwrap_or(0);
+            if machine != sight.machine
+                && reported < start
+                && self.term(request, log, sight).is_some()
+            {
+                let message = format!(
+                    "DeleteRecords confirmed the log start offset {start}, but the live replica on node {node} starts at {reported}"
+                );
+                self.violate_at(log, start - 1, Invariant::Undeleted, &message, sight);
+            }
+        }
+        let node = i32::try_from(sight.machine + 1).ok();
+        if let Some(tp) = self
+            .leaders
+            .partition(log.topic, log.index)
+            .filter(|tp| self.is_copied(*tp) && self.leads(*tp, node))
+        {
+            self.deletion_confirmed(tp, start, &confirmed);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Checks Produce responses: when they come, and what `acks=1` guarantees within a leader epoch.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use trialog_core::wire::batch::BatchHeader;
+use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
+
+use super::deadlines::nanos;
+use super::timeline::Timeline;
+use super::{Judge, Log, Named, Sight, Waiting};
+use crate::check::{Invariant, Polled, RecordId, Tp};
+use crate::client::{MILLISECOND, records};
+use crate::net::MachineId;
+
+/// A Produce request that gets a response.
+#[derive(Clone, Debug)]
+pub(super) struct Produce {
+    /// `acks=all`.
+    pub(super) awaits_commit: bool,
+    /// In nanoseconds.
+    pub(super) timeout: u64,
+    batches: BTreeMap<(Named, i32), Bytes>,
+}
+
+/// What leaders have acknowledged with `acks=1`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LeaderAcks {
+    /// The acknowledged end offset of each sole replica, by partition epoch.
+    sole: BTreeMap<(MachineId, Log, i32), Timeline>,
+    /// The records of replicated topics, by leader epoch and offset.
+    records: BTreeMap<(Tp, i32, i64), RecordId>,
+}
+
+impl Produce {
+    pub(super) fn of(request: ProduceRequest) -> Produce {
+        let batches = request.topic_data.into_iter().flat_map(|topic| {
+            let named = (topic.name, topic.topic_id);
+            let partitions = topic.partition_data.into_iter();
+            partitions.filter_map(move |data| Some(((named.clone(), data.index), data.records?)))
+        });
+        Produce {
+            awaits_commit: request.acks == -1,
+            timeout: nanos(request.timeout_ms),
+            batches: batches.collect(),
+        }
+    }
+}
+
+impl LeaderAcks {
+    pub(super) fn process_ended(&mut self, ended: MachineId) {
+        self.sole.retain(|(machine, ..), _| *machine != ended);
+    }
+
+    /// The end offset that the responding broker had acknowledged as the sole replica of `log` when `request` arrived.
+    pub(super) fn sole_end(&self, request: &Waiting, log: Log, sight: &Sight<'_>) -> i64 {
+        let acks = sight.replica(log).and_then(|replica| {
+            self.sole
+                .get(&(sight.machine, log, replica.assignment().partition_epoch))
+        });
+        acks.map_or(0, |acks| acks.before(request.arrived))
+    }
+}
+
+impl Judge {
+    pub(super) fn check_produce(
+        &mut self,
+        request: &Waiting,
+        produce: &Produce,
+        response: &ProduceResponse,
+        sight: &Sight<'_>,
+    ) {
+        // When all batches were written or committed, if that is known.
+        let mut ready = Some(self.unblocked_since(request, sight));
+        let mut last = None;
+        for topic in &response.responses {
+            let named = (topic.name.clone(), topic.topic_id);
+            for result in &topic.partition_responses {
+                let log = self.log(request.arrived, &named, result.index, sight);
+                let batch = produce.batches.get(&(named.clone(), result.index));
+                let header = batch.and_then(|batch| BatchHeader::decode(batch).ok());
+                let (Some(log), Some(batch), Some(header)) = (log, batch, header) else {
+                    ready = None;
+                    continue;
+                };
+                let (base, end) = (
+                    result.base_offset,
+                    result.base_offset + i64::from(header.count),
+                );
+                let term = self.term(request, log, sight).filter(|_| base >= 0);
+                let reached = term.and_then(|term| match produce.awaits_commit {
+                    true => term.committed.passed(end - 1),
+                    false => term.written.passed(end - 1),
+                });
+                ready = ready
+                    .zip(reached)
+                    .map(|(ready, reached)| ready.max(reached));
+                last = Some((log, base));
+                match result.error_code {
+                    ErrorCode::NONE if base < 0 => {}
+                    ErrorCode::NONE if produce.awaits_commit => {
+                        self.is_committed("an acknowledgement", Some(log), end, sight)
+                    }
+                    ErrorCode::NONE => {
+                        self.leader_acknowledged(request, log, batch, (base, end), sight)
+                    }
+                    // Clocks drift by less than a thousandth.
+                    ErrorCode::REQUEST_TIMED_OUT
+                        if self.now - request.arrived < produce.timeout / 1000 * 999 =>
+                    {
+                        self.violate_at(
+                            log,
+                            base,
+                            Invariant::Protocol,
+                            "a Produce timed out before its timeout",
+                            sight,
+                        );
+                    }
+                    _ => self.record_log_start(log, sight),
+                }
+                self.check_commit_is_not_overdue(request, log, sight);
+            }
+        }
+        if let Some((ready, (log, base))) = ready.zip(last)
+            && self.now > ready.saturating_add(sight.local_slack())
+        {
+            let late = (self.now - ready) / MILLISECOND;
+            let message = format!(
+                "the response to the Produce at offset {base} came {late} ms after its acks were satisfied"
+            );
+            self.violate_at(log, base, Invariant::Late, &message, sight);
+        }
+    }
+
+    fn leader_acknowledged(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        batch: &Bytes,
+        (base, end): (i64, i64),
+        sight: &Sight<'_>,
+    ) {
+        if let Some(assignment) = sight.replica(log).map(|replica| replica.assignment())
+            && assignment.replicas.len() == 1
+        {
+            let key = (sight.machine, log, assignment.partition_epoch);
+            self.door
+                .acks
+                .sole
+                .entry(key)
+                .or_default()
+                .advance(self.now, end);
+        }
+        let Some(epoch) = self.term(request, log, sight).map(|term| term.epoch.0) else {
+            return;
+        };
+        if let Some(view) = sight
+            .view(log)
+            .filter(|view| view.online && view.written.0 < end)
+        {
+            let message = format!(
+                "acks=1 acknowledged offsets below {end}, but the leader has written only up to {}",
+                view.written
+            );
+            self.violate_at(log, base, Invariant::Lost, &message, sight);
+        }
+        if let Some(tp) = self
+            .leaders
+            .partition(log.topic, log.index)
+            .filter(|tp| self.is_copied(*tp))
+        {
+            let sent = (base..).zip(records::read(batch, 0).unwrap_or_default());
+            let acknowledged =
+                sent.filter_map(|(offset, record)| Some(((tp, epoch, offset), record.id?)));
+            self.door.acks.records.extend(acknowledged);
+        }
+    }
+
+    /// Checks that only a record of another leader epoch takes the offset of an `acks=1` write.
+    pub(in crate::check) fn check_leader_ack(&mut self, tp: Tp, record: &Polled, read: RecordId) {
+        let (epoch, offset) = (record.leader_epoch, record.offset);
+        if let Some(id) = self
+            .door
+            .acks
+            .records
+            .remove(&(tp, epoch, offset))
+            .filter(|id| *id != read)
+        {
+            self.violate_of(
+                tp.at(offset),
+                Invariant::InconsistentOffset,
+                format!("{tp} acknowledged {id} at offset {offset} with acks=1, but holds {read} there in the same leader epoch {epoch}"),
+            );
+        }
+    }
+
+    /// Records the log start offset of a leader that rejects a batch: it may not know the producers of deleted batches.
+    fn record_log_start(&mut self, log: Log, sight: &Sight<'_>) {
+        if let Some(tp) = self.leaders.partition(log.topic, log.index)
+            && let Some(partition) = self.partitions.get_mut(&tp)
+            && let Some(view) = sight.view(log)
+        {
+            partition.start_at_rejection = partition.start_at_rejection.max(view.start.0);
+        }
+    }
+
+    /// True if an earlier attempt to write `id` may lie below the log start offset of the leader that rejected its retry.
+    ///
+    /// A replica that fell behind the leader's log start offset forgets all producers (Kafka's `UnifiedLog.truncateFullyAndStartAt`) and learns
+    /// only of the remaining batches.
+    #[must_use]
+    pub fn was_attempt_deleted(&self, tp: Tp, id: RecordId) -> bool {
+        let Some(partition) = self.partitions.get(&tp).filter(|_| self.is_copied(tp)) else {
+            return false;
+        };
+        let start = partition.start_at_rejection;
+        let sends = &self.producers[id.producer as usize].sends;
+        if let Some(offset) = sends[id.nth as usize].place {
+            return offset < start;
+        }
+        // Nobody has read it, so it can only be at an unread offset after its predecessor.
+        let earlier = sends[..id.nth as usize]
+            .iter()
+            .rev()
+            .filter(|send| send.to == tp);
+        let first = earlier
+            .filter_map(|send| send.place)
+            .next()
+            .map_or(0, |offset| offset + 1);
+        let known = partition
+            .known()
+            .filter(|(offset, _)| (first..start).contains(offset));
+        (known.count() as i64) < start - first
+    }
+}

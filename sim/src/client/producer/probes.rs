@@ -1,0 +1,62 @@
+//! Requests that a producer sends right after an `acks=1` acknowledgement, while the broker is still syncing the write.
+
+use trialog_core::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use trialog_core::wire::{DeleteRecordsRequest, ListOffsetsRequest};
+
+use super::{Producer, Tag};
+use crate::check::Tp;
+use crate::client::{Cx, topic_name};
+
+/// Only logs up to this length are emptied, so that most records stay to be checked.
+const DELETED_MAX: i64 = 40;
+
+impl Producer {
+    /// Sometimes asks for the end offset of `tp`, or deletes its records below the acknowledged `end`.
+    pub(super) fn probe_end(&mut self, cx: &mut Cx<'_>, tp: Tp, end: i64) {
+        if self.stopped || !self.session.is_up() {
+            return;
+        }
+        // Topic 0 keeps all records, and the name of topic 3 passes to other topics.
+        let may_delete = matches!(tp.topic, 1 | 2) && end <= DELETED_MAX && !cx.judge.is_copied(tp);
+        match cx.below(8, 90) {
+            0 => {
+                let partition = ListOffsetsPartition {
+                    partition_index: tp.index,
+                    timestamp: -1,
+                    ..Default::default()
+                };
+                let topic = ListOffsetsTopic {
+                    name: topic_name(tp.topic).into(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                };
+                let request = ListOffsetsRequest {
+                    replica_id: -1,
+                    topics: vec![topic],
+                    ..Default::default()
+                };
+                self.session.request(cx, &request, Tag::Probe);
+            }
+            1 | 2 if may_delete => {
+                cx.judge.may_delete(tp, end);
+                let partition = DeleteRecordsPartition {
+                    partition_index: tp.index,
+                    offset: end,
+                    ..Default::default()
+                };
+                let topic = DeleteRecordsTopic {
+                    name: topic_name(tp.topic).into(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                };
+                let request = DeleteRecordsRequest {
+                    topics: vec![topic],
+                    ..Default::default()
+                };
+                self.session.request(cx, &request, Tag::Probe);
+            }
+            _ => {}
+        }
+    }
+}
