@@ -295,6 +295,9 @@ impl Judge {
         if !rules.retains() {
             return Some(String::new());
         }
+        if self.now < self.due.first_check {
+            return Some(", and no retention check was due yet".to_owned());
+        }
         let partition = self.partitions.get(&tp)?;
         let old = |id: RecordId| {
             rules.retention_ms.is_some_and(|kept| {
