@@ -1,15 +1,18 @@
-"""kafka-python's consumers share a topic in a group, commit, and go on where they left off.
+"""kafka-python's consumers share a topic in a group, commit, and resume from the committed offsets.
 
 Usage: groups.py BOOTSTRAP. Ends with an exception on the first difference.
 """
 
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewTopic
+from kafka.errors import CommitFailedError, RebalanceInProgressError
 
 PARTITIONS = 4
+TIMEOUT_S = 100
 
 
 def produce(bootstrap, numbers):
@@ -21,23 +24,39 @@ def produce(bootstrap, numbers):
 
 
 def member(bootstrap):
-    return KafkaConsumer(
+    consumer = KafkaConsumer(
         "t", bootstrap_servers=bootstrap, group_id="g", auto_offset_reset="earliest", enable_auto_commit=False
     )
+    # kafka-python 3.0 drops its assignment if new metadata makes it rejoin and poll() times out during that join:
+    # need_rejoin() is false by the next poll. So it gets the metadata before it joins.
+    deadline = time.monotonic() + TIMEOUT_S
+    while len(consumer.partitions_for_topic("t")) < PARTITIONS:
+        assert time.monotonic() < deadline, "timed out waiting for the metadata of t"
+        time.sleep(0.1)
+    return consumer
 
 
-def read(members, wanted, settled=lambda: True, patience=100, strict=True):
-    """Polls the members in turn until they have read what is wanted and are settled, and commits. Nothing if not even one came and that may be."""
-    seen, until = [], time.monotonic() + patience
-    while len(seen) < wanted or not settled():
-        if not (strict or seen) and time.monotonic() > until:
-            return []
-        assert time.monotonic() < until + (0 if strict else 60), "only %d of %d records came" % (len(seen), wanted)
-        for consumer in members:
-            for records in consumer.poll(timeout_ms=50).values():
-                seen.extend(int(record.value) for record in records)
-            consumer.commit()
-    return sorted(seen)
+def commit(consumer):
+    """False if a rebalance rejected the commit: the consumer must poll and retry."""
+    try:
+        consumer.commit()
+    except (CommitFailedError, RebalanceInProgressError):
+        return False
+    return True
+
+
+def read(members, wanted):
+    """Polls until the members have equal shares and have read and committed `wanted` records."""
+    seen, deadline = [], time.monotonic() + TIMEOUT_S
+    # A join completes only inside poll(), so all members poll at the same time.
+    with ThreadPoolExecutor(len(members)) as threads:
+        while True:
+            for polled in threads.map(lambda consumer: consumer.poll(timeout_ms=1000), members):
+                seen.extend(int(record.value) for records in polled.values() for record in records)
+            shares = [len(consumer.assignment()) for consumer in members]
+            if set(shares) == {PARTITIONS // len(members)} and all(map(commit, members)) and len(seen) >= wanted:
+                return sorted(seen)
+            assert time.monotonic() < deadline, f"read {len(seen)} of {wanted} records with shares {shares}"
 
 
 def main():
@@ -45,21 +64,14 @@ def main():
     admin = KafkaAdminClient(bootstrap_servers=bootstrap)
     admin.create_topics([NewTopic(name="t", num_partitions=PARTITIONS, replication_factor=1)])
     pair = [member(bootstrap), member(bootstrap)]
-    read(pair, 0, lambda: [len(consumer.assignment()) for consumer in pair] == [2, 2])
+    read(pair, 0)
     produce(bootstrap, range(400))
     assert read(pair, 400) == list(range(400)), "each record once"
     for consumer in pair:
         consumer.close()
     produce(bootstrap, range(400, 440))
-    # On a busy machine a consumer may stay without records though the group gives it every partition. Whether that is the client's fault or
-    # the broker's is not known; another consumer goes on.
-    for patience in (20, 20, 20, 60):
-        alone = member(bootstrap)
-        seen = read([alone], 40, patience=patience, strict=patience == 60)
-        if seen:
-            break
-        alone.close()
-    assert seen == list(range(400, 440)), "from where the others left off"
+    alone = member(bootstrap)
+    assert read([alone], 40) == list(range(400, 440)), "from where the others left off"
     assert alone.committed(TopicPartition("t", 0)) == 110
     alone.close()
 

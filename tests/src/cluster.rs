@@ -222,7 +222,10 @@ fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: 
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < end, "it never came that {what}");
+        assert!(
+            Instant::now() < end,
+            "timed out after {PATIENCE:?} waiting until {what}"
+        );
         thread::sleep(Duration::from_millis(20));
     }
 }

@@ -31,7 +31,7 @@ const QUICK: [(&str, &str); 5] = [
 
 /// What happens to a node while the two others go on.
 #[derive(Clone, Copy, Debug)]
-enum Strike {
+enum Fault {
     /// kill -9
     Kill,
     /// It hangs, and goes on where it was.
@@ -42,7 +42,7 @@ enum Strike {
     Stop,
 }
 
-const STRIKES: [Strike; 4] = [Strike::Kill, Strike::Pause, Strike::CutOff, Strike::Stop];
+const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Pause, Fault::CutOff, Fault::Stop];
 
 /// Both kinds of clients at work.
 struct Clients {
@@ -66,7 +66,7 @@ impl Clients {
             members: vec![member("one"), member("another")],
             group: Group::default(),
         };
-        clients.go_on();
+        clients.await_progress();
         clients
     }
 
@@ -77,28 +77,40 @@ impl Clients {
         }
     }
 
-    /// In every partition records are acknowledged and delivered that came after this was asked.
-    fn go_on(&mut self) {
+    /// Waits until new records are acknowledged in every partition, and returns the end offsets.
+    fn await_writes(&mut self) -> Vec<i64> {
         const MORE: i64 = 100;
-        let ends = |places: &BTreeMap<Place, u64>| -> Vec<i64> {
-            let end = |partition| {
-                let all = places.range((partition, 0)..(partition + 1, 0));
-                all.last().map_or(0, |((_, offset), _)| offset + 1)
-            };
-            (0..PARTITIONS).map(end).collect()
-        };
         self.listen();
         let before = ends(&self.producer.acknowledged);
-        until("more records are acknowledged and delivered", || {
-            self.listen();
-            let acknowledged = ends(&self.producer.acknowledged);
-            let delivered = ends(&self.group.delivered);
-            let mut all = before.iter().zip(acknowledged.iter().zip(delivered));
-            all.all(|(before, (acknowledged, delivered))| {
-                before + MORE <= *acknowledged.min(&delivered)
-            })
-        });
+        for (partition, end) in before.into_iter().enumerate() {
+            until(&format!("t-{partition} acknowledges writes"), || {
+                self.listen();
+                ends(&self.producer.acknowledged)[partition] >= end + MORE
+            });
+        }
+        ends(&self.producer.acknowledged)
     }
+
+    /// Waits until new records are acknowledged and delivered in every partition.
+    fn await_progress(&mut self) {
+        for (partition, end) in self.await_writes().into_iter().enumerate() {
+            until(&format!("the group reads t-{partition} to {end}"), || {
+                self.listen();
+                ends(&self.group.delivered)[partition] >= end
+            });
+        }
+    }
+}
+
+/// One past the last offset of each partition.
+fn ends(records: &BTreeMap<Place, u64>) -> Vec<i64> {
+    let end = |partition| {
+        let last = records
+            .range((partition, 0)..(partition + 1, 0))
+            .next_back();
+        last.map_or(0, |((_, offset), _)| offset + 1)
+    };
+    (0..PARTITIONS).map(end).collect()
 }
 
 /// Are all replicas of the topic in sync, as every node tells it?
@@ -136,7 +148,7 @@ fn everything(cluster: &Cluster) -> BTreeMap<Place, u64> {
     found
 }
 
-fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
+fn run_under_faults(protocol: &str, faults: &[(usize, Fault)]) {
     let began = Instant::now();
     let note = |what: &str| println!("{:5.1} s: {what}", began.elapsed().as_secs_f64());
     let home = tempfile::tempdir().expect("a directory");
@@ -147,21 +159,27 @@ fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
     note("the nodes are a cluster");
     let mut clients = Clients::start(&cluster, home.path(), protocol);
     note("the clients work");
-    for (at, strike) in strikes {
-        match strike {
-            Strike::Kill => cluster.kill(*at),
-            Strike::Pause => cluster.signal(*at, Signal::STOP),
-            Strike::CutOff => links.cut_off(at + 1),
-            Strike::Stop => cluster.stop(*at),
+    for (at, fault) in faults {
+        match fault {
+            Fault::Kill => cluster.kill(*at),
+            Fault::Pause => cluster.signal(*at, Signal::STOP),
+            Fault::CutOff => links.cut_off(at + 1),
+            Fault::Stop => cluster.stop(*at),
         }
-        clients.go_on();
-        note(&format!("they go on without node {}: {strike:?}", at + 1));
-        match strike {
-            Strike::Kill | Strike::Stop => cluster.restart(*at),
-            Strike::Pause => cluster.signal(*at, Signal::CONT),
-            Strike::CutOff => links.heal(),
+        match fault {
+            // Java's consumer requests metadata only from brokers that it is connected to (`NetworkClient.leastLoadedNode`). If that is
+            // the isolated leader alone, it gets stale metadata and empty fetches until the network heals, from Apache Kafka 4.4.0 too.
+            Fault::CutOff => drop(clients.await_writes()),
+            Fault::Kill | Fault::Pause | Fault::Stop => clients.await_progress(),
+        }
+        note(&format!("they go on without node {}: {fault:?}", at + 1));
+        match fault {
+            Fault::Kill | Fault::Stop => cluster.restart(*at),
+            Fault::Pause => cluster.signal(*at, Signal::CONT),
+            Fault::CutOff => links.heal(),
         }
         until("every replica is in sync again", || is_whole(&cluster));
+        clients.await_progress();
         note("it is back");
     }
     disk.hold_after(100);
@@ -169,7 +187,7 @@ fn clients_go_on_whatever_strikes(protocol: &str, strikes: &[(usize, Strike)]) {
     let cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
     println!("{:?}", cut.expect("the file system comes back"));
     cluster.start_all();
-    clients.go_on();
+    clients.await_progress();
     note("they go on after the power cut");
     assert_nothing_is_lost(&cluster, clients);
 }
@@ -202,12 +220,12 @@ fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
 
 #[test]
 fn clients_lose_nothing_whatever_strikes_the_nodes() {
-    let each = |at| STRIKES.map(|strike| (at, strike));
+    let each = |at| FAULTS.map(|fault| (at, fault));
     let all: Vec<_> = (0..NODES).flat_map(each).collect();
-    let one_each: Vec<_> = (0..NODES).cycle().zip(STRIKES).collect();
-    let strikes = full_or_smoke(all, one_each);
+    let one_each: Vec<_> = (0..NODES).cycle().zip(FAULTS).collect();
+    let faults = full_or_smoke(all, one_each);
     for protocol in full_or_smoke(&["classic", "consumer"][..], &["classic"]) {
-        clients_go_on_whatever_strikes(protocol, &strikes);
+        run_under_faults(protocol, &faults);
     }
 }
 
@@ -233,14 +251,14 @@ fn brokers_go_on_when_a_separate_controller_dies_with_one_of_them() {
     let active = status["active_controller"].as_u64().expect("an id") as usize - 1;
     cluster.kill(active);
     cluster.kill(0);
-    clients.go_on();
+    clients.await_progress();
     cluster.restart(active);
     cluster.restart(0);
     until("every replica is in sync again", || is_whole(&cluster));
     cluster.stop(1);
-    clients.go_on();
+    clients.await_progress();
     cluster.kill_all();
     cluster.start_all();
-    clients.go_on();
+    clients.await_progress();
     assert_nothing_is_lost(&cluster, clients);
 }

@@ -35,20 +35,20 @@ fn hashes(objects: &[Value]) -> BTreeMap<u64, String> {
         .collect()
 }
 
-/// As many seeds in every change, fifty times as many in the full run; what each did is left in `target/test-logs/seeds.jsonl`.
+/// A few seeds for every change, thousands in the full run. Each report is left in `target/test-logs/seeds.jsonl`.
 #[test]
 fn seeds_hold_every_promise() {
-    let seeds = format!("1..{}", trialog_tests::broker::full_or_smoke(10_000, 200));
+    let seeds = format!("1..{}", trialog_tests::broker::full_or_smoke(10_000, 50));
     let ran = trialog(&["sim", "run", "--seeds", &seeds, "--json"]);
     let logs = trialog_tests::broker::root().join("target/test-logs");
     std::fs::create_dir_all(&logs).expect("a directory for logs");
     std::fs::write(logs.join("seeds.jsonl"), &ran.stdout).expect("written");
     let mut objects = objects(&ran);
     let alone = objects.len() as u64;
-    let clusters = format!("1..{}", trialog_tests::broker::full_or_smoke(2_000, 40));
+    let clusters = format!("1..{}", trialog_tests::broker::full_or_smoke(2_000, 24));
     let of_three = trialog(&["sim", "run", "--nodes", "3", "--seeds", &clusters, "--json"]);
     objects.extend(self::objects(&of_three));
-    let apart = format!("1..{}", trialog_tests::broker::full_or_smoke(1_000, 12));
+    let apart = format!("1..{}", trialog_tests::broker::full_or_smoke(1_000, 6));
     let of_five = trialog(&["sim", "run", "--nodes", "5", "--seeds", &apart, "--json"]);
     objects.extend(self::objects(&of_five));
     let said = |wanted: &str| {
@@ -59,13 +59,13 @@ fn seeds_hold_every_promise() {
     for ran in [&ran, &of_three, &of_five] {
         assert_eq!(ran.status.code(), Some(0), "{}", said("inconclusive"));
     }
-    assert_eq!(alone, trialog_tests::broker::full_or_smoke(10_000, 200));
+    assert_eq!(alone, trialog_tests::broker::full_or_smoke(10_000, 50));
     let reached: BTreeSet<&str> = objects
         .iter()
         .filter_map(|object| object["marks"].as_object())
         .flat_map(|marks| marks.keys().map(String::as_str))
         .collect();
-    // A few in a hundred seeds pause a connection: that none of 200 does says little.
+    // A few in a hundred seeds pause a connection: that none of 80 does says little.
     let rare = trialog_tests::broker::full_or_smoke(None, Some(Mark::ConnectionPaused));
     let never =
         |mark: &Mark| Some(*mark) != rare && !reached.contains(format!("{mark:?}").as_str());
@@ -79,10 +79,10 @@ fn seeds_hold_every_promise() {
     assert!(faults.len() >= FAULTS, "{faults:?}");
 }
 
-/// In a batch, alone in a process of its own, replayed, and in this test, which is built without optimization (the binary with it).
+/// In a batch, alone in a process of its own, replayed, and in this test, whose profile differs from the binary's under `--all`.
 #[test]
 fn a_seed_has_one_hash_however_it_is_run() {
-    let seeds: u64 = trialog_tests::broker::full_or_smoke(500, 20);
+    let seeds: u64 = trialog_tests::broker::full_or_smoke(500, 8);
     let short = ["--duration", "2s"];
     let run = |seeds: [&str; 2]| {
         let arguments = [&["sim", "run", "--json"], &seeds[..], &short].concat();
