@@ -7,7 +7,8 @@ use std::path::Path;
 use trialog_core::config::Config;
 use trialog_core::mutant::Mutant;
 use trialog_core::node::Node;
-use trialog_net::recorder::{self, replay::replay};
+use trialog_net::recorder;
+use trialog_net::recorder::replay::{ReplayError, replay};
 use trialog_sim::{Options, Verdict};
 
 use super::{Span, pool, story};
@@ -113,6 +114,7 @@ fn recording(args: &Args) -> Result<(), Failure> {
             "a step of the recording broke an invariant, which is a bug: please report the lines above.",
         );
     });
+    let mut outcome = Ok(());
     for file in files {
         let name = file.display();
         let bytes = File::open(&file)
@@ -122,6 +124,14 @@ fn recording(args: &Args) -> Result<(), Failure> {
             let config = Config::parse(&origin.properties)?;
             Ok(Node::new(config, origin.seed, origin.boot))
         });
+        // After an upgrade, newer recordings follow these in the same directory.
+        if let Err(error @ ReplayError::Format1 { .. }) = &replayed {
+            exit::say(format_args!("{name}: {error}"));
+            outcome = Err(Failure::failed(
+                "the recordings of older releases were not replayed",
+            ));
+            continue;
+        }
         let replayed = replayed.map_err(|error| Failure::failed(format!("{name}: {error}")))?;
         let torn = match replayed.torn {
             true => "; the recording is truncated, which is normal after a kill",
@@ -138,5 +148,5 @@ fn recording(args: &Args) -> Result<(), Failure> {
             });
         }
     }
-    Ok(())
+    outcome
 }
