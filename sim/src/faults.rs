@@ -238,7 +238,7 @@ impl Fault {
             | Fault::UnreadableLeftover => (0, 8),
             Fault::LinkClog => (60, 8),
             Fault::DistantRestart => (30, 15),
-            Fault::SlowConnect => (0, 25),
+            Fault::SlowConnect => (20, 25),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
             Fault::Isolation => (50, 12),

@@ -471,7 +471,7 @@ fn a_listener_without_a_host_is_bound_to_loopback() {
     setup.format();
     let broker = setup.start();
     assert!(
-        broker.log_tail().contains("bound to 127.0.0.1 only"),
+        broker.log_tail().contains("binds to 127.0.0.1 only"),
         "{}",
         broker.log_tail()
     );

@@ -161,7 +161,7 @@ fn a_broker_joins_although_the_first_name_server_is_silent() {
         .status()
         .is_ok_and(|status| status.success())
     {
-        return eprintln!("skipped: this test needs user namespaces, unshare and ip");
+        return println!("SKIPPED: the DNS test, because it needs user namespaces, unshare and ip");
     }
     let mut test = isolated();
     test.env(INSIDE, "1").arg(std::env::current_exe().unwrap());
