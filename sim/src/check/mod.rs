@@ -147,8 +147,6 @@ pub struct Judge {
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
     rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
-    /// Replicas that go offline before the broker knows their topic id. Such a log also blocks the next topic of that name.
-    nameless: Vec<(MachineId, Tp)>,
     /// Partitions with a rotten time index: a lookup by time may pass over a segment.
     mistimed: BTreeSet<Tp>,
     leaders: leaders::Leaders,
@@ -186,10 +184,6 @@ impl Judge {
     pub fn retain_violation(&mut self, invariants: &[Invariant]) {
         self.violation
             .take_if(|violation| !invariants.contains(&violation.invariant));
-    }
-    /// `partition.metadata` of a replica rotted, or a file that the broker reads together with it.
-    pub fn topic_id_rots(&mut self, machine: MachineId, tp: Tp) {
-        self.nameless.push((machine, tp));
     }
 
     /// A time index of this partition rotted. Its records must stay, but lookups by time believe the index.

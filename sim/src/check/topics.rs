@@ -138,11 +138,6 @@ impl Judge {
 
     /// The admin asks for a topic.
     pub fn creating(&mut self, topic: TopicNo, partitions: i32, rules: TopicRules) {
-        for (machine, tp) in self.nameless.clone() {
-            if name_of(tp.topic) == name_of(topic) {
-                self.rots(machine, Tp { topic, ..tp });
-            }
-        }
         self.topics.entry(topic).or_insert(TopicModel {
             state: TopicState::Creating,
             partitions: 0,

@@ -100,15 +100,6 @@ impl World {
             format!("{} of {dir}/{name} at byte {at}", fault.name())
         });
         self.judge.rots(machine, *tp);
-        if [
-            "partition.metadata",
-            "leader-epoch-checkpoint",
-            "trialog-truncation",
-        ]
-        .contains(&name.as_str())
-        {
-            self.judge.topic_id_rots(machine, *tp);
-        }
         match fault {
             Fault::RotBeside => self.machines[machine].disk.rot(*root, &[dir], name, at),
             _ => self.machines[machine].disk.spoil(*root, &[dir], name, at),
