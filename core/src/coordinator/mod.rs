@@ -637,6 +637,10 @@ impl<M: Machine> Coordinator<M> {
     /// When a machine wants to be woken.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
+        // A shutdown fails the waiting requests at the very end of a step.
+        if !self.answers.is_empty() {
+            return Some((Instant(0), Wake::Groups));
+        }
         let due = self
             .timers
             .next()

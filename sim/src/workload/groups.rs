@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Draw, profile};
 use crate::check::{GroupNo, GroupRules, Judge, TopicNo};
 use crate::client::group::assignor::Strategy;
+use crate::client::group::fuzzer::{self, GroupFuzzer};
 use crate::client::group::{GroupConsumer, Protocol, Settings};
 use crate::client::{Client, MILLISECOND, Profile, SECOND};
 
@@ -32,6 +33,7 @@ pub(super) fn members(
     // By the clock of the next coordinator, which may be ten minutes ahead, everything would be old.
     let expires = draw.below(4, 303) == 0 && nodes == 1;
     let mut members = Vec::new();
+    let (mut any_mixed, mut any_cooperative) = (false, false);
     for group in 0..GROUPS + u32::from(expires) {
         let what = 310 + u64::from(group);
         // Some groups move from one protocol to the other and back, a member at a time.
@@ -48,6 +50,8 @@ pub(super) fn members(
             is_mixed: protocols.len() > 1,
         };
         judge.group_rules(group, rules);
+        any_mixed |= rules.is_mixed;
+        any_cooperative |= protocols.contains(&Protocol::Classic(vec![Strategy::Cooperative]));
         // Each group reads a part of the topics: what it costs is for reading.
         let topic = topics[usize::try_from(draw.below(topics.len() as u64, what)).unwrap_or(0)];
         // Where offsets expire, a group of one member is empty whenever that leaves.
@@ -67,12 +71,50 @@ pub(super) fn members(
             members.push(Client::Member(Box::new(member)));
         }
     }
+    let mut set = |name: &str, value: &str| properties.insert(name.to_owned(), value.to_owned());
+    // Fuzzers commit offsets with a short retention of their own.
+    let expiry_interval = if expires {
+        "500"
+    } else {
+        draw.pick(&["1500", "600000"], 304)
+    };
+    set("offsets.retention.check.interval.ms", expiry_interval);
     if expires {
-        properties.insert("offsets.retention.minutes".to_owned(), "1".to_owned());
-        let interval = "offsets.retention.check.interval.ms";
-        properties.insert(interval.to_owned(), "500".to_owned());
+        set("offsets.retention.minutes", "1");
     }
+    if !any_mixed {
+        let policies = [
+            "bidirectional",
+            "bidirectional",
+            "upgrade",
+            "downgrade",
+            "disabled",
+        ];
+        set("group.consumer.migration.policy", draw.pick(&policies, 305));
+    }
+    // A full group evicts the last member to join again, and a cooperative one would still own its partitions.
+    if !any_cooperative && draw.below(3, 306) == 0 {
+        set("group.max.size", "3");
+        set("group.consumer.max.size", "3");
+    }
+    members.extend(fuzzers(draw));
     members
+}
+
+/// Some seeds have none, because their steady writes could hide a coordinator that stalls when it is idle.
+fn fuzzers(draw: &mut Draw<'_>) -> Vec<Client> {
+    // The admin deletes and recreates the last of these topics.
+    let subscriptions: [&[TopicNo]; 3] = [&[0, 1, 2, super::LASTING], &[0, 1], &[super::LASTING]];
+    let settings = fuzzer::Settings {
+        classic_share: draw.pick(&[0, 0, 2, 3, 4, 4], 350),
+        topics: draw.pick(&subscriptions, 351).to_vec(),
+        rarity: draw.pick(&[5, 10, 20], 352),
+    };
+    let fuzzers = (0..draw.pick(&[0, 2, 3, 4, 5], 353)).map(|index| {
+        let fuzzer = GroupFuzzer::new(settings.clone(), profile(draw, 360 + index));
+        Client::GroupFuzzer(Box::new(fuzzer))
+    });
+    fuzzers.collect()
 }
 
 fn configure(draw: &mut Draw<'_>, properties: &mut BTreeMap<String, String>, session_ms: i32) {
@@ -80,6 +122,22 @@ fn configure(draw: &mut Draw<'_>, properties: &mut BTreeMap<String, String>, ses
     set("offsets.topic.num.partitions", draw.pick(&["1", "3"], 301));
     let delay = draw.pick(&["0", "300", "3000"], 302);
     set("group.initial.rebalance.delay.ms", delay);
+    set(
+        "offsets.commit.timeout.ms",
+        draw.pick(&["1000", "5000"], 307),
+    );
+    set(
+        "offset.metadata.max.bytes",
+        &fuzzer::METADATA_MAX_BYTES.to_string(),
+    );
+    set(
+        "group.consumer.assignment.interval.ms",
+        draw.pick(&["0", "1000"], 308),
+    );
+    set(
+        "group.consumer.assignors",
+        draw.pick(&["uniform,range", "uniform,range", "range,uniform"], 309),
+    );
     set("group.min.session.timeout.ms", "1000");
     set("group.consumer.min.session.timeout.ms", "1000");
     set("group.consumer.min.heartbeat.interval.ms", "100");

@@ -11,6 +11,7 @@ impl World {
         let Some(trace) = host.group_trace() else {
             return;
         };
+        trace.enable();
         let events = trace.take();
         let Some(node) = host.node() else { return };
         let step = Step {
