@@ -215,4 +215,5 @@ define! {
     GiveUpShutdownEarly,
     StopWithoutHandover,
     StopBeforeSuccessor,
+    AwaitFetchOfDeadLeader,
 }

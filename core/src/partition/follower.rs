@@ -75,6 +75,8 @@ pub struct Followers {
     patience: Duration,
     backoff: Duration,
     peers: Peers<Asked>,
+    /// The [`registration`] of each leader when it was last fetched from.
+    registrations: BTreeMap<NodeId, Option<(i64, bool)>>,
     fetchers: BTreeMap<NodeId, Fetcher>,
     copies: BTreeMap<LogId, Copy>,
     /// Batches whose checksums are being looked at.
@@ -146,6 +148,12 @@ struct Check {
     block: Bytes,
 }
 
+/// A broker's epoch, and whether it is fenced.
+fn registration(image: &Image, broker: NodeId) -> Option<(i64, bool)> {
+    let broker = image.brokers.get(&broker.0)?;
+    Some((broker.broker_epoch, broker.fenced))
+}
+
 /// Logs whose high watermark has moved.
 pub type Moved = Vec<LogId>;
 
@@ -173,6 +181,7 @@ impl Followers {
                 format!("broker-{node}-fetcher"),
                 SetupTimeout::of(config),
             ),
+            registrations: BTreeMap::new(),
             fetchers: BTreeMap::new(),
             copies: BTreeMap::new(),
             checks: Pending::new(Room::Follow),
@@ -312,6 +321,7 @@ impl Followers {
         image: &Image,
     ) -> Moved {
         let mut moved = Moved::new();
+        self.drop_stale_connections(cx, image);
         while let Some(reply) = self.peers.next_reply() {
             self.on_reply(cx, store, partitions, &reply, &mut moved);
             self.truncate_diverged(cx, store, partitions, (config, image));
@@ -338,6 +348,18 @@ impl Followers {
             self.fetch(cx, store, image, leader);
         }
         moved
+    }
+
+    /// A fetch from a broker that lost power hangs until `replica.socket.timeout.ms`, and would block replication if that broker leads
+    /// again sooner. So the connection is dropped when the broker is fenced or registers again.
+    fn drop_stale_connections(&mut self, cx: &mut Cx, image: &Image) {
+        self.registrations.retain(|leader, known| {
+            let is_current = *known == registration(image, *leader);
+            if !is_current && !cx.mutants.has(Mutant::AwaitFetchOfDeadLeader) {
+                self.peers.forget(cx, |node| node == *leader);
+            }
+            is_current
+        });
     }
 
     fn truncate_diverged(
@@ -437,6 +459,8 @@ impl Followers {
             return;
         };
         self.peers.place(cx, leader, &place.host, place.port);
+        self.registrations
+            .insert(leader, registration(image, leader));
         let me = image.brokers.get(&self.node.0);
         let request = FetchRequest {
             replica_state: ReplicaState {
@@ -658,6 +682,10 @@ impl Followers {
             }
         }
         if let Some(why) = refused {
+            // The store reports a full disk once, not for each partition and retry.
+            if store.view(log).is_some_and(|view| store.is_full(view.dir)) {
+                return self.rest(cx, log, self.backoff);
+            }
             cx.out.event(crate::event::Event::Note {
                 level: crate::event::Level::Warn,
                 message: format!(

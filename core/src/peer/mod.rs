@@ -352,7 +352,8 @@ impl<W> Peers<W> {
         self.forget(cx, |other| other != node);
     }
 
-    fn forget(&mut self, cx: &mut Cx, is_forgotten: impl Fn(NodeId) -> bool) {
+    /// Closes the connections to these nodes, fails their requests and drops their addresses.
+    pub fn forget(&mut self, cx: &mut Cx, is_forgotten: impl Fn(NodeId) -> bool) {
         if self.peers.is_empty() {
             return;
         }

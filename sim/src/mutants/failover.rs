@@ -18,7 +18,7 @@ bank! {
     /// A broker whose disk has space again reports its replicas as online only after a restart.
     StayOfflineWithSpace: on 3 [Progress],
 
-    /// The active controller stays active although it cannot write the metadata log, so nothing fails over.
+    /// The active controller stays active although it cannot write the metadata log, which piles up in its memory.
     ControlOnFullDisk: on 3 [Progress],
 
     /// A broker that cannot write the metadata log stays unfenced and serves stale metadata.
@@ -32,4 +32,7 @@ bank! {
 
     /// A quorum leader exits as soon as it has resigned. Voters that it was not connected to wait for their fetch timeout.
     StopBeforeSuccessor: on 3 [Progress],
+
+    /// A follower keeps waiting for a fetch that it sent before its leader lost power, although that broker is back and leads again.
+    AwaitFetchOfDeadLeader: on 3 [Progress],
 }

@@ -233,11 +233,11 @@ impl World {
             && self.under_replicated().is_none();
         match self.stage {
             Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
+            Stage::Drain { .. } if resting && self.loses_member => self.lose_member(),
             Stage::Drain { .. } if resting && self.last_restart.is_some() => {
                 self.restart_all();
-                self.wind_down();
+                self.drain();
             }
-            Stage::Drain { .. } if resting && self.loses_member => self.lose_member(),
             Stage::Drain { .. } if resting => self.read_everything(),
             Stage::LastRead { .. } if resting => {
                 self.judge.finish();

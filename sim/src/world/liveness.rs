@@ -15,13 +15,16 @@ use super::{Event, Stage, World};
 use crate::check::{About, Invariant};
 use crate::choice::Subsystem;
 use crate::client::probe::{Probe, Targets};
-use crate::client::{Client, MILLISECOND};
+use crate::client::{Client, MILLISECOND, SECOND};
 use crate::machine::Machine;
 use crate::net::MachineId;
 use outage::Outage;
 
 /// How often the current goal is checked, in nanoseconds.
 const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
+/// The load may exceed what throttled followers can fetch. After this long with a backlog the remaining phases are skipped. The followers
+/// must then catch up when the load ends, still without a restart.
+const BACKLOG_TIME_MAX: u64 = 20 * SECOND;
 
 /// What the cluster must achieve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub(super) struct Liveness {
     next_goal: Option<Goal>,
     /// When the goal's time began to count.
     since: u64,
+    /// How long throttled followers have had a backlog in this phase.
+    backlog_time: u64,
     /// The quorum epoch when the phase began.
     epoch: Option<LeaderEpoch>,
     /// The active controller's epoch, and the end of its log when it was first seen. The nodes must see that offset committed.
@@ -63,7 +68,8 @@ impl World {
         let mut plan = Vec::new();
         if self.is_cluster {
             if self.choices.below(2, Subsystem::Swarm, 700) == 0 {
-                plan.push(Outage::Stopped);
+                // The stop hands partitions back to a node that has just rebooted.
+                plan.extend([Outage::Stopped, Outage::Rebooted]);
             }
             plan.push(self.choices.pick(&Outage::FAILURES, Subsystem::Swarm, 701));
         }
@@ -88,6 +94,7 @@ impl World {
             goal,
             next_goal: Some(next_goal),
             since: self.now,
+            backlog_time: 0,
             epoch,
             metadata_end: None,
             nodes_converged: false,
@@ -125,18 +132,22 @@ impl World {
         let Some((about, unmet)) = self.unmet(&mut state) else {
             return self.goal_reached(state);
         };
-        let bound = self.bound(&state);
-        if self.now < state.since + bound {
-            return self.keep_checking(state);
-        }
         let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
-        if needs_replication && !state.pending.is_empty() && self.replication_is_throttled() {
-            // The load may exceed what the followers may fetch. They must still catch up once it ends, without a restart.
+        if needs_replication && !state.pending.is_empty() && self.has_throttled_backlog(&state) {
+            // No timeout bounds the time to catch up, so it does not count.
+            state.since += CHECK_INTERVAL;
+            state.backlog_time += CHECK_INTERVAL;
+        }
+        if state.backlog_time >= BACKLOG_TIME_MAX {
             self.note(|| format!("LIVENESS is undecided under this load: {unmet}"));
             state.pending.clear();
             self.assign_probes(&state);
             self.end_outage(&state);
             return self.end_liveness(false);
+        }
+        let bound = self.bound(&state);
+        if self.now < state.since + bound {
+            return self.keep_checking(state);
         }
         let (ms, situation) = (bound / MILLISECOND, state.situation());
         let message = format!("timed out after {ms} ms {situation}: {unmet}");
@@ -154,6 +165,10 @@ impl World {
             return self.begin_phase(state.plan, None);
         }
         match state.plan.pop() {
+            Some(Outage::Rebooted) => {
+                self.begin_outage(Outage::Rebooted);
+                self.begin_phase(state.plan, None);
+            }
             Some(outage) => self.begin_phase(state.plan, Some(outage)),
             None => self.end_liveness(true),
         }

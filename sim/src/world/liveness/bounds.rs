@@ -1,9 +1,14 @@
 //! How long a goal may take: the sum of the timeouts that can expire on the way, and of the time for the work. All in nanoseconds.
 
+use trialog_core::ids::PartitionIndex;
+
 use super::outage::SLOW_LINK;
 use super::{Goal, Liveness, Outage};
 use crate::client::{MILLISECOND, SECOND, probe};
+use crate::machine::machine_of;
+use crate::net::MachineId;
 use crate::world::World;
+use crate::world::node::newest;
 
 /// A chain of operations takes at most this many typical latencies. One operation in 64 takes up to 45 of them.
 const CHAIN: u64 = 100;
@@ -19,6 +24,8 @@ const RECONNECT: u64 = SECOND;
 const FULL_DISK_RETRIES: u64 = 3 * SECOND;
 /// No batch of the workload is larger, in bytes.
 const BATCH_BYTES: i64 = 25_000;
+/// Two of the largest batches, in records.
+const IN_FLIGHT_RECORDS: i64 = 24;
 
 impl World {
     pub(super) fn bound(&self, state: &Liveness) -> u64 {
@@ -46,18 +53,18 @@ impl World {
                 false => self.election_bound() + session + work,
             };
         let backoff = self.timeout("replica.fetch.backoff.ms");
+        // Once the ISRs have converged, no commit waits for a replica that is gone.
+        let commit = match state.outage.is_some_and(Outage::removes_node) {
+            true => 0,
+            false => self.timeout("offsets.commit.timeout.ms"),
+        };
         let action = match state.goal {
             // The commit of the change, and its replay on the brokers.
             Goal::Converge if state.outage.is_some() => 2 * work,
             // Log recovery, registration, catching up, and the ISR change.
             Goal::Converge => backoff + 4 * work,
             // One round of the probe may time out just before the partition is ready.
-            Goal::Serve => {
-                backoff
-                    + self.timeout("offsets.commit.timeout.ms")
-                    + probe::BACKOFF
-                    + 2 * (self.write_bound(state) + work)
-            }
+            Goal::Serve => backoff + commit + probe::BACKOFF + 2 * (self.write_bound(state) + work),
         };
         detection + election + heartbeat + RECONNECT + action
     }
@@ -72,8 +79,33 @@ impl World {
         lag + self.timeout("replica.fetch.wait.max.ms") + self.work_during(state)
     }
 
+    /// Do throttled followers lack more records than the steady load keeps in flight?
+    pub(super) fn has_throttled_backlog(&self, state: &Liveness) -> bool {
+        let Some(image) = newest(&self.machines).filter(|_| self.replication_is_throttled()) else {
+            return false;
+        };
+        let backlogs =
+            image
+                .topics
+                .partitions_after(None)
+                .filter_map(|(topic, index, partition)| {
+                    let log_end = |machine: MachineId| {
+                        let store = self.machines.get(machine)?.node()?.store();
+                        let log = store.view(store.find(topic, PartitionIndex(index))?)?;
+                        log.online.then_some(log.end.0)
+                    };
+                    let replicas = partition.replicas.iter().filter_map(|id| machine_of(*id));
+                    let fetching = replicas.filter(|machine| {
+                        !state.victims.contains(machine) || state.outage == Some(Outage::Slow)
+                    });
+                    let slowest = fetching.filter_map(log_end).min()?;
+                    Some((log_end(machine_of(partition.leader.0)?)? - slowest).max(0))
+                });
+        backlogs.sum::<i64>() > IN_FLIGHT_RECORDS
+    }
+
     /// Is a follower limited to about one batch for each fetch?
-    pub(super) fn replication_is_throttled(&self) -> bool {
+    fn replication_is_throttled(&self) -> bool {
         let limits = [
             "replica.fetch.max.bytes",
             "replica.fetch.response.max.bytes",

@@ -81,8 +81,12 @@ impl World {
             .zip(1..)
             .find_map(|((at, machine), id)| {
                 let (is_victim, is_unfenced) = (state.victims.contains(&at), image.is_unfenced(id));
-                let is_current = machine.node().map(Node::quorum).is_some_and(|quorum| {
-                    quorum.epoch() == epoch && quorum.high_watermark() >= end
+                let is_current = machine.node().is_some_and(|node| {
+                    let quorum = node.quorum();
+                    let log = quorum.log().and_then(|log| node.store().view(log));
+                    quorum.epoch() == epoch
+                        && quorum.high_watermark() >= end
+                        && log.is_some_and(|log| log.durable >= end)
                 });
                 let problem = match () {
                     () if state.is_absent(at) && is_unfenced => "is not fenced",

@@ -32,6 +32,8 @@ pub(super) enum Outage {
     ReserveGone,
     /// The operator stops the node cleanly.
     Stopped,
+    /// The machine loses power and boots at once. A recovery follows directly.
+    Rebooted,
 }
 
 impl Outage {
@@ -55,12 +57,16 @@ impl Outage {
             Outage::DiskFull => "lasting-disk-full",
             Outage::ReserveGone => "lasting-reserve-gone",
             Outage::Stopped => "lasting-stop",
+            Outage::Rebooted => "quick-reboot",
         }
     }
 
     /// Do the other nodes lose contact with a victim?
     pub(super) fn removes_node(self) -> bool {
-        !matches!(self, Outage::Slow | Outage::DiskFull | Outage::ReserveGone)
+        !matches!(
+            self,
+            Outage::Slow | Outage::DiskFull | Outage::ReserveGone | Outage::Rebooted
+        )
     }
 }
 
@@ -83,7 +89,9 @@ impl World {
             self.count(outage.name());
             match outage {
                 Outage::Killed => self.end_process(victim, Fault::ProcessCrash, 0),
-                Outage::PoweredOff => self.end_process(victim, Fault::PowerCut, 0),
+                Outage::PoweredOff | Outage::Rebooted => {
+                    self.end_process(victim, Fault::PowerCut, 0)
+                }
                 Outage::Isolated => self.isolate(victim, INDEFINITELY),
                 Outage::Slow => self.slow_down(victim),
                 Outage::DiskFull => self.machines[victim].disk.set_full(true),
