@@ -30,7 +30,7 @@ bank! {
 
     /// The recovery point falls back to the base of a segment that is being sealed. Rot is cut as a torn tail, or taken for the end.
     LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "rot must strike the one segment that was being sealed at the last checkpoint before a crash",
+        missed "corruption must hit the one segment that was being sealed at the last checkpoint before a crash",
 
     /// `partition.metadata` has its name before its content is durable, and the next life believes it. The log of a partition is
     /// nobody's after a power cut.
@@ -79,7 +79,7 @@ bank! {
     /// What was under way for a roll that a full disk took back goes on, and meets the next roll of the segment. The node gives up on a
     /// disk that is only full.
     SealTwiceAtOnce: on 1 [NodeInvariant]
-        missed "a full disk must undo a roll, and have room for the next one before the first one's operations end",
+        missed "a full disk must undo a roll, and have space for the next one before the first one's operations end",
 
     /// Recovery without a snapshot forgets the producers of batches below the start of the log.
     ForgetProducersBelowStart: on 1 [Duplicate, Order]
@@ -87,7 +87,7 @@ bank! {
 
     /// A clean start forgets the producers whose snapshot is damaged.
     ForgetProducersOfLostSnapshot: on 1 [Duplicate, Order]
-        missed "rot must strike the snapshot of a clean stop, and a producer retry across that stop",
+        missed "corruption must hit the snapshot of a clean shutdown, and a producer retry across that shutdown",
 
     /// A clean start takes a log for whole that ends below its recovery point.
     TrustMarkerOfShorterLog: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
@@ -115,7 +115,7 @@ bank! {
 
     /// A frontier file goes with a checkpoint that was put together before it was retired. Damage is cut as a torn tail, without a word.
     RetireFrontierTooSoon: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
-        missed "rot must strike the few records between one checkpoint and the end of a frontier file, before the next checkpoint",
+        missed "corruption must hit the few records between one checkpoint and the end of a frontier file, before the next checkpoint",
 
     /// A log takes appends while its file names leader epochs that were cut off.
     OpenOverLostEpochs: on 1 []

@@ -15,7 +15,7 @@ bank! {
 
     /// Of the snapshots of the metadata the oldest stay, and the newest go. The metadata log is never trimmed again.
     KeepOldestSnapshots: on 1 [NodeInvariant]
-        missed "no rule of the judge bounds the size of the metadata log",
+        missed "no invariant bounds the size of the metadata log",
 
     /// When a snapshot of the metadata is there, the log is deleted up to what is committed by then, and not up to the end of the
     /// snapshot. Topics that came in between are gone after a restart, or the node does not start.
