@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::tidy::{Complaint, FLOORS, complaint};
+use crate::tidy::{Complaint, LAYERS, complaint};
 
 /// A text that repeats another one is what it is made to now.
 pub fn fresh(path: &str, committed: &str, made: &str) -> Vec<Complaint> {
@@ -24,20 +24,20 @@ pub fn fresh(path: &str, committed: &str, made: &str) -> Vec<Complaint> {
     )]
 }
 
-/// The way of imports inside the core, as the map tells it.
-pub fn way_of_imports() -> String {
-    let floors = FLOORS.iter().map(|rooms| match rooms {
-        [room] => (*room).to_owned(),
-        rooms => format!("{{{}}}", rooms.join(", ")),
+/// The import order inside the core, as the map tells it.
+pub fn import_order() -> String {
+    let layers = LAYERS.iter().map(|modules| match modules {
+        [module] => (*module).to_owned(),
+        modules => format!("{{{}}}", modules.join(", ")),
     });
-    format!("`{}`", floors.collect::<Vec<_>>().join(" -> "))
+    format!("`{}`", layers.collect::<Vec<_>>().join(" -> "))
 }
 
-/// The map of the house with the way of imports as it is now.
+/// The code map with the import order as it is now.
 pub fn map(committed: &str) -> String {
     let lines = committed.lines().map(|line| {
         if line.starts_with("`node -> ") {
-            way_of_imports()
+            import_order()
         } else {
             line.to_owned()
         }
@@ -45,8 +45,8 @@ pub fn map(committed: &str) -> String {
     lines.map(|line| line + "\n").collect()
 }
 
-/// Rooms of the core (files and directories of `core/src`) that its map does not name, and names of it that are none.
-pub fn rooms_on_the_map(map: &str, rooms: &BTreeSet<String>) -> Vec<Complaint> {
+/// Modules of the core (files and directories of `core/src`) that its map does not name, and names of it that are none.
+pub fn modules_on_the_map(map: &str, modules: &BTreeSet<String>) -> Vec<Complaint> {
     let named: BTreeSet<String> = map
         .lines()
         .filter_map(|line| line.trim_start().strip_prefix("src/"))
@@ -57,19 +57,19 @@ pub fn rooms_on_the_map(map: &str, rooms: &BTreeSet<String>) -> Vec<Complaint> {
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
         .collect();
-    let missing = rooms
+    let missing = modules
         .difference(&named)
-        .map(|room| (room, "is not on the map"));
+        .map(|module| (module, "is not on the map"));
     let gone = named
-        .difference(rooms)
-        .map(|room| (room, "is on the map, but not there"));
+        .difference(modules)
+        .map(|module| (module, "is on the map, but not there"));
     missing
         .chain(gone)
-        .map(|(room, what)| complaint(format!("core/src/{room}"), what))
+        .map(|(module, what)| complaint(format!("core/src/{module}"), what))
         .collect()
 }
 
-/// What the map calls `room/file` is there: below the house, a package's sources, or the core's.
+/// What the map calls `module/file` is there: below the repository root, a package's sources, or the core's.
 pub fn names_on_the_map(map: &str, files: &BTreeSet<String>) -> Vec<Complaint> {
     let is_there = |name: &str| {
         let (first, rest) = name.split_once('/').unwrap_or((name, ""));
@@ -140,22 +140,22 @@ mod tests {
     }
 
     #[test]
-    fn the_map_tells_the_way_of_imports() {
-        let way = way_of_imports();
+    fn the_map_tells_the_import_order() {
+        let way = import_order();
         assert!(way.starts_with("`node -> api -> ") && way.ends_with(", config}`"));
         let stale = format!("# Map\n{}\nmore\n", way.replace("{log, peer} -> ", ""));
         assert_eq!(map(&stale), format!("# Map\n{way}\nmore\n"));
     }
 
     #[test]
-    fn every_room_is_on_the_map_and_nothing_else() {
+    fn every_module_is_on_the_map_and_nothing_else() {
         let map =
             "  src/io.rs   the boundary\n  src/log/   segments\n  src/{ids,time}.rs, src/config/\n";
-        let rooms = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let modules = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let all = ["config", "ids", "io", "log", "time"];
-        assert_eq!(rooms_on_the_map(map, &rooms(&all)), vec![]);
+        assert_eq!(modules_on_the_map(map, &modules(&all)), vec![]);
         let other = ["attic", "config", "ids", "io", "time"];
-        let complaints = rooms_on_the_map(map, &rooms(&other));
+        let complaints = modules_on_the_map(map, &modules(&other));
         assert_eq!(places(&complaints), ["core/src/attic", "core/src/log"]);
     }
 
@@ -167,12 +167,12 @@ mod tests {
             "tests/run",
         ];
         let files = files.map(String::from).into();
-        let judge = |map: &str| names_on_the_map(map, &files).len();
+        let check = |map: &str| names_on_the_map(map, &files).len();
         assert_eq!(
-            judge("`log/recovery`, `sim/check`, `core/src/log/`, `tests/run`, `a -> b/c`"),
+            check("`log/recovery`, `sim/check`, `core/src/log/`, `tests/run`, `a -> b/c`"),
             0
         );
-        assert_eq!(judge("`log/durability` and `sim/recovery`"), 2);
+        assert_eq!(check("`log/durability` and `sim/recovery`"), 2);
     }
 
     #[test]

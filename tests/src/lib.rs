@@ -1,6 +1,6 @@
 //! What the tests of Trialog share: the tidy rules, what committed texts must say, brokers and clients as processes, and the crash file system.
 //!
-//! Nothing here is deployed. Under `--cfg madsim` only the pure rooms exist.
+//! Nothing here is deployed. Under `--cfg madsim` only the pure modules exist.
 
 #[cfg(not(madsim))]
 pub mod broker;
@@ -23,4 +23,5 @@ pub mod golden;
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;
+pub mod reference;
 pub mod tidy;

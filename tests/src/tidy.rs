@@ -1,7 +1,7 @@
 //! The tidy rules: what the tree promises about itself and no compiler checks.
 //!
 //! Owns the rules as pure functions from text to complaints, so that each is shown to fail on a small bad sample; it never
-//! reads a file (`tests/tests/unit/tidy.rs` walks the tree). Text is judged after comments and literals are blanked out.
+//! reads a file (`tests/tests/unit/tidy.rs` walks the tree). Text is checked after comments and literals are blanked out.
 
 mod closed_enums;
 mod code;
@@ -27,11 +27,11 @@ pub(crate) fn complaint(place: impl Into<String>, what: impl Into<String>) -> Co
     }
 }
 
-/// The rooms of the core from the top of the house to its ground; a room imports only from lower floors.
-pub const FLOORS: &[&[&str]] = &[
+/// The modules of the core, top layer first. A module imports only from lower layers.
+pub const LAYERS: &[&[&str]] = &[
     &["node"],
     &["api"],
-    &["group", "txn", "controller", "admit", "format", "broker"],
+    &["group", "controller", "format", "broker"],
     &["coordinator"],
     &["partition", "fetch"],
     &["quorum", "metadata"],
@@ -45,12 +45,12 @@ pub const FLOORS: &[&[&str]] = &[
     &["ids", "time", "rng", "mark", "mutant", "config"],
 ];
 
-fn floor(room: &str) -> Option<usize> {
-    FLOORS.iter().position(|rooms| rooms.contains(&room))
+fn layer(module: &str) -> Option<usize> {
+    LAYERS.iter().position(|modules| modules.contains(&module))
 }
 
 /// First path segments below the crate's root that a file names: `(byte offset, segment)`.
-fn root_segments(code: &str, module: &[&str]) -> Vec<(usize, String)> {
+fn root_segments(code: &str, module_path: &[&str]) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for start in ["crate::", "super::"] {
         for (at, _) in code.match_indices(start) {
@@ -64,7 +64,7 @@ fn root_segments(code: &str, module: &[&str]) -> Vec<(usize, String)> {
                     up += 1;
                     rest = after;
                 }
-                if up != module.len() {
+                if up != module_path.len() {
                     continue;
                 }
             } else {
@@ -98,7 +98,7 @@ fn group_heads(group: &str) -> Vec<String> {
     heads
 }
 
-/// A file of the core imports only from the floors below its own room.
+/// A file of the core imports only from the layers below its own module.
 pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
     let Some(inside) = path
         .strip_prefix("core/src/")
@@ -109,34 +109,34 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
     if inside == "lib" {
         return Vec::new();
     }
-    let module: Vec<&str> = inside.trim_end_matches("/mod").split('/').collect();
-    let room = module[0];
-    let Some(own) = floor(room) else {
+    let module_path: Vec<&str> = inside.trim_end_matches("/mod").split('/').collect();
+    let module = module_path[0];
+    let Some(own) = layer(module) else {
         return vec![complaint(
             path,
-            format!("the room {room} is not on the map of the core"),
+            format!("the module {module} is not on the map of the core"),
         )];
     };
     let code = code_only(source);
     let code = without_tests(&code);
     let mut complaints = Vec::new();
-    for (at, target) in root_segments(code, &module) {
-        if target == room {
+    for (at, target) in root_segments(code, &module_path) {
+        if target == module {
             continue;
         }
         let place = format!("{path}:{}", line_of(code, at));
-        match floor(&target) {
+        match layer(&target) {
             None => complaints.push(complaint(
                 place,
-                format!("imports {target}, which is no room of the core: name the room"),
+                format!("imports {target}, which is not a module of the core: name the module"),
             )),
             Some(other) if other == own => complaints.push(complaint(
                 place,
-                format!("{room} and {target} are siblings and never import each other"),
+                format!("{module} and {target} are siblings and never import each other"),
             )),
             Some(other) if other < own => complaints.push(complaint(
                 place,
-                format!("{room} imports {target}, which stands above it"),
+                format!("{module} imports {target}, which stands above it"),
             )),
             Some(_) => {}
         }
@@ -144,7 +144,7 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
     complaints
 }
 
-/// A package depends only on what its place in the house allows, and leaves the bans of its rooms in force.
+/// A package depends only on what its place in the workspace allows, and leaves the bans of its modules in force.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
         "core/Cargo.toml" | "core/wire/Cargo.toml" => &[
@@ -193,7 +193,7 @@ pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     complaints
 }
 
-/// No file of `net` names the simulator, and no deterministic room names a runtime.
+/// No file of `net` names the simulator, and no deterministic crate names a runtime.
 pub fn crate_direction(path: &str, source: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path.split('/').next() {
         Some("net") => &["trialog_sim"],
@@ -216,14 +216,15 @@ pub fn crate_direction(path: &str, source: &str) -> Vec<Complaint> {
     complaints
 }
 
-/// The top level is the house and nothing else.
+/// The top level has exactly these entries.
 pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
-    const HOUSE: &[&str] = &[
+    const TOP_LEVEL: &[&str] = &[
         "Cargo.toml",
         "Cargo.lock",
         "LICENSE",
         "README.md",
         "ARCHITECTURE.md",
+        "docs",
         "core",
         "sim",
         "net",
@@ -232,11 +233,11 @@ pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
     ];
     let mut complaints = Vec::new();
     for name in names {
-        if !HOUSE.contains(&name.as_str()) && !name.starts_with('.') {
+        if !TOP_LEVEL.contains(&name.as_str()) && !name.starts_with('.') {
             complaints.push(complaint(name, "does not belong at the top level"));
         }
     }
-    for name in HOUSE {
+    for name in TOP_LEVEL {
         if !names.contains(*name) {
             complaints.push(complaint(*name, "is missing at the top level"));
         }
@@ -255,7 +256,7 @@ const BANS: &[&str] = &[
     "expect(warnings",
 ];
 
-/// What the deterministic rooms know of the standard library. Of some of it clippy.toml bans a part, such as the clocks of `time`.
+/// What the deterministic crates know of the standard library. Of some of it clippy.toml bans a part, such as the clocks of `time`.
 const STD: &[&str] = &[
     "borrow",
     "cmp",
@@ -278,9 +279,9 @@ fn is_deterministic(path: &str) -> bool {
     path.starts_with("core/src/") || path.starts_with("sim/src/")
 }
 
-/// The deterministic rooms hold no unsafe code, know of the standard library what has no outside, and nobody switches their
+/// The deterministic crates hold no unsafe code, know of the standard library what has no outside, and nobody switches their
 /// bans off.
-pub fn deterministic_room(path: &str, source: &str) -> Vec<Complaint> {
+pub fn deterministic_crate(path: &str, source: &str) -> Vec<Complaint> {
     let code = code_only(source);
     let mut complaints = Vec::new();
     let roots = ["core/src/lib.rs", "sim/src/lib.rs", "bin/src/main.rs"];
@@ -331,18 +332,18 @@ struct Kept {
     why: &'static str,
 }
 
-const HOUSE_SOURCES: &[&str] = &["core/src/", "sim/src/", "net/src/", "bin/src/"];
+const TOP_LEVEL_SOURCES: &[&str] = &["core/src/", "sim/src/", "net/src/", "bin/src/"];
 const DETERMINISTIC: &[&str] = &["core/src/", "sim/src/"];
 const KEPT: &[Kept] = &[
     Kept {
         word: "unsafe",
-        within: HOUSE_SOURCES,
+        within: TOP_LEVEL_SOURCES,
         files: &["net/src/allocator.rs"],
         why: "unsafe code belongs to the allocator",
     },
     Kept {
         word: "with_mutants",
-        within: HOUSE_SOURCES,
+        within: TOP_LEVEL_SOURCES,
         files: &["core/src/node.rs", "sim/src/machine.rs"],
         why: "only the simulator makes a node with a broken rule",
     },
@@ -390,10 +391,10 @@ pub fn kept_words(path: &str, source: &str) -> Vec<Complaint> {
     }
     let code = code_only(source);
     let code = without_tests(&code);
-    let judged = |kept: &&Kept| {
-        kept.within.iter().any(|room| path.starts_with(room)) && !kept.files.contains(&path)
+    let checked = |kept: &&Kept| {
+        kept.within.iter().any(|module| path.starts_with(module)) && !kept.files.contains(&path)
     };
-    let blamed = KEPT.iter().filter(judged).flat_map(|kept| {
+    let blamed = KEPT.iter().filter(checked).flat_map(|kept| {
         let places = words(code, kept.word).into_iter();
         places.map(|at| {
             complaint(
@@ -488,6 +489,8 @@ const COMMON_PATHS: &[&str] = &[
     "/dev/",
     "/proc/",
     "/usr/bin/",
+    "/etc/resolv.conf",
+    "/etc/nsswitch.conf",
     "/var/lib/trialog",
     "/tmp/kafka-logs",
     "/data/",
@@ -524,7 +527,7 @@ pub fn portable(path: &str, text: &str, documents: &BTreeSet<String>) -> Vec<Com
         }
         for (at, _) in line.match_indices(".md") {
             let name = line[..at].rsplit(|c| !is_of_path(c)).next().unwrap_or("");
-            let document = format!("{name}.md");
+            let document = format!("{}.md", name.trim_start_matches("../"));
             let is_whole = !line[at + ".md".len()..].starts_with(is_word);
             if is_whole && !name.is_empty() && !documents.iter().any(|d| d.ends_with(&document)) {
                 blame(format!("names {document}, which is not here"));
@@ -595,9 +598,13 @@ mod tests {
     }
 
     #[test]
-    fn siblings_are_strangers_and_every_room_is_on_the_map() {
+    fn siblings_are_independent_and_every_module_is_on_the_map() {
         assert_eq!(
-            import_direction("core/src/group/mod.rs", "use crate::txn::Marker;").len(),
+            import_direction(
+                "core/src/group/mod.rs",
+                "use crate::controller::Controller;"
+            )
+            .len(),
             1
         );
         assert_eq!(import_direction("core/src/attic/mod.rs", "").len(), 1);
@@ -666,13 +673,14 @@ mod tests {
     }
 
     #[test]
-    fn the_top_level_is_the_house() {
+    fn the_top_level_is_fixed() {
         let whole: BTreeSet<String> = [
             "Cargo.toml",
             "Cargo.lock",
             "LICENSE",
             "README.md",
             "ARCHITECTURE.md",
+            "docs",
             "core",
             "sim",
             "net",
@@ -692,17 +700,17 @@ mod tests {
     }
 
     #[test]
-    fn deterministic_rooms_forbid_unsafe_and_keep_their_bans() {
+    fn deterministic_crates_forbid_unsafe_and_keep_their_bans() {
         assert_eq!(
-            deterministic_room("core/src/lib.rs", "//! x\npub mod io;").len(),
+            deterministic_crate("core/src/lib.rs", "//! x\npub mod io;").len(),
             1
         );
         assert_eq!(
-            deterministic_room("core/src/lib.rs", "#![forbid(unsafe_code)]\n"),
+            deterministic_crate("core/src/lib.rs", "#![forbid(unsafe_code)]\n"),
             vec![]
         );
         assert_eq!(
-            deterministic_room(
+            deterministic_crate(
                 "sim/src/world.rs",
                 "#[allow(clippy::disallowed_types)]\nfn f() {}"
             )
@@ -716,12 +724,12 @@ mod tests {
             ("fn f() { std::env::args() }", "sim/src/a.rs"),
             ("mod dev;", "bin/src/main.rs"),
         ] {
-            assert_eq!(deterministic_room(path, bad).len(), 1, "{bad}");
+            assert_eq!(deterministic_crate(path, bad).len(), 1, "{bad}");
         }
         let good = "#[allow(clippy::all_fine)]\nuse std::{fmt, io::Read};\n// std::env";
-        assert_eq!(deterministic_room("core/src/a.rs", good), vec![]);
+        assert_eq!(deterministic_crate("core/src/a.rs", good), vec![]);
         assert_eq!(
-            deterministic_room("net/src/lib.rs", "use std::net::TcpStream;"),
+            deterministic_crate("net/src/lib.rs", "use std::net::TcpStream;"),
             vec![]
         );
     }

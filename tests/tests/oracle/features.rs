@@ -1,4 +1,4 @@
-//! A directory with the default features of Apache Kafka 4 opens after the README's command, and not before.
+//! A directory with the default features of Apache Kafka 4 opens after the migration guide's command, and not before.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use trialog_tests::broker::{Kind, Setup, java, root, run};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
-fn the_command_in_the_readme_prepares_a_directory_of_kafka_4() {
-    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
-    let command = readme
+fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
+    let guide = std::fs::read_to_string(root().join("docs/migration.md")).expect("the guide");
+    let command = guide
         .lines()
         .find_map(|line| line.strip_prefix("kafka-features.sh "));
-    let command = command.expect("the README shows it");
+    let command = command.expect("the guide shows it");
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");
     let as_kafka = Setup::new(Kind::Kafka, home.path(), &data).with_default_features();

@@ -6,6 +6,7 @@ mod codec_hostile;
 mod commands;
 mod crashfs;
 mod dev_cluster;
+mod docs;
 mod hostile;
 mod identity;
 mod joining;

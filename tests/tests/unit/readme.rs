@@ -1,8 +1,8 @@
-//! The README's commands, run as they stand there, but for their ports: what people copy first must work.
+//! Runs the commands of the README, and the manual's deployment, recording and scenario examples. Only the ports differ.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -13,41 +13,33 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use trialog_tests::broker::{binary, finish, free_port, root};
 use trialog_tests::client::{Client, PLAIN, batch};
 
-/// Seeds take most of it, in a build without optimization.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What stands for cargo: it has built the binary, and runs it.
-const CARGO: &str = r#"#!/bin/sh
-case "$*" in
-"build --release") ;;
-"run --release -- "*) shift 3; exec target/release/trialog "$@" ;;
-*) exit 64 ;;
-esac
-"#;
+const README: &str = "README.md";
+const DEPLOYMENT: &str = "docs/deployment.md";
 
-/// What is fenced in the README, in its order.
-fn blocks() -> Vec<String> {
-    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
-    let parts = readme.split("```\n").skip(1).step_by(2);
-    parts.map(str::to_owned).collect()
+/// The shell blocks of a page, in order.
+fn blocks(page: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(root().join(page)).expect("the page");
+    let blocks = text
+        .split("```")
+        .filter_map(|part| part.strip_prefix("sh\n"));
+    blocks.map(str::to_owned).collect()
 }
 
-/// The block that begins so.
-fn block(start: &str) -> String {
-    let found = blocks().into_iter().find(|block| block.starts_with(start));
-    found.unwrap_or_else(|| panic!("the README shows `{start}`"))
+/// The first block of `page` that begins with `start`.
+fn block(page: &str, start: &str) -> String {
+    let found = blocks(page)
+        .into_iter()
+        .find(|block| block.starts_with(start));
+    found.unwrap_or_else(|| panic!("{page} has no block that begins with `{start}`"))
 }
 
-/// A directory that looks like a clone in which the release was built.
-fn clone() -> tempfile::TempDir {
+/// An empty working directory. A link to the binary under test stands in for `cargo install`.
+fn installed() -> tempfile::TempDir {
     let home = tempfile::tempdir().expect("a home");
-    let path = home.path();
-    std::fs::create_dir_all(path.join("target/release")).expect("made");
-    symlink(binary(), path.join("target/release/trialog")).expect("linked");
-    std::fs::create_dir(path.join("tools")).expect("made");
-    std::fs::write(path.join("tools/cargo"), CARGO).expect("written");
-    let executable = std::fs::Permissions::from_mode(0o755);
-    std::fs::set_permissions(path.join("tools/cargo"), executable).expect("ours");
+    std::fs::create_dir(home.path().join("tools")).expect("created");
+    symlink(binary(), home.path().join("tools/trialog")).expect("linked");
     home
 }
 
@@ -61,7 +53,7 @@ fn shell(home: &Path, text: &str) -> Command {
 
 /// Runs commands to their end, which must be good; what they print.
 fn run(home: &Path, text: &str) -> String {
-    let (status, out, err) = finish(&mut shell(home, text), PATIENCE);
+    let (status, out, err) = finish(&mut shell(home, text), TIMEOUT);
     assert!(status.success(), "{text}: {status}\n{out}{err}");
     out
 }
@@ -93,8 +85,8 @@ impl Drop for Node {
     }
 }
 
-/// A record goes in and comes out; `before` are there already.
-fn is_used(address: &str, before: usize) {
+/// Produces and consumes a record, in a topic that already has `before` records.
+fn round_trip(address: &str, before: usize) {
     let connected = (0..1000).find_map(|_| {
         std::thread::sleep(Duration::from_millis(20));
         let mut client = Client::connect(address).ok()?;
@@ -112,8 +104,8 @@ fn is_used(address: &str, before: usize) {
 }
 
 #[test]
-fn every_block_is_run_here_or_runs_these_tests() {
-    let blocks = blocks();
+fn every_block_of_the_readme_has_a_test() {
+    let blocks = blocks(README);
     let starts: Vec<&str> = blocks
         .iter()
         .filter_map(|block| block.lines().next())
@@ -121,27 +113,22 @@ fn every_block_is_run_here_or_runs_these_tests() {
     assert_eq!(
         starts,
         [
-            "cargo run --release -- dev -X num.partitions=4",
+            "cargo install --locked --path bin",
             "seq 1000 | sed 's/.*/&:hello &/' | kcat -b 127.0.0.1:9092 -P -K : -t greetings",
-            "cargo run --release -- sim run --seeds 1..20",
-            "cargo run --release -- sim replay 7",
-            "cargo run --release -- dev -n 3",
-            "target/release/trialog dev kill 2",
-            "cargo build --release",
-            "for n in 1 2 3; do",
-            // It needs Apache Kafka: `oracle/features.rs` runs it.
-            "kafka-features.sh --bootstrap-server 127.0.0.1:9092 downgrade --feature transaction.version=0 --feature share.version=0 --feature streams.version=0",
-            "target/release/trialog start server.properties --record recording",
+            "trialog sim run --nodes 3 --seeds 1..5",
+            "trialog sim replay 1 --mutant AckBeforeSync",
+            "trialog dev -n 3",
+            "trialog dev kill 2",
         ]
     );
 }
 
 #[test]
 fn a_node_is_formatted_started_recorded_and_replayed() {
-    let home = clone();
+    let home = installed();
     let port = free_port();
     let (address, home) = (format!("127.0.0.1:{port}"), home.path());
-    let text = block("cargo build --release");
+    let text = block(DEPLOYMENT, "cat > server.properties");
     let text = text
         .replace("9092", &port.to_string())
         .replace("9093", &free_port().to_string());
@@ -149,13 +136,13 @@ fn a_node_is_formatted_started_recorded_and_replayed() {
     let out = run(home, prepare);
     assert!(out.starts_with("Formatted data for cluster "), "{out}");
     let (node, _) = Node::begin(home, start);
-    is_used(&address, 0);
+    round_trip(&address, 0);
     node.ends_at(Signal::TERM);
 
-    let text = block("target/release/trialog start server.properties --record recording");
+    let text = block("docs/recording.md", "trialog start");
     let (start, replay) = text.trim_end().split_once('\n').expect("two lines");
     let (node, _) = Node::begin(home, start);
-    is_used(&address, 1);
+    round_trip(&address, 1);
     node.ends_at(Signal::TERM);
     let out = run(home, replay);
     assert!(out.contains("effects as recorded by release"), "{out}");
@@ -175,9 +162,9 @@ fn free_suffix() -> u16 {
 
 #[test]
 fn three_nodes_are_one_cluster() {
-    let home = clone();
+    let home = installed();
     let suffix = free_suffix();
-    let text = block("for n in 1 2 3; do");
+    let text = block(DEPLOYMENT, "cluster_id=");
     let text = text
         .replace("9092", &format!("{suffix:04}"))
         .replace("9093", &format!("{:04}", suffix + 1));
@@ -199,16 +186,18 @@ fn three_nodes_are_one_cluster() {
 }
 
 #[test]
-fn a_node_to_develop_against_greets() {
-    let home = clone();
-    let (node, mut out) = Node::begin(home.path(), block("cargo run --release -- dev").trim_end());
+fn the_quick_start_works() {
+    let home = installed();
+    let text = block(README, "cargo install");
+    let (_, dev) = text.trim_end().split_once('\n').expect("two lines");
+    let (node, mut out) = Node::begin(home.path(), dev);
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
     let address = line.trim_end().strip_prefix("bootstrap.servers=");
     let address = address.expect("the address first");
-    is_used(address, 0);
+    round_trip(address, 0);
     // `-e`: a reader that ends where the topic does.
-    let share = block("seq 1000").replace("127.0.0.1:9092", address);
+    let share = block(README, "seq 1000").replace("127.0.0.1:9092", address);
     let read = run(home.path(), &share.replace(" -G ", " -q -e -G "));
     let greetings = read.lines().filter(|line| line.starts_with("hello "));
     assert_eq!(greetings.count(), 1000, "{read}");
@@ -220,21 +209,18 @@ fn a_node_to_develop_against_greets() {
 
 #[test]
 fn a_node_of_a_cluster_is_killed_and_comes_back() {
-    let home = clone();
-    let (cluster, mut out) = Node::begin(
-        home.path(),
-        block("cargo run --release -- dev -n").trim_end(),
-    );
+    let home = installed();
+    let (cluster, mut out) = Node::begin(home.path(), block(README, "trialog dev -n").trim_end());
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
     assert_eq!(line.matches("127.0.0.1:").count(), 3, "{line}");
-    let text = block("target/release/trialog dev kill 2");
+    let text = block(README, "trialog dev kill 2");
     let lines: Vec<&str> = text.lines().collect();
     let [kill, status, restart] = lines[..] else {
         panic!("three commands: {text}");
     };
     run(home.path(), kill);
-    let (code, out, err) = finish(&mut shell(home.path(), status), PATIENCE);
+    let (code, out, err) = finish(&mut shell(home.path(), status), TIMEOUT);
     assert_eq!(code.code(), Some(1), "something is wrong: {out}{err}");
     assert!(out.contains("Broker 2 "), "{out}");
     let out = run(home.path(), restart);
@@ -243,29 +229,31 @@ fn a_node_of_a_cluster_is_killed_and_comes_back() {
 }
 
 #[test]
-fn seeds_are_run_replayed_and_broken() {
-    let home = clone();
-    let seeds = block("cargo run --release -- sim run");
-    let (seeds, _) = seeds.split_once("tests/run").expect("these tests");
-    let out = run(home.path(), seeds);
+fn seeds_pass_and_a_mutant_fails() {
+    let home = installed();
+    let out = run(home.path(), &block(README, "trialog sim run"));
     assert!(
-        out.contains("20 seeds: 20 passed, 0 violated, 0 inconclusive"),
+        out.contains("5 seeds: 5 passed, 0 violated, 0 inconclusive"),
         "{out}"
     );
-    let out = run(home.path(), &block("cargo run --release -- sim replay"));
-    assert!(out.contains("\nseed 7: passed, hash "), "{out}");
-    let found = out
-        .lines()
-        .any(|line| line.trim_start().starts_with("AckBeforeSync "));
-    assert!(found, "{out}");
-    assert!(out.contains("seeds: 0 violated"), "{out}");
+    let replay = block(README, "trialog sim replay");
+    let (status, out, err) = finish(&mut shell(home.path(), &replay), TIMEOUT);
+    assert_eq!(status.code(), Some(1), "{err}");
+    assert!(out.contains("VIOLATED"), "{err}");
 }
 
 #[test]
-fn the_feature_levels_are_those_that_a_node_accepts() {
-    let readme = std::fs::read_to_string(root().join("README.md")).expect("the README");
-    for feature in trialog_core::metadata::features::SUPPORTED {
-        let row = format!("| `{}` | {} to {} ", feature.name, feature.min, feature.max);
-        assert!(readme.contains(&row), "{row}");
-    }
+fn the_simulation_examples_work() {
+    let home = installed();
+    let example = |start| run(home.path(), &block("docs/simulation.md", start));
+    let out = example("trialog sim mutants");
+    let found = out
+        .lines()
+        .any(|line| line.trim_start().starts_with("AckBeforeSync "));
+    assert!(found && out.contains("seeds: 0 violated"), "{out}");
+    example("trialog sim replay");
+    let last = run(home.path(), "tail -n 1 events.log");
+    assert!(last.starts_with("seed 7: passed, hash "), "{last}");
+    let out = example("cat > failover.txt");
+    assert!(out.contains("high watermark 1"), "{out}");
 }

@@ -36,7 +36,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-fn judge(what: &str, complaints: Vec<Complaint>) {
+fn check(what: &str, complaints: Vec<Complaint>) {
     let lines: Vec<String> = complaints
         .iter()
         .map(|c| format!("{}: {}", c.place, c.what))
@@ -54,7 +54,7 @@ fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
         "only {} sources: the walk is broken",
         sources.len()
     );
-    judge(
+    check(
         what,
         sources
             .iter()
@@ -64,7 +64,7 @@ fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
 }
 
 #[test]
-fn rooms_import_downwards_only() {
+fn modules_import_downwards_only() {
     each_source("imports", tidy::import_direction);
     each_source("crates", tidy::crate_direction);
 }
@@ -73,7 +73,7 @@ fn rooms_import_downwards_only() {
 fn packages_depend_downwards_only() {
     let packages = ["", "core/", "core/wire/", "sim/", "net/", "bin/"];
     let manifests = packages.map(|package| format!("{package}Cargo.toml"));
-    judge(
+    check(
         "packages",
         manifests
             .iter()
@@ -83,17 +83,17 @@ fn packages_depend_downwards_only() {
 }
 
 #[test]
-fn the_top_level_is_the_house() {
+fn the_top_level_is_fixed() {
     let names: BTreeSet<String> = tree()
         .iter()
         .filter_map(|path| path.split('/').next().map(str::to_owned))
         .collect();
-    judge("layout", tidy::layout(&names));
+    check("layout", tidy::layout(&names));
 }
 
 #[test]
-fn deterministic_rooms_are_safe_and_banned_from_the_world() {
-    each_source("deterministic rooms", tidy::deterministic_room);
+fn deterministic_crates_are_safe_and_banned_from_the_world() {
+    each_source("deterministic crates", tidy::deterministic_crate);
     each_source("kept words", tidy::kept_words);
     let of_core = read("core/clippy.toml");
     assert_eq!(of_core, read("sim/clippy.toml"), "one list of bans");
@@ -106,7 +106,7 @@ fn what_is_public_is_used() {
         .filter(|path| path.ends_with(".rs"))
         .map(|path| (path.clone(), read(&path)))
         .collect();
-    judge("used", tidy::used(&sources));
+    check("used", tidy::used(&sources));
 }
 
 #[test]
@@ -125,36 +125,36 @@ fn schemas_are_in_their_one_form() {
         (path.starts_with("core/schema/messages/") || path.starts_with("core/schema/records/"))
             && path.ends_with(".txt")
     });
-    let judged: Vec<(String, String)> = paths.map(|path| (read(&path), path)).collect();
-    assert!(judged.len() > 15, "only {} schemas", judged.len());
-    let complaints = judged
+    let checked: Vec<(String, String)> = paths.map(|path| (read(&path), path)).collect();
+    assert!(checked.len() > 15, "only {} schemas", checked.len());
+    let complaints = checked
         .iter()
         .flat_map(|(text, path)| fresh::fresh(path, text, &fresh::schema(text)));
-    judge("schemas", complaints.collect());
+    check("schemas", complaints.collect());
 }
 
 #[test]
 fn the_map_is_fresh() {
     let map = read("ARCHITECTURE.md");
     assert!(
-        map.contains(&fresh::way_of_imports()[..12]),
-        "the way of imports is told"
+        map.contains(&fresh::import_order()[..12]),
+        "the import order is told"
     );
-    judge(
-        "the way of imports",
+    check(
+        "the import order",
         fresh::fresh("ARCHITECTURE.md", &map, &fresh::map(&map)),
     );
     let (_, core) = map.split_once("\ncore/ ").expect("the core is on the map");
     let (core, _) = core.split_once("\nsim/ ").expect("the simulator follows");
-    let rooms: BTreeSet<String> = tree()
+    let modules: BTreeSet<String> = tree()
         .iter()
         .filter_map(|path| path.strip_prefix("core/src/")?.split('/').next())
         .map(|name| name.trim_end_matches(".rs").to_owned())
-        .filter(|room| room != "lib")
+        .filter(|module| module != "lib")
         .collect();
-    judge("rooms", fresh::rooms_on_the_map(core, &rooms));
+    check("modules", fresh::modules_on_the_map(core, &modules));
     let files: BTreeSet<String> = tree().into_iter().collect();
-    judge("names", fresh::names_on_the_map(&map, &files));
+    check("names", fresh::names_on_the_map(&map, &files));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn nothing_names_one_machine() {
             || path.ends_with("/run")
             || path.ends_with("/fuzz")
     });
-    judge(
+    check(
         "portable",
         texts
             .flat_map(|path| tidy::portable(&path, &read(&path), &documents))

@@ -1,4 +1,4 @@
-//! The README's way to repair a damaged replica, on three brokers with one separate controller.
+//! The manual's way to repair a damaged replica, on three brokers with one separate controller.
 
 use std::fs;
 

@@ -1,0 +1,90 @@
+//! Keeps the manual current: generated pages, tables that repeat the code, and links. `readme.rs` runs its commands.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use trialog_sim::faults::Fault;
+use trialog_tests::broker::root;
+use trialog_tests::{fresh, reference};
+
+fn read(path: impl AsRef<Path>) -> String {
+    let path = root().join(path);
+    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+fn pages() -> Vec<PathBuf> {
+    let entries = fs::read_dir(root().join("docs")).expect("the docs directory");
+    entries
+        .map(|entry| entry.expect("an entry").path())
+        .collect()
+}
+
+#[test]
+fn generated_pages_are_current() {
+    for (path, generated) in [
+        ("docs/apis.md", reference::apis()),
+        ("docs/properties.md", reference::properties()),
+    ] {
+        if std::env::var_os("TRIALOG_UPDATE_DOCS").is_some() {
+            fs::write(root().join(path), &generated).expect("a writable page");
+        }
+        let stale = fresh::fresh(path, &read(path), &generated);
+        assert_eq!(stale, [], "run: {}", reference::UPDATE_COMMAND);
+    }
+}
+
+#[test]
+fn documented_feature_levels_are_the_supported_ones() {
+    let page = read("docs/migration.md");
+    for feature in trialog_core::metadata::features::SUPPORTED {
+        let row = format!("| `{}` | {} to {} ", feature.name, feature.min, feature.max);
+        assert!(page.contains(&row), "{row}");
+    }
+}
+
+#[test]
+fn every_fault_and_invariant_is_documented() {
+    let source = read("sim/src/check/invariant.rs");
+    let arms = source.split("=> \"").skip(1);
+    let mut names: Vec<&str> = arms.filter_map(|rest| rest.split('"').next()).collect();
+    assert!(names.contains(&"lost"), "no invariant names found");
+    names.extend(Fault::ALL.iter().map(|fault| fault.name()));
+    let page = read("docs/simulation.md");
+    names.retain(|name| !page.contains(&format!("| `{name}` |")));
+    assert!(names.is_empty(), "add to docs/simulation.md: {names:?}");
+}
+
+#[test]
+fn the_readme_lists_every_page() {
+    let readme = read("README.md");
+    for page in pages() {
+        let link = format!("(docs/{})", page.file_name().expect("a name").display());
+        assert!(readme.contains(&link), "{link}");
+    }
+}
+
+#[test]
+fn links_lead_to_existing_files_and_headings() {
+    let top_level = ["README.md", "ARCHITECTURE.md"].map(|name| root().join(name));
+    for page in pages().into_iter().chain(top_level) {
+        for rest in read(&page).split("](").skip(1) {
+            let (link, _) = rest.split_once(')').expect("a closed link");
+            let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => read(&page),
+                file => read(page.with_file_name(file)),
+            };
+            let mut anchors = target.lines().filter_map(anchor);
+            let found = fragment.is_empty() || anchors.any(|anchor| anchor == fragment);
+            assert!(found, "{}: no heading for {link}", page.display());
+        }
+    }
+}
+
+/// The anchor of a Markdown heading; `None` for any other line.
+fn anchor(line: &str) -> Option<String> {
+    let title = line.strip_prefix('#')?.trim_start_matches('#').trim();
+    let mut anchor = title.to_lowercase().replace(' ', "-");
+    anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
+    Some(anchor)
+}
