@@ -235,7 +235,7 @@ impl Fault {
             | Fault::DisksRolledBack
             | Fault::ClonedBroker
             | Fault::DuplicateLog
-            | Fault::UnreadableLeftover => (0, 8),
+            | Fault::UnreadableLeftover => (30, 8),
             Fault::LinkClog => (60, 8),
             Fault::DistantRestart => (30, 15),
             Fault::SlowConnect => (20, 25),

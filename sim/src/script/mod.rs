@@ -58,6 +58,9 @@ In a cluster only:
   crash NODE... | power cut NODE...   they stay down until `start`; without NODE, all fail and restart
   stop NODE... | start NODE... | pause NODE 5s
   boot NODE...                        start, and do not wait until they serve
+  back up NODE                        copy its disk; the next three commands need the node to be down
+  restore NODE | roll back NODE       bring the backup back as a file copy; as a block-level snapshot
+  wipe NODE                           replace its disk with a freshly formatted one
   cut off NODE [from NODE] | heal     links between nodes; clients still reach all of them
   settle                              wait until brokers and partitions no longer change
   describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds
