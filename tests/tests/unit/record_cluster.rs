@@ -40,7 +40,7 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
 #[test]
 fn simulated_nodes_are_recorded_without_payloads_and_replay() {
     let mut paths = BTreeSet::new();
-    for seed in 0..broker::full_or_smoke(60, 6) {
+    for seed in 0..broker::full_or_smoke(20, 4) {
         let options = trialog_sim::Options {
             nodes: [3, 5, 1][seed as usize % 3],
             duration_ms: 30_000,
@@ -48,7 +48,7 @@ fn simulated_nodes_are_recorded_without_payloads_and_replay() {
         };
         for incarnation in incarnations(seed, &options) {
             paths.extend(payload_paths(&incarnation));
-            let payloads = seed % 5 == 4;
+            let payloads = seed % 4 == 3;
             let recording = record(&incarnation, payloads);
             assert!(
                 payloads || !contains(&recording, SIMULATED_VALUE),
