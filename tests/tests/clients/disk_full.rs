@@ -97,7 +97,16 @@ fn fill_disk_of_controller(reserve: u64) {
         text.contains(&format!("Cluster id: {cluster_id}")),
         "{text}"
     );
-    println!("{text}");
+    if reserve == 0 {
+        until(
+            "another controller is active and has fenced the broker",
+            || {
+                let json: serde_json::Value =
+                    serde_json::from_str(&status(other, &["--json"]).1).unwrap_or_default();
+                json["active_controller"] != id && json["nodes"][full]["state"] == "fenced"
+            },
+        );
+    }
 
     disks[full].set_room(None);
     until("the node is back in every ISR", || {
