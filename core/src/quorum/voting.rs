@@ -64,9 +64,15 @@ impl Quorum {
             self.state.voted = me;
         }
         // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
-        match self.role {
-            Role::Follower(_) if self.state.leader != NodeId::NONE => {
+        match &self.role {
+            Role::Follower(following) if self.state.leader != NodeId::NONE => {
+                // The snapshot proves that the leader is alive, so this voter keeps rejecting pre-votes (KIP-996).
+                let is_alive = following.answers
+                    && cx.now.mono.since(following.heard_at) < self.config.fetch_timeout;
                 self.follow(cx, store, self.state.epoch, self.state.leader);
+                if is_alive {
+                    self.heard(cx);
+                }
             }
             _ => self.unattached(cx),
         }
