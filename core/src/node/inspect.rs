@@ -16,6 +16,12 @@ impl Node {
         self.replicas.has_work()
     }
 
+    /// Whether an AlterPartition is in flight or waits for its connection.
+    #[must_use]
+    pub fn awaits_alter_partition(&self) -> bool {
+        self.life.asks_for_in_sync()
+    }
+
     /// Whether logs are being created for new partitions.
     #[must_use]
     pub fn makes_logs(&self) -> bool {

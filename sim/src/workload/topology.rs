@@ -1,4 +1,4 @@
-//! The racks of a cluster's brokers, and how its controller rebalances leaders.
+//! The racks of a cluster's brokers, and how soon leaders are rebalanced and ISRs shrink.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,14 @@ pub fn node_properties(
         Subsystem::Workload,
         subject("rebalance"),
     );
+    // With the default lag time, the controller fences a broker before any leader would shrink its ISR.
+    let shrinks_early = choices.below(4, Subsystem::Workload, subject("lag")) == 0;
     for (index, properties) in all.iter_mut().enumerate() {
+        if shrinks_early {
+            properties
+                .entry("replica.lag.time.max.ms".to_owned())
+                .or_insert("2000".to_owned());
+        }
         if racks > 0 {
             properties.insert("broker.rack".to_owned(), format!("rack-{}", index % racks));
         }

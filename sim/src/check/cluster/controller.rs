@@ -100,7 +100,9 @@ impl ControllerModel {
 
     pub fn stepped(&mut self, cx: Context<'_>, proposals: &Proposals) -> Checked {
         let (controller, quorum) = (cx.node.controller(), cx.node.quorum());
-        if !controller.is_active() || !quorum.is_leading() {
+        // The only voter keeps its role while it closes its log, but appends nothing more.
+        let is_closing = cx.machine.stopping && !cx.node.is_ready();
+        if !controller.is_active() || !quorum.is_leading() || is_closing {
             self.term = None;
             return Ok(());
         }

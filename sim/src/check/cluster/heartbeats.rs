@@ -16,6 +16,7 @@ pub(super) struct HeartbeatModel {
 struct NextHeartbeat {
     conn: ConnId,
     controller: NodeId,
+    broker_epoch: Option<i64>,
     due: u64,
 }
 
@@ -54,11 +55,20 @@ impl HeartbeatModel {
             .decode::<BrokerHeartbeatRequest>()
             .is_some_and(|response| response.error_code == ErrorCode::NONE)
         {
-            self.next = cx.node.quorum().leader().map(|controller| NextHeartbeat {
-                conn: reply.call.conn,
-                controller,
-                due: cx.now + cx.duration("broker.heartbeat.interval.ms"),
-            });
+            self.next = cx
+                .node
+                .quorum()
+                .leader()
+                .filter(|leader| leader.0 != cx.id)
+                .map(|controller| NextHeartbeat {
+                    conn: reply.call.conn,
+                    broker_epoch: reply
+                        .call
+                        .decode::<BrokerHeartbeatRequest>()
+                        .map(|request| request.broker_epoch),
+                    controller,
+                    due: cx.now + cx.duration("broker.heartbeat.interval.ms"),
+                });
         }
     }
 
@@ -72,6 +82,13 @@ impl HeartbeatModel {
                 || cx.disk_was_full
                 || cx.node.quorum().leader() != Some(next.controller)
                 || !traffic.is_idle(next.conn)
+                || cx
+                    .node
+                    .image()
+                    .brokers
+                    .get(&cx.id)
+                    .map(|broker| broker.broker_epoch)
+                    != next.broker_epoch
         });
         if let Some(next) = &self.next {
             ensure!(

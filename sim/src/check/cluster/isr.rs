@@ -3,11 +3,11 @@
 //! A follower is caught up at a fetch that reaches the leader's log end, or at its previous fetch if it reaches the log end of that time (Kafka's
 //! `Replica.updateFetchStateOrThrow`). Only fetches that succeeded count against a shrink, and every fetch counts against a missing shrink.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{ConnId, NodeId, Offset, PartitionIndex, Uuid};
 use trialog_core::partition::Partition;
-use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest};
+use trialog_core::wire::{ErrorCode, FetchRequest, ProduceRequest, Str};
 
 use super::metadata::{min_isr, minus};
 use super::{Checked, Context, PartitionId, ensure};
@@ -34,6 +34,8 @@ pub(super) struct IsrModel {
     /// When the broker last had no controller or waited for one. It sends one AlterPartition at a time.
     blocked_at: u64,
     sampled_at: u64,
+    /// The partitions that have had a Produce without acks=all, by topic name or id, whichever the request used.
+    weak_writes: BTreeSet<(Str, Uuid, i32)>,
 }
 
 /// One partition in one leader epoch.
@@ -53,8 +55,9 @@ struct WriteQuorum {
     in_sync: usize,
     min_isr: usize,
     since: u64,
-    /// The high watermark at `since`.
+    /// The high watermark and log end offset at `since`.
     high_watermark: Offset,
+    log_end: Offset,
 }
 
 #[derive(Debug, Default)]
@@ -86,6 +89,19 @@ struct Position {
 
 impl IsrModel {
     pub fn request_received(&mut self, cx: Context<'_>, call: &Call) {
+        if let Some(request) = call
+            .decode::<ProduceRequest>()
+            .filter(|request| request.acks != -1)
+        {
+            for topic in request.topic_data {
+                self.weak_writes.extend(
+                    topic
+                        .partition_data
+                        .iter()
+                        .map(|data| (topic.name.clone(), topic.topic_id, data.index)),
+                );
+            }
+        }
         let request = (!call.is_from_client())
             .then(|| call.decode::<FetchRequest>())
             .flatten();
@@ -182,7 +198,7 @@ impl IsrModel {
 
     pub fn stepped(&mut self, cx: Context<'_>, proposals: &mut Proposals) -> Checked {
         let is_sample_due = cx.now >= self.sampled_at + SAMPLE_INTERVAL;
-        if self.applied != Some(cx.node.image().offset) {
+        if self.applied != Some(cx.node.image().offset) || cx.node.is_applying_metadata() {
             self.follow_metadata(cx);
         }
         let has_controller = cx.node.controller().is_active()
@@ -191,7 +207,11 @@ impl IsrModel {
                 .quorum()
                 .leader()
                 .is_some_and(|leader| leader.0 != cx.id);
-        if !has_controller || !cx.node.is_ready() {
+        // The local controller rejects a proposal within the step if it has fenced a member and not committed that yet.
+        let may_reject =
+            is_sample_due && cx.node.controller().image().brokers != cx.node.image().brokers;
+        if !has_controller || !cx.node.is_ready() || may_reject || cx.node.awaits_alter_partition()
+        {
             self.blocked_at = cx.now;
         }
         for replica in cx.node.partitions().iter() {
@@ -258,6 +278,7 @@ impl IsrModel {
                     min_isr,
                     since: cx.now,
                     high_watermark: replica.high_watermark(),
+                    log_end: cx.node.store().view(replica.log)?.end,
                 }))
             });
             self.leaders.insert(id, leader);
@@ -340,10 +361,12 @@ impl IsrModel {
             );
         }
         let end = cx.node.store().view(replica.log).map(|log| log.end.0);
-        for removed in minus(&old, &new)
-            .into_iter()
-            .filter(|member| cx.node.image().is_active(*member))
-        {
+        // The image can be ahead of the replica, and already lack the member.
+        let current = cx.node.image().topics.partition(id.0, id.1);
+        for removed in minus(&old, &new).into_iter().filter(|member| {
+            cx.node.image().is_active(*member)
+                && current.is_some_and(|state| state.isr.contains(member))
+        }) {
             let follower = leader.followers.entry(removed).or_default();
             ensure!(
                 end.is_none() || follower.offset != end,
@@ -378,9 +401,22 @@ impl IsrModel {
             in_sync,
             min_isr,
             high_watermark,
+            log_end,
             ..
         }) = leader.quorum
         {
+            let keys = [
+                (replica.topic.clone(), Uuid::ZERO, id.1),
+                (Str::EMPTY, id.0, id.1),
+            ];
+            ensure!(
+                in_sync >= min_isr
+                    || log.end <= log_end
+                    || keys.iter().any(|key| self.weak_writes.contains(key)),
+                Isr,
+                "leader {} appended with acks=all with {in_sync} in-sync replicas and a min ISR of {min_isr}",
+                cx.id
+            );
             ensure!(
                 in_sync >= min_isr || replica.high_watermark() <= high_watermark,
                 Isr,
@@ -404,10 +440,10 @@ impl IsrModel {
                 .filter(|(end, _)| reached < *end)
                 .or((reached < log.written.0).then_some((log.written.0, cx.now)));
             if let Some((end, since)) = *behind {
-                // The leader looks every half lag time. An obsolete AlterPartition and its retry each time out after two heartbeat intervals.
-                let unblocked = self.blocked_at + 4 * cx.duration("broker.heartbeat.interval.ms");
+                // The leader looks every half lag time.
+                let lag = cx.duration(LAG_MAX);
                 ensure!(
-                    !cx.is_overdue(unblocked.max(since + cx.duration(LAG_MAX) * 3 / 2)),
+                    !cx.is_overdue(self.blocked_at.max(since + lag) + lag / 2),
                     Isr,
                     "leader {} keeps broker {member} in the ISR although it has been behind offset {end} for {} ms",
                     cx.id,

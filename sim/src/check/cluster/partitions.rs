@@ -107,7 +107,7 @@ impl Change<'_> {
                 "broker {leader} was elected from outside the ISR and ELR"
             );
         }
-        if after.isr.contains(&before.leader.0) {
+        if after.isr.contains(&before.leader.0) && metadata.is_usable(before.leader.0, after) {
             ensure!(
                 self.allows_preferred && after.replicas[0] == leader,
                 Election,

@@ -222,7 +222,7 @@ fn elect_preferred(target: &mut Target<'_>) -> Option<Probe> {
         state.leader.0 < 0 || state.isr.iter().all(|id| metadata.is_active(*id))
     };
     let (topic, index, state) = target.partition(metadata, |state| {
-        state.leader.0 != state.replicas[0] && is_stable(state)
+        state.leader.0 != state.replicas[0] && is_stable(state) && !is_reassigning(state)
     })?;
     let (leader, case, code) = match state.leader.0 >= 0 && state.isr.contains(&state.replicas[0]) {
         true => (
