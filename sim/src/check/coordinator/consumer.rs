@@ -12,6 +12,7 @@ use super::assignment::{self, Subscriber};
 use super::context::{Context, require};
 use super::embedded::Protocols;
 use super::outcome::{Description, MemberDescription, Outcome, Partition, Partitions, flatten};
+use super::racks::Racks;
 use super::regexes::{self, Regexes};
 
 /// The epoch of a static member that has left and may return.
@@ -65,6 +66,7 @@ pub(super) struct Consumer {
     pub assignment_epoch: i32,
     pub members: BTreeMap<Str, Member>,
     pub regexes: Regexes,
+    pub racks: Racks,
     /// Wall-clock time of the last target assignment.
     assigned_at_ms: Option<i64>,
     /// The partition counts of the subscribed topics when the epoch began.
@@ -150,6 +152,7 @@ impl Consumer {
             assignment_epoch: epoch,
             members: BTreeMap::new(),
             regexes: Regexes::default(),
+            racks: Racks::default(),
             assigned_at_ms: None,
             epoch_topics: BTreeMap::new(),
         }
@@ -353,11 +356,15 @@ impl Consumer {
         self.regexes.retain(&used);
         let new_matches = !used.is_empty() && self.regexes.adopt(cx);
         self.regexes.expect_refresh(cx, &used);
+        let counts = self.partition_counts(cx);
+        self.racks.observe(cx.image, counts.keys());
+        let new_racks = self.racks.allow_epoch() && cx.started_epoch(self.epoch + 1);
         if new_topics
+            || new_racks
             || new_matches
             || (new_regex && (regex.is_empty() || self.regexes.topics(&regex).is_some()))
             || assignor != self.assignor(cx)
-            || self.epoch_topics != self.partition_counts(cx)
+            || self.epoch_topics != counts
         {
             self.next_epoch(cx);
         }
@@ -377,6 +384,7 @@ impl Consumer {
         self.regexes.retain(&self.used_regexes());
         self.epoch += 1;
         self.epoch_topics = self.partition_counts(cx);
+        self.racks.observe(cx.image, self.epoch_topics.keys());
         if self.members.is_empty() {
             self.assignment_epoch = self.epoch;
             self.assigned_at_ms = None;
@@ -555,6 +563,7 @@ impl Consumer {
 
     pub(super) fn resume(&mut self, cx: &Context) {
         self.regexes.due = None;
+        self.racks.may_rehash = true;
         for member in self.members.values_mut() {
             member.deadlines = Deadlines::default();
             member.renew_session(cx);

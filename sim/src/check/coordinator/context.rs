@@ -137,20 +137,30 @@ impl<'a> Context<'a> {
             .unwrap_or_default()
     }
 
-    /// The regular expressions of the group that the coordinator resolved in this turn, with their topics.
-    pub(super) fn resolved_regexes(&self) -> Vec<(Str, BTreeSet<Str>)> {
-        let resolved = self.decision.records.iter().filter_map(|record| {
+    /// The records of this turn, without tombstones.
+    fn written(&self) -> impl Iterator<Item = (GroupRecordKey, GroupRecordValue)> {
+        self.decision.records.iter().filter_map(|record| {
             let key = GroupRecordKey::decode(record.key.clone()).ok()?;
             let (value, _) = key.decode_value(record.value.clone()?).ok()?;
-            match (key, value) {
-                (
-                    GroupRecordKey::ConsumerGroupRegularExpression(key),
-                    GroupRecordValue::ConsumerGroupRegularExpression(value),
-                ) if key.group_id == self.group => {
-                    Some((key.regular_expression, value.topics.into_iter().collect()))
-                }
-                _ => None,
+            Some((key, value))
+        })
+    }
+
+    /// Whether the request made the coordinator start this group epoch.
+    pub(super) fn started_epoch(&self, epoch: i32) -> bool {
+        self.written().any(|(_, value)| matches!(value, GroupRecordValue::ConsumerGroupMetadata(group) if group.epoch == epoch))
+    }
+
+    /// The regular expressions of the group that the coordinator resolved in this turn, with their topics.
+    pub(super) fn resolved_regexes(&self) -> Vec<(Str, BTreeSet<Str>)> {
+        let resolved = self.written().filter_map(|record| match record {
+            (
+                GroupRecordKey::ConsumerGroupRegularExpression(key),
+                GroupRecordValue::ConsumerGroupRegularExpression(value),
+            ) if key.group_id == self.group => {
+                Some((key.regular_expression, value.topics.into_iter().collect()))
             }
+            _ => None,
         });
         resolved.collect()
     }

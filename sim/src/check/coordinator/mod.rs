@@ -3,7 +3,7 @@
 //! The input is each coordinator's trace. From the requests, the metadata and the node's clocks, the model predicts every response, and
 //! the members, epochs and offsets of each group after each turn. So it notices harm that clients recover from, such as a needless
 //! eviction or rebalance. Deadlines are exact: a node must neither act before one nor sleep past it. The model shares only message
-//! types with the node, and carries its own state across failovers. It does not cover transactional offsets, racks, or limits in bytes.
+//! types with the node, and carries its own state across failovers. It does not cover transactional offsets or limits in bytes.
 
 mod assignment;
 mod classic;
@@ -15,6 +15,7 @@ mod history;
 mod migration;
 mod offsets;
 mod outcome;
+mod racks;
 mod regexes;
 mod requests;
 mod shard;

@@ -117,7 +117,12 @@ impl Shard {
                     group.adopt_regexes(cx);
                     group.time_out(cx, now.min(self.next_expiry));
                 }
-                Cause::Request | Cause::Topics => {}
+                Cause::Topics => {
+                    if let Kind::Consumer(group) = &mut group.kind {
+                        group.racks.may_rehash = true;
+                    }
+                }
+                Cause::Request => {}
             }
             if expires {
                 group.expire_offsets(cx);
