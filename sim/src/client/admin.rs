@@ -611,7 +611,7 @@ impl Admin {
                     None => self.left_out(cx, &asked.task),
                 }
             }
-            Task::Move(..) => {
+            Task::Move(_, topic, index, _) => {
                 type Asks = AlterPartitionReassignmentsRequest;
                 let answer = Session::<Asked>::decode::<Asks>(cx, version, frame);
                 let told = answer.and_then(|answer| {
@@ -619,7 +619,13 @@ impl Admin {
                     Some(partition.map_or(answer.error_code, |own| own.error_code))
                 });
                 match told {
-                    Some(ErrorCode::NONE) => self.done(cx),
+                    Some(ErrorCode::NONE) => self.moved(
+                        cx,
+                        Tp {
+                            topic: *topic,
+                            index: *index,
+                        },
+                    ),
                     // Nodes that are down get no replicas, and the offsets topic may not be there yet.
                     Some(
                         ErrorCode::INVALID_REPLICA_ASSIGNMENT
@@ -727,6 +733,16 @@ impl Admin {
         cx.judge.created(topic, partitions);
         self.partitions.insert(topic, partitions);
         self.done(cx);
+    }
+
+    /// Repeats the last DeleteRecords right after a reassignment, while the new replicas are live but outside the ISR.
+    fn moved(&mut self, cx: &mut Cx<'_>, tp: Tp) {
+        self.done(cx);
+        if self.settings.trims.contains(&tp) {
+            let offset = cx.judge.kept_from(tp).min(cx.judge.promised_end(tp));
+            self.tasks.push_front(Task::DeleteRecords(tp, offset));
+            self.next = cx.now;
+        }
     }
 
     fn deleted(&mut self, cx: &mut Cx<'_>, topic: TopicNo) {
