@@ -11,7 +11,7 @@ use super::{Asked, MetadataLog, Phase, Quorum, Role, SnapshotId};
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
-use crate::log::{Append, Origin};
+use crate::log::{Append, AppendError, Origin};
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::peer::Reply;
@@ -53,6 +53,14 @@ pub(super) enum Fetching {
     Truncating,
     /// A snapshot comes in the place of the log.
     Copying,
+}
+
+/// Why fetched records were not appended.
+enum CopyError {
+    /// The log is closing. This is normal during a shutdown, so it is not logged.
+    Stopping,
+    /// Any other reason, for the operator.
+    Rejected(String),
 }
 
 impl Quorum {
@@ -269,14 +277,18 @@ impl Quorum {
         }
         following.fetching = Fetching::Due(cx.now.mono);
         let records = told.records.unwrap_or_default();
-        if let Err(why) = self.copy(cx, store, &records) {
+        if let Err(error) = self.copy(cx, store, &records) {
             if let Role::Follower(following) = &mut self.role {
                 following.fetching = Fetching::Due(cx.now.mono + Duration::from_secs(1));
             }
-            super::note(
-                cx,
-                format!("rejected the metadata fetch response from the active controller: {why}"),
-            );
+            if let CopyError::Rejected(why) = error {
+                super::note(
+                    cx,
+                    format!(
+                        "rejected the metadata fetch response from the active controller: {why}"
+                    ),
+                );
+            }
             return;
         }
         let rule = Mutant::ReplayUncommitted;
@@ -308,29 +320,37 @@ impl Quorum {
         cx: &mut Cx,
         store: &mut L,
         records: &Parts,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let Some(log) = self.log.filter(|_| !records.is_empty()) else {
             return Ok(());
         };
         let bytes = records.to_bytes();
         for view in batch::batches(&bytes) {
-            let view = view.map_err(|error| format!("invalid batch: {error:?}"))?;
+            let view =
+                view.map_err(|error| CopyError::Rejected(format!("invalid batch: {error:?}")))?;
             let header = view.header;
             if header.base_offset != self.next || header.leader_epoch > self.state.epoch {
-                return Err(format!(
+                return Err(CopyError::Rejected(format!(
                     "received a batch at offset {} in epoch {}, expected offset {}",
                     header.base_offset, header.leader_epoch, self.next
-                ));
+                )));
             }
             let batch = ValidBatch::trusted(&view.bytes).filter(|_| view.crc_holds());
-            let batch = batch.ok_or("a batch is damaged")?;
+            let batch =
+                batch.ok_or_else(|| CopyError::Rejected("a batch is damaged".to_owned()))?;
             let append = Append {
                 batch,
                 epoch: header.leader_epoch,
                 origin: Origin::Coordinator,
             };
             let appended = store.append(cx, log, append);
-            let appended = appended.map_err(|error| error.to_string())?;
+            let appended = appended.map_err(|error| {
+                if matches!(error, AppendError::Stopping) {
+                    CopyError::Stopping
+                } else {
+                    CopyError::Rejected(error.to_string())
+                }
+            })?;
             self.snapshots.note_bytes(view.bytes.len());
             self.next = appended.last.next();
         }
