@@ -81,7 +81,7 @@ pub fn properties() -> String {
 The properties of Apache Kafka 4.4.0, with Kafka's defaults. See [Configuration](configuration.md) for how to set them.
 
 - **Effective:** Trialog acts on the property.
-- **Rejected:** a node does not start if the property enables its feature.
+- **Rejected:** a value that enables the feature is a configuration error.
 - **Ignored:** the value is validated and stored, but has no effect.
 "
     );

@@ -6,7 +6,9 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 25] = [
+const LEFT_OUT: [&str; 26] = [
+    // The workload sets it for each topic.
+    "internal.segment.bytes",
     // They weaken what acks=all promises, so only one topic draws them.
     "flush.",
     "log.flush.interval.",
