@@ -1,11 +1,12 @@
 //! A group coordinator whose follower is unreachable: writes time out, and reads return the committed state.
 
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    TopicName,
+    CreateTopicsRequest, FindCoordinatorRequest, GroupId, ListGroupsRequest, OffsetCommitRequest,
+    OffsetFetchRequest, TopicName,
 };
 use trialog_tests::client::{Client, text};
 use trialog_tests::cluster::{Cluster, until};
@@ -52,7 +53,12 @@ fn commits_time_out_and_reads_continue_while_a_follower_is_cut_off() {
     let cluster = Cluster::start_apart(disk.path(), &mut links, &properties);
     let bootstraps = cluster.bootstraps();
     let mut client = Client::connect(&bootstraps[0]).expect("a connection");
-    client.create_topic("t", 1, &[]).expect("a topic");
+    let topic = CreatableTopic::default()
+        .with_name(TopicName(text("t")))
+        .with_num_partitions(1)
+        .with_replication_factor(1);
+    let created = client.call(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
+    assert_eq!(created.expect("a response").topics[0].error_code, 0);
     let request = FindCoordinatorRequest::default().with_key(text("a"));
     let mut find = |version| client.call(version, &request).expect("a response");
     until("the group has a coordinator", || find(3).error_code == 0);
