@@ -116,14 +116,26 @@ impl World {
         }
     }
 
-    /// One or two machines whose loss leaves a broker and a majority of the voters. The active controller is preferred.
+    /// One or two machines whose loss leaves a broker and a majority of the voters. Prefers the active controller and the busiest leader.
     fn draw_victims(&mut self, outage: Outage) -> Vec<MachineId> {
         let count = match outage {
             Outage::Stopped => 1,
             _ => 1 + self.choices.below(2, Subsystem::Swarm, 702),
         };
         let active = self.active_controller().map(|(machine, _)| machine);
-        let active = active.filter(|_| self.choices.below(2, Subsystem::Swarm, 703) == 0);
+        // After the random faults, one broker often leads nearly all replicated partitions.
+        let busiest = (0..self.brokers).max_by_key(|broker| {
+            let node = self.machines[*broker].node();
+            let replicas = node.into_iter().flat_map(|node| node.partitions().iter());
+            replicas
+                .filter(|replica| replica.leads() && replica.assignment().isr.len() > 1)
+                .count()
+        });
+        let preferred = self.choices.pick(
+            &[active, active, busiest, busiest, None],
+            Subsystem::Swarm,
+            703,
+        );
         let mut victims = Vec::new();
         for _ in 0..count {
             let all = 0..self.machines.len();
@@ -138,8 +150,8 @@ impl World {
                     && 2 * voters.clone().filter(stays).count() > voters.clone().count()
             };
             let spare: Vec<MachineId> = all.filter(is_spare).collect();
-            match active.filter(|active| spare.contains(active)) {
-                Some(active) => victims.push(active),
+            match preferred.filter(|machine| spare.contains(machine)) {
+                Some(machine) => victims.push(machine),
                 None if spare.is_empty() => break,
                 None => victims.push(self.choices.pick(&spare, Subsystem::Swarm, 704)),
             }
