@@ -81,6 +81,8 @@ impl Conflict {
             .take_if(|(_, epoch)| *epoch != controller_epoch);
         let (since, _) = *self.waiting.get_or_insert((cx.now.mono, controller_epoch));
         let timeout = duration(config, "initial.broker.registration.timeout.ms");
+        // The session of a dead process must have time to expire.
+        let timeout = timeout.max(2 * duration(config, "broker.session.timeout.ms"));
         if cx.now.mono.since(since) < timeout {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use super::node::newest;
 use super::{Event, Stage, World};
 use crate::check::{About, Invariant};
 use crate::choice::Subsystem;
-use crate::client::SECOND;
+use crate::client::{MILLISECOND, SECOND};
 use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::machine::{Machine, machine_of};
@@ -24,7 +24,7 @@ use crate::net::{MachineId, Party};
 /// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
 const RECOVERS_WITHIN: u64 = 60 * SECOND;
 /// How long followers are watched after every broker serves again, in nanoseconds.
-const WATCH: u64 = 2 * SECOND;
+const WATCH: u64 = 5 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
 
@@ -108,16 +108,29 @@ impl World {
         };
         let (fault, victim) = self.choices.pick(&planned, Subsystem::FaultShape, 700);
         self.restarts = false;
+        // One broker returns late if the quorum can spare it, so that the victim has a chance to be elected.
+        let voters = self
+            .machines
+            .iter()
+            .filter(|machine| machine.roles().controller)
+            .count();
+        let late = (0..self.brokers)
+            .find(|at| *at != victim && (voters >= 3 || !self.machines[*at].roles().controller));
         // When all nodes fail together, every replica stays eligible to lead.
         for machine in 0..self.machines.len() {
-            if machine == victim || fault != Fault::DisksWiped {
+            if Some(machine) == late && fault == Fault::DisksRolledBack {
+                // A crash would set its high watermarks back to the last checkpoint.
+                let session = self.machines[machine].property("broker.session.timeout.ms");
+                self.machines[machine].paused_until =
+                    self.now + session.unsigned_abs() * MILLISECOND + WATCH;
+            } else if machine == victim || fault != Fault::DisksWiped {
                 self.end_process(machine, Fault::ProcessCrash, 0);
             }
         }
         if self.destroy_disks(victim, fault).is_ok() {
             self.fault_of(victim, About::Node, || fault.name().to_owned());
             self.count(fault.name());
-            self.recover(victim, fault, &committed);
+            self.recover(victim, late, fault, &committed);
         }
     }
 
@@ -155,15 +168,13 @@ impl World {
         Some((replica, node.store().view(replica.log)?.end))
     }
 
-    fn recover(&mut self, victim: MachineId, fault: Fault, committed: &BTreeMap<Key, Offset>) {
-        // One broker starts late if the quorum can spare it, so that the victim has a chance to be elected.
-        let voters = self
-            .machines
-            .iter()
-            .filter(|machine| machine.roles().controller)
-            .count();
-        let late = (0..self.brokers)
-            .find(|at| *at != victim && (voters >= 3 || !self.machines[*at].roles().controller));
+    fn recover(
+        &mut self,
+        victim: MachineId,
+        late: Option<MachineId>,
+        fault: Fault,
+        committed: &BTreeMap<Key, Offset>,
+    ) {
         let mut watch = Watch {
             victim,
             committed,
@@ -176,10 +187,9 @@ impl World {
                 }
             }
             self.run_nodes(&mut watch, RECOVERS_WITHIN, |world| {
-                world
-                    .machines
-                    .iter()
-                    .all(|machine| machine.serves() || !machine.runs())
+                world.machines.iter().all(|machine| {
+                    !machine.runs() || machine.serves() && machine.paused_until <= world.now
+                })
             });
         }
         self.run_nodes(&mut watch, WATCH, |_| false);
@@ -246,7 +256,7 @@ impl World {
 struct Watch<'a> {
     victim: MachineId,
     committed: &'a BTreeMap<Key, Offset>,
-    /// The high watermarks of the replicas that are truncating, from before the truncation.
+    /// The last high watermark of each replica; 0 if it was empty, or may lose records.
     high_watermarks: BTreeMap<(MachineId, Key), Offset>,
 }
 
@@ -259,15 +269,16 @@ impl Watch<'_> {
         for (at, node) in intact.filter_map(|(at, machine)| Some((at, machine.node()?))) {
             for replica in node.partitions().iter() {
                 let (key, now) = ((replica.topic_id, replica.index), replica.high_watermark());
-                if replica.is_truncating() {
-                    let has_records = node
-                        .store()
-                        .view(replica.log)
-                        .is_some_and(|view| view.start < now);
-                    let committed = self.committed.get(&key).filter(|_| has_records);
-                    let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
-                    self.high_watermarks.entry((at, key)).or_insert(kept);
-                } else if let Some(before) = self.high_watermarks.remove(&(at, key))
+                let Some(view) = node
+                    .store()
+                    .view(replica.log)
+                    .filter(|_| !replica.is_truncating())
+                else {
+                    continue;
+                };
+                let committed = self.committed.get(&key).filter(|_| view.start < view.end);
+                let kept = committed.map_or(Offset(0), |committed| now.min(*committed));
+                if let Some(before) = self.high_watermarks.insert((at, key), kept)
                     && now < before
                 {
                     return Err(format!(

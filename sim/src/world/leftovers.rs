@@ -107,7 +107,7 @@ impl World {
             && let DiskOp::Rename { dir, from, to } = op
             && to.as_str().ends_with("-delete")
             && let Ok(root) = usize::try_from(dir.0)
-            && self.is_of_deleted_topic(machine, root, from.as_str()) == Some(true)
+            && self.has_records_of_deleted_topic(machine, root, from.as_str()) == Some(true)
         {
             self.leftovers.interrupts_deletion = false;
             self.machines[machine]
@@ -121,11 +121,20 @@ impl World {
         }
     }
 
-    fn is_of_deleted_topic(&self, machine: MachineId, root: usize, dir: &str) -> Option<bool> {
+    fn has_records_of_deleted_topic(
+        &self,
+        machine: MachineId,
+        root: usize,
+        dir: &str,
+    ) -> Option<bool> {
         let machine = &self.machines[machine];
         let text = str::from_utf8(machine.disk.content(root, &[dir], PARTITION_METADATA)?).ok()?;
         let id: Uuid = text.split_whitespace().last()?.parse().ok()?;
         let node = machine.node().filter(|node| node.is_ready())?;
-        Some(node.image().topics.by_id(id).is_none())
+        // The admin reuses only the name of a topic that producers write to.
+        let mut files = machine.disk.lasting(root, dir).into_iter();
+        let has_records =
+            files.any(|(name, content)| name.ends_with(".log") && !content.is_empty());
+        Some(has_records && node.image().topics.by_id(id).is_none())
     }
 }

@@ -198,7 +198,8 @@ fn a_clone_of_a_running_broker_stays_out_and_says_why() {
     copy_running(&original, &site.path("original"), &site.path("clone"));
     let clone = site
         .broker(2, "clone")
-        .with("initial.broker.registration.timeout.ms", "500");
+        .with("initial.broker.registration.timeout.ms", "500")
+        .with("broker.session.timeout.ms", "250");
     let same_address = format!("PLAINTEXT://{}", original.bootstrap());
     for clone in [
         clone.clone(),
