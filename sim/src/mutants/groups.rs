@@ -56,7 +56,8 @@ bank! {
 
     /// A coordinator forgets which topics were deleted while it was loading. The offsets of a group outlive the topic, and its
     /// members begin in the middle of a new one of the same name.
-    ForgetDeletionWhileLoading: on 3 [GroupModel],
+    ForgetDeletionWhileLoading: on 3 [GroupModel]
+        missed "a topic with committed offsets is rarely deleted during a load",
 
     /// The retention of the offsets of a group without members runs from their commit, and not from when the last member left.
     /// (KIP-211.) Who comes back after a short while finds no offset.
