@@ -77,7 +77,7 @@ pub enum Fault {
     DeathInTruncation,
     /// A bit of a log start offset or of a time index turns over, and the file still looks sound.
     RotOfNumber,
-    /// A broker restarts 20 to 70 ms away from the others, and must rejoin its ISRs under load.
+    /// A broker restarts 20 to 300 ms away from the others, and must rejoin its ISRs under load.
     DistantRestart,
     /// A machine loses its outgoing connections, and for a while its DNS lookups take seconds.
     SlowConnect,
@@ -237,7 +237,7 @@ impl Fault {
             | Fault::DuplicateLog
             | Fault::UnreadableLeftover => (30, 8),
             Fault::LinkClog => (60, 8),
-            Fault::DistantRestart => (30, 15),
+            Fault::DistantRestart => (30, 20),
             Fault::SlowConnect => (20, 25),
             Fault::SlowLink => (40, 10),
             Fault::LinkReset => (50, 5),
@@ -406,7 +406,7 @@ pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
         }
         Fault::SlowDisk | Fault::SlowWork => (200 * MILLISECOND, 4 * SECOND),
         Fault::DiskError | Fault::LatentErrorOfNode | Fault::RotOfNode => (SECOND, 4 * SECOND),
-        Fault::DistantRestart => (6 * SECOND, 12 * SECOND),
+        Fault::DistantRestart => (10 * SECOND, 16 * SECOND),
         Fault::DiskFull => (300 * MILLISECOND, 4 * SECOND),
         Fault::Reset
         | Fault::ClientVanishes

@@ -29,7 +29,7 @@ bank! {
     ForgetEmptyEpochs: on 3 [Lost, InconsistentOffset, Progress, LeaderEpoch],
 
     /// A leader does not wait for a replica that may be in sync by now. (KIP-497.) It may lead next, without what was acknowledged.
-    CommitWithoutJoining: on 3 [Lost, InconsistentOffset, Damaged],
+    CommitWithoutJoining: on 3 [Lost, InconsistentOffset, Damaged, Isr, Progress],
 
     /// A follower takes over the leader's high watermark before it has cut what the leader does not have. (KAFKA-14704.)
     BelieveBeforeCut: on 3 [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],

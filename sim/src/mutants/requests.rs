@@ -54,5 +54,6 @@ bank! {
     DeleteRecordsBeforeSync: on 1 [Late],
 
     /// InitProducerId gets no response for as long as the broker cannot get a block of producer ids from the controller.
-    AwaitProducerIdsForever: on 3 [Late],
+    AwaitProducerIdsForever: on 3 [Late]
+        missed "producers get their ids before the first fault; the scenario cluster_producer_ids covers it",
 }

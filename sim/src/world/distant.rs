@@ -9,12 +9,13 @@ use crate::faults::Fault;
 use crate::net::MachineId;
 
 impl World {
-    /// Restarts the broker of `machine` and adds 20 to 70 ms to each of its links for `lasting` nanoseconds.
+    /// Restarts the broker of `machine` and adds 20 to 300 ms to each of its links for `lasting` nanoseconds.
     pub(super) fn restart_far_away(&mut self, machine: MachineId, lasting: u64) {
         if machine >= self.brokers {
             return;
         }
-        let ms = self.choices.between(20, 70, Subsystem::FaultShape, 470);
+        // Simulated clients write a few batches a second to a partition. Only a long round trip makes that a steady load.
+        let ms = self.choices.between(20, 300, Subsystem::FaultShape, 470);
         self.fault_of(machine, About::Node, || {
             format!(
                 "restarts {ms} ms away from the other nodes for {} ms",

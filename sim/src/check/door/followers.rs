@@ -30,6 +30,7 @@ pub(super) struct Follower {
     /// [`Fetcher::serial`] of the fetch.
     serial: u64,
     offset: i64,
+    broker_epoch: i64,
     /// When the last request that named the partition arrived.
     named_at: u64,
     responded_at: u64,
@@ -133,11 +134,14 @@ impl Judge {
         };
         let assignment = leader.assignment();
         let last = term.followers.get(&fetch.node).copied().filter(|last| {
-            last.serial + 1 == fetcher.serial && last.partition_epoch == assignment.partition_epoch
+            last.serial + 1 == fetcher.serial
+                && last.broker_epoch == fetch.broker_epoch
+                && last.partition_epoch == assignment.partition_epoch
         });
         let mut follower = Follower {
             serial: fetcher.serial,
             offset: fetch.offset,
+            broker_epoch: fetch.broker_epoch,
             named_at: match fetch.is_named {
                 true => request.arrived,
                 false => last.map_or(0, |last| last.named_at),
@@ -150,18 +154,22 @@ impl Judge {
         };
         if let Some(last) = last
             && !assignment.isr.contains(&NodeId(fetch.node))
-            && peers.was_eligible(sight.machine, fetch, last.responded_at)
+            && peers.was_eligible(sight.machine, fetch, request.arrived)
             && let Some(state) = sight.image.topics.partition(log.topic, log.index)
             && state.partition_epoch == assignment.partition_epoch
             && state.directory(NodeId(fetch.node)) != Some(Uuid::LOST)
         {
+            let awaited_until = match peers.was_eligible(sight.machine, fetch, last.responded_at) {
+                true => last.awaited_until,
+                false => 0,
+            };
             follower.awaited_until = match fetch.is_named && fetch.offset >= last.leader_end {
                 // Clocks drift by less than a thousandth.
                 true => last.named_at.saturating_add(lag_max(sight) / 1000 * 999),
-                false => last.awaited_until,
+                false => awaited_until,
             };
             let limit = last.high_watermark.max(last.offset).max(fetch.offset);
-            if self.now < last.awaited_until && follower.high_watermark > limit {
+            if self.now < awaited_until && follower.high_watermark > limit {
                 let message = format!(
                     "the high watermark moved to {} without waiting for node {}, which is caught up at {} and eligible to join the ISR",
                     follower.high_watermark, fetch.node, fetch.offset
