@@ -182,7 +182,7 @@ mod tests {
             "{lines:#?}"
         );
         assert!(
-            lines[0].starts_with("What happened to topic-"),
+            lines[0].starts_with("What happened to group-"),
             "{lines:#?}"
         );
         assert!(lines.len() < 40, "{lines:#?}");

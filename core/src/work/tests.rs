@@ -149,7 +149,7 @@ fn each_fault_has_its_error_code() {
             bytes[16] = 1;
             Bytes::from(bytes)
         }),
-        ("no magic 9", 2, {
+        ("unknown magic 9", 2, {
             let mut bytes = batch.to_vec();
             bytes[16] = 9;
             Bytes::from(bytes)

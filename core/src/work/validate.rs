@@ -38,7 +38,8 @@ pub fn validate(
     if checksum(records) != header.crc {
         return Err(fault(
             RecordsFaultKind::Corrupt,
-            format!("the batch is corrupt: its stored CRC is {}", header.crc),
+            // Recordings keep this message, and the CRC of a short batch reveals its content.
+            "the batch is corrupt: its stored CRC does not match".to_owned(),
         ));
     }
     let source_codec = header.compression().ok_or_else(|| {

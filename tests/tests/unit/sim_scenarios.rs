@@ -105,7 +105,7 @@ fn the_command_tells_compares_and_writes() {
 
     let (code, out, err) = command(&[path], None);
     assert_eq!((code, out.as_str()), (1, right), "{err}");
-    for line in ["story.txt:3: `list`", "- t: 1 partitions", "+ no topics"] {
+    for line in ["story.txt:3: unexpected output for `list`", "- t: 1 partitions", "+ no topics"] {
         assert!(err.contains(line), "{err}");
     }
     let (code, out, err) = command(&["--json", path], None);
@@ -139,7 +139,7 @@ fn what_is_no_story_is_refused_before_anything_happens() {
     for (arguments, word) in [
         (vec![], "FILE"),
         (vec!["nowhere.txt"], "nowhere.txt"),
-        (vec![path, jump], "jump.txt:2: what is `jump`?"),
+        (vec![path, jump], "jump.txt:2: cannot parse `jump`"),
         (vec!["/dev/zero"], "bytes"),
         (vec![home.path().to_str().expect("text")], "directory"),
         (vec!["--write", "-"], "--write"),
