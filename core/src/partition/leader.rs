@@ -492,6 +492,15 @@ impl Partition {
     pub fn give_up(&mut self) -> GivenUp {
         GivenUp {
             waiting: self.give_up_waiting(),
+            ..self.readers()
+        }
+    }
+
+    /// The fetches and fetch sessions that must read the partition again after its leader epoch has changed.
+    #[must_use]
+    pub fn readers(&self) -> GivenUp {
+        GivenUp {
+            waiting: Vec::new(),
             fetches: self.fetches.keys().copied().collect(),
             sessions: self.sessions.keys().copied().collect(),
             place: Some((self.topic.clone(), self.topic_id, self.index)),

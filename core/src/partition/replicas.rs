@@ -255,6 +255,7 @@ impl Replicas {
         if let Some(partition) = partitions.find_mut(id, index) {
             let log = partition.log;
             let led = partition.leads();
+            let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
             let end = store.view(log).map_or(Offset(0), |view| view.end);
             let known = partition.high_watermark();
             // Who is in sync counts by the number that there must be now.
@@ -275,6 +276,9 @@ impl Replicas {
             }
             if led && !partition.leads() {
                 released.insert(log, partition.give_up());
+            } else if is_new_epoch {
+                // A fetch session skips idle partitions, so it would not report FENCED_LEADER_EPOCH before the next append.
+                released.insert(log, partition.readers());
             }
             partitions.review(log);
             return;
