@@ -157,7 +157,7 @@ impl Faults {
         let missing = replicas.iter().filter(|id| !in_sync.contains(id));
         let missing: Vec<i32> = missing.copied().collect();
         let is_leaderless = partition.leader_id < 0;
-        let is_under_min_isr = in_sync.len() < min_isr;
+        let is_under_min_isr = in_sync.len() < min_isr.min(replicas.len());
         topic.partitions += 1;
         topic.without_leader += usize::from(is_leaderless);
         topic.under_min_isr += usize::from(is_under_min_isr);
@@ -377,9 +377,8 @@ fn bring_back(wanted: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
         format!("Start {down}.")
     } else if let Some(bad) = list(Node::has_bad_disk) {
         format!("Fix the disk of {bad} as described above.")
-    } else if let Some(behind) = list(|_| true) {
-        format!("Wait for {behind} to catch up. If this lasts, check the logs there.")
     } else {
-        "Add replicas with kafka-reassign-partitions.sh, or lower min.insync.replicas.".to_owned()
+        let behind = list(|_| true).unwrap_or_default();
+        format!("Wait for {behind} to catch up. If this lasts, check the logs there.")
     }
 }

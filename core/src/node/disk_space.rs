@@ -73,26 +73,41 @@ impl Node {
     /// Should this broker's replica in a full directory be reported as offline?
     ///
     /// An offline replica is not eligible to lead. So it leaves only an ISR that still meets `min.insync.replicas` without it, and it
-    /// returns if the partition has no leader, where it may be the last replica left.
+    /// returns if the partition has no leader or too few online replicas.
     pub(super) fn steps_aside(&self, cx: &mut Cx, topic: &Str, partition: &Partition) -> bool {
         let rooms = &self.rooms;
         if partition.leader == NodeId::NONE {
             return false;
-        }
-        if partition.directory(rooms.node) == Some(Uuid::LOST) {
-            return true;
         }
         let configs = rooms.image.config(&Resource::topic(topic.clone()));
         let min_isr = configs
             .get(MIN_ISR)
             .and_then(|value| value.trim().parse().ok());
         let min_isr = min_isr.unwrap_or_else(|| rooms.config.int(MIN_ISR));
+        let min_isr = usize::try_from(min_isr).unwrap_or(1);
+        let is_offline = |id: &i32| partition.directory(NodeId(*id)) == Some(Uuid::LOST);
+        if is_offline(&rooms.node.0) {
+            // Brokers whose disks fill together leave together. Only the missing number returns, in replica order: if all did, they
+            // would all leave again.
+            let active = |id: &&i32| rooms.image.is_active(**id);
+            let online = partition
+                .replicas
+                .iter()
+                .filter(active)
+                .filter(|id| !is_offline(id));
+            let before = partition
+                .replicas
+                .iter()
+                .take_while(|id| **id != rooms.node.0);
+            let returning = before.filter(active).filter(|id| is_offline(id));
+            return online.count() + returning.count() >= min_isr;
+        }
         let mutant = match partition.leader == rooms.node {
             true => Mutant::LeadOnFullDisk,
             false => Mutant::FollowOnFullDisk,
         };
         partition.isr.contains(&rooms.node.0)
-            && usize::try_from(min_isr).is_ok_and(|min_isr| partition.isr.len() > min_isr)
+            && partition.isr.len() > min_isr
             && !cx.mutants.has(mutant)
     }
 }

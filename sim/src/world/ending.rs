@@ -229,7 +229,7 @@ impl World {
         }
         // A cluster serves clients while one of its nodes does not.
         let resting = self.clients.iter().all(|client| client.rests(&self.judge))
-            && (!self.is_cluster || self.down().is_none())
+            && self.down().is_none()
             && self.under_replicated().is_none();
         match self.stage {
             Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
