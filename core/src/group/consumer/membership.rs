@@ -49,9 +49,6 @@ impl ConsumerGroup {
     pub(super) fn resolve(&mut self, expression: &Str, resolved: Option<Resolved>) {
         if let Some(resolved) = &resolved {
             self.topics.add(&resolved.topics);
-        } else {
-            // The group may have lost topics, even if the expression that replaces this one turns out to match none.
-            self.is_metadata_current = false;
         }
         let before = self.expressions.set(expression, resolved);
         self.topics.remove(&before);

@@ -13,6 +13,8 @@ use crate::wire::Str;
 pub(super) struct Change {
     pub(super) names: bool,
     pub(super) expression: bool,
+    /// The replaced expression matched topics. Their partitions must move even if the new one turns out to match none.
+    pub(super) lost_matches: bool,
     /// By its vote the group has another assignor.
     pub(super) assignor: bool,
 }
@@ -63,12 +65,16 @@ impl Groups {
         }
         let assignor = assignor.is_some_and(|before| before != self.assignor_of(turn, group));
         let expression = after.regex != before.regex;
+        let state = self.consumer_group(group);
+        let lost_matches = expression
+            && state.is_some_and(|state| !state.expressions.topics(&before.regex).is_empty());
         if expression {
             self.forget_abandoned_expressions(turn, group);
         }
         Change {
             names: after.topics != before.topics,
             expression,
+            lost_matches,
             assignor,
         }
     }
@@ -89,7 +95,10 @@ impl Groups {
             let expression = &group.members.get(member)?.subscription.regex;
             Some(expression.is_empty() || group.expressions.is_resolved(expression))
         };
-        change.names || change.assignor || (change.expression && is_known() == Some(true))
+        change.names
+            || change.assignor
+            || change.lost_matches
+            || (change.expression && is_known() == Some(true))
     }
 
     /// Other subscriptions, or other topics than the last assignment was made for, ask for a new one.

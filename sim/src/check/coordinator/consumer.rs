@@ -352,6 +352,11 @@ impl Consumer {
         change(member);
         let (new_topics, new_regex) = (member.topics != before.0, member.regex != before.1);
         let regex = member.regex.clone();
+        let lost_matches = new_regex
+            && self
+                .regexes
+                .topics(&before.1)
+                .is_some_and(|topics| !topics.is_empty());
         let used = self.used_regexes();
         self.regexes.retain(&used);
         let new_matches = !used.is_empty() && self.regexes.adopt(cx);
@@ -362,6 +367,7 @@ impl Consumer {
         if new_topics
             || new_racks
             || new_matches
+            || lost_matches
             || (new_regex && (regex.is_empty() || self.regexes.topics(&regex).is_some()))
             || assignor != self.assignor(cx)
             || self.epoch_topics != counts
