@@ -134,6 +134,12 @@ impl Judge {
         self.group(group).rules = rules;
     }
 
+    /// A group without members and offsets was deleted, as by Kafka's `GroupCoordinatorShard.cleanupGroupMetadata`. The next group
+    /// of this name counts its generations from the start.
+    pub(super) fn group_expired(&mut self, group: GroupNo) {
+        self.group(group).assigned.clear();
+    }
+
     /// The broker's wall clock is set.
     pub fn clock_is_set(&mut self) {
         self.clock_set.push(self.now);

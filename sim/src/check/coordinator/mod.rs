@@ -112,6 +112,13 @@ impl Coordinators {
         let result = model
             .apply_all(step, &mut self.histories, events)
             .and_then(|()| model.check_idle(step));
+        let expired = model
+            .shards
+            .values_mut()
+            .flat_map(|shard| shard.expired.drain(..));
+        for group in expired.filter_map(|name| group_in(&name)) {
+            judge.group_expired(group);
+        }
         if let Err(Failure {
             invariant,
             group,

@@ -30,6 +30,8 @@ pub(super) struct Shard {
     pub end: Offset,
     /// Deleted topics whose offsets the next turn must remove.
     pub deleted_topics: BTreeSet<Str>,
+    /// Groups that expired in this step.
+    pub expired: Vec<Str>,
     groups: Groups,
     version: Version,
     /// Groups that the last turn may have changed.
@@ -45,6 +47,7 @@ impl Shard {
             phase: Phase::Loading,
             end: Offset(0),
             deleted_topics: BTreeSet::new(),
+            expired: Vec::new(),
             groups: Groups::new(),
             version: None,
             touched: Vec::new(),
@@ -124,8 +127,11 @@ impl Shard {
                 }
                 Cause::Request => {}
             }
-            if expires {
+            if expires && !matches!(group.kind, Kind::Absent) {
                 group.expire_offsets(cx);
+                if matches!(group.kind, Kind::Absent) {
+                    self.expired.push(name.clone());
+                }
             }
             if cause == Cause::Timer {
                 group.time_out(cx, now);
