@@ -89,6 +89,7 @@ impl Node {
             let Some((directory, topic, index)) = self.place_of(cx, log) else {
                 continue;
             };
+            self.note_reported(log, directory, (topic, index));
             self.places.told.insert(log);
             let topics = directories.entry(directory).or_default();
             topics.entry(topic).or_default().push(PartitionData {
@@ -136,7 +137,7 @@ impl Node {
             }
             (None, _)
                 if rooms.store.is_full(view.dir)
-                    && self.steps_aside(cx, &partition.topic, known) =>
+                    && self.steps_aside(cx, log, &partition.topic, known) =>
             {
                 Uuid::LOST
             }

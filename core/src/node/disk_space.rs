@@ -4,11 +4,12 @@
 //! other leaders. Their logs stay open, and the broker reports them online again when it has space. If even the metadata log cannot be
 //! written, the node also resigns as the active controller and stops its heartbeats, because it would serve stale metadata for ever.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Node, note};
 use crate::event::Level;
-use crate::ids::{NodeId, Offset, Uuid};
+use crate::ids::{LogId, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::metadata::{Partition, Resource};
 use crate::mutant::Mutant;
@@ -27,6 +28,9 @@ pub(super) struct DiskSpace {
     /// The offset of the metadata image.
     reviewed: Option<Offset>,
     next_review_at: Instant,
+    /// Replicas that were reported online again while their disk was full. Followers whose disks fill together leave the ISR together,
+    /// and would do so over and over. These leave only by lagging, which keeps them eligible to lead.
+    returned: BTreeSet<LogId>,
 }
 
 impl Node {
@@ -46,7 +50,12 @@ impl Node {
                     self.places.note(partition.log);
                 }
             }
+            let mut returned = std::mem::take(&mut self.disk_space.returned);
+            if full.is_empty() {
+                returned.clear();
+            }
             self.disk_space = DiskSpace {
+                returned,
                 full,
                 reviewed,
                 next_review_at: cx.now.mono + REVIEW_INTERVAL,
@@ -70,11 +79,32 @@ impl Node {
         self.life.suspend_heartbeats(suspends);
     }
 
+    /// The broker is about to report the replica of `log` in `directory`.
+    pub(super) fn note_reported(
+        &mut self,
+        log: LogId,
+        directory: Uuid,
+        (topic, index): (Uuid, i32),
+    ) {
+        let known = self.rooms.image.topics.partition(topic, index);
+        let was_offline =
+            known.and_then(|known| known.directory(self.rooms.node)) == Some(Uuid::LOST);
+        if was_offline && directory != Uuid::LOST && !self.disk_space.full.is_empty() {
+            self.disk_space.returned.insert(log);
+        }
+    }
+
     /// Should this broker's replica in a full directory be reported as offline?
     ///
     /// An offline replica is not eligible to lead. So it leaves only an ISR that still meets `min.insync.replicas` without it, and it
-    /// returns if the partition has no leader or too few online replicas.
-    pub(super) fn steps_aside(&self, cx: &mut Cx, topic: &Str, partition: &Partition) -> bool {
+    /// returns if the partition has no leader or its ISR is too small after all.
+    pub(super) fn steps_aside(
+        &self,
+        cx: &mut Cx,
+        log: LogId,
+        topic: &Str,
+        partition: &Partition,
+    ) -> bool {
         let rooms = &self.rooms;
         if partition.leader == NodeId::NONE {
             return false;
@@ -85,22 +115,11 @@ impl Node {
             .and_then(|value| value.trim().parse().ok());
         let min_isr = min_isr.unwrap_or_else(|| rooms.config.int(MIN_ISR));
         let min_isr = usize::try_from(min_isr).unwrap_or(1);
-        let is_offline = |id: &i32| partition.directory(NodeId(*id)) == Some(Uuid::LOST);
-        if is_offline(&rooms.node.0) {
-            // Brokers whose disks fill together leave together. Only the missing number returns, in replica order: if all did, they
-            // would all leave again.
-            let active = |id: &&i32| rooms.image.is_active(**id);
-            let online = partition
-                .replicas
-                .iter()
-                .filter(active)
-                .filter(|id| !is_offline(id));
-            let before = partition
-                .replicas
-                .iter()
-                .take_while(|id| **id != rooms.node.0);
-            let returning = before.filter(active).filter(|id| is_offline(id));
-            return online.count() + returning.count() >= min_isr;
+        if partition.directory(rooms.node) == Some(Uuid::LOST) {
+            return partition.isr.len() >= min_isr;
+        }
+        if self.disk_space.returned.contains(&log) && partition.leader != rooms.node {
+            return false;
         }
         let mutant = match partition.leader == rooms.node {
             true => Mutant::LeadOnFullDisk,
