@@ -537,7 +537,8 @@ impl Node {
         if brokers.filter(|own| own.in_controlled_shutdown).count() > 0 {
             self.life.hurry(cx.now.mono);
         }
-        self.followers.guard.note(&self.rooms.image, &delta);
+        let Rooms { node, image, .. } = &self.rooms;
+        self.followers.guard.note(*node, image, &delta);
         self.replicas.note(&self.rooms.image, delta);
         self.compare_logs();
     }

@@ -75,22 +75,21 @@ impl Controller {
         self.next(partition, &Leaving::default(), &rules)
     }
 
-    /// The last resort of an operator's unclean election: the last leader's broker is back without that log directory, and leads with an empty log.
+    /// The last resort of an operator's unclean election: the only replica's broker is back without that log directory, and leads with an empty log.
+    /// The directory may only have failed, in which case the broker serves nothing. With several replicas that would block the election of another.
     pub(super) fn elected_empty(
         &self,
         topic: Uuid,
         partition: &Partition,
     ) -> Option<PartitionChangeRecord> {
-        let (([last], []) | ([], [last])) = (&partition.isr[..], &partition.last_known_elr[..])
-        else {
+        let [last] = &partition.replicas[..] else {
             return None;
         };
         if !partition.elr.is_empty() || !self.image.is_active(*last) {
             return None;
         }
         let mut next = partition.clone();
-        let position = next.replicas.iter().position(|id| id == last)?;
-        *next.directories.get_mut(position)? = Uuid::UNASSIGNED;
+        next.directories.fill(Uuid::UNASSIGNED);
         next.isr.clear();
         let rules = Rules {
             election: Election::Unclean,

@@ -30,5 +30,5 @@ bank! {
     ServeFirstDuplicate: on 1 [Lost, Damaged, InconsistentOffset, HighWatermarkRegressed],
 
     /// An unreadable log of a deleted topic keeps its directory name, so the log of a later topic with that name cannot be created.
-    KeepUnreadableLog: on 1 [Progress],
+    KeepUnreadableLog: on 1 [Replay, Progress],
 }

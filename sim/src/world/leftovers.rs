@@ -5,7 +5,7 @@ use trialog_core::io::{DiskOp, Name};
 
 use super::node::newest;
 use super::{Event, Stage, World};
-use crate::check::About;
+use crate::check::{About, Invariant};
 use crate::choice::Subsystem;
 use crate::client::SECOND;
 use crate::faults::Fault;
@@ -17,6 +17,8 @@ const PARTITION_METADATA: &str = "partition.metadata";
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     duplicate: Option<Duplicate>,
+    /// The deleted topics whose logs were left unreadable.
+    deleted: Vec<(MachineId, Uuid)>,
     /// The next node that deletes the log of a deleted topic crashes, and that log becomes unreadable.
     pub(super) interrupts_deletion: bool,
 }
@@ -107,9 +109,10 @@ impl World {
             && let DiskOp::Rename { dir, from, to } = op
             && to.as_str().ends_with("-delete")
             && let Ok(root) = usize::try_from(dir.0)
-            && self.has_records_of_deleted_topic(machine, root, from.as_str()) == Some(true)
+            && let Some(topic) = self.deleted_topic_of(machine, root, from.as_str())
         {
             self.leftovers.interrupts_deletion = false;
+            self.leftovers.deleted.push((machine, topic));
             self.machines[machine]
                 .disk
                 .spoil(root, &[from.as_str()], PARTITION_METADATA, 0);
@@ -121,20 +124,30 @@ impl World {
         }
     }
 
-    fn has_records_of_deleted_topic(
-        &self,
-        machine: MachineId,
-        root: usize,
-        dir: &str,
-    ) -> Option<bool> {
+    /// A node starts to serve. It must have given up the logs of deleted topics, whose directory names a later topic needs.
+    pub(super) fn check_leftovers(&mut self, machine: MachineId) {
+        let Some(node) = self.machines[machine].node() else {
+            return;
+        };
+        let mut logs = node.store().logs().filter_map(|log| node.store().view(log));
+        if let Some(log) =
+            logs.find(|log| self.leftovers.deleted.contains(&(machine, log.topic_id)))
+        {
+            let message = format!(
+                "node {} keeps the log {}-{} of a deleted topic",
+                machine + 1,
+                log.topic,
+                log.partition
+            );
+            self.judge.violate(Invariant::Replay, message);
+        }
+    }
+
+    fn deleted_topic_of(&self, machine: MachineId, root: usize, dir: &str) -> Option<Uuid> {
         let machine = &self.machines[machine];
         let text = str::from_utf8(machine.disk.content(root, &[dir], PARTITION_METADATA)?).ok()?;
         let id: Uuid = text.split_whitespace().last()?.parse().ok()?;
         let node = machine.node().filter(|node| node.is_ready())?;
-        // The admin reuses only the name of a topic that producers write to.
-        let mut files = machine.disk.lasting(root, dir).into_iter();
-        let has_records =
-            files.any(|(name, content)| name.ends_with(".log") && !content.is_empty());
-        Some(has_records && node.image().topics.by_id(id).is_none())
+        node.image().topics.by_id(id).is_none().then_some(id)
     }
 }

@@ -129,6 +129,7 @@ impl World {
         }
         if let NodeEvent::Ready { .. } = event {
             self.machines[machine].ready_at = self.now;
+            self.check_leftovers(machine);
         }
         if let NodeEvent::DirectoryFailed { path, .. } = event
             && let Some(root) = root_at(path)

@@ -331,6 +331,12 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
     let [dir, file] = [dir.as_str(), metadata].map(|name| Name::new(name).expect("a name"));
     disk.install(1 - root, Some(&dir), &file, &of_live);
     world.audit();
+    assert_eq!(broken(&world), None, "the node does not serve a duplicate");
+    let segment = Name::new(log).expect("a name");
+    world.machines[0]
+        .disk
+        .install(*root, Some(&dir), &segment, &[0; 70]);
+    world.audit();
     assert_eq!(broken(&world), Some(Invariant::Damaged));
 }
 

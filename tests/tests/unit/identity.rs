@@ -6,7 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, DeleteTopicsRequest, TopicName};
+use kafka_protocol::messages::{
+    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
+};
 use kafka_protocol::records::Compression;
 use rustix::process::{Pid, Signal, kill_process};
 use trialog_tests::broker::{Broker, Kind, Setup, run};
@@ -186,6 +188,32 @@ fn the_only_replica_of_a_wiped_broker_restarts_empty() {
         &broker,
         "t-0 has no log on this broker and no other replica",
     );
+    produce(&broker, 0..5);
+}
+
+#[test]
+fn an_unclean_election_gives_up_a_log_directory_that_was_removed() {
+    let site = Site::new("9000");
+    let only_a = site.broker(2, "a");
+    let log_dirs = format!("{},{}", site.path("a").display(), site.path("b").display());
+    let both = only_a.clone().with("log.dirs", &log_dirs);
+    let mut broker = format_and_start(&both);
+    create(&broker, &[2]);
+    produce(&broker, 0..10);
+    broker.stop();
+    if site.path("a/t-0").exists() {
+        fs::rename(site.path("a/t-0"), site.path("b/t-0")).expect("moved");
+        both.start().stop();
+    }
+    let broker = only_a.start();
+    wait_for_log(
+        &broker,
+        "give up its records with an unclean leader election",
+    );
+    let request = ElectLeadersRequest::default()
+        .with_election_type(1)
+        .with_topic_partitions(None);
+    broker.client().call(2, &request).expect("a response");
     produce(&broker, 0..5);
 }
 

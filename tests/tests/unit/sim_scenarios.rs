@@ -105,7 +105,11 @@ fn the_command_tells_compares_and_writes() {
 
     let (code, out, err) = command(&[path], None);
     assert_eq!((code, out.as_str()), (1, right), "{err}");
-    for line in ["story.txt:3: unexpected output for `list`", "- t: 1 partitions", "+ no topics"] {
+    for line in [
+        "story.txt:3: unexpected output for `list`",
+        "- t: 1 partitions",
+        "+ no topics",
+    ] {
         assert!(err.contains(line), "{err}");
     }
     let (code, out, err) = command(&["--json", path], None);

@@ -114,7 +114,7 @@ fn a_replica_whose_directory_is_gone_does_not_lead() {
             .expect("our own log");
     }
     let me = Registration {
-        log_dirs: vec![kept, Uuid([103; 16])],
+        log_dirs: vec![kept],
         ..me(2)
     };
     while let Some(records) = world

@@ -816,17 +816,16 @@ fn a_log_of_a_former_topic_of_the_name_is_found_and_makes_room() {
     }
 }
 
-/// What is appended to one of two copies must not be gone after a start that reads the other first.
+/// Only the metadata knows which of the two is current.
 #[test]
-fn of_two_copies_of_a_partition_always_the_first_serves() {
+fn both_logs_of_a_duplicated_partition_are_opened() {
     for seed in 0..20 {
         let (mut world, _) = world_with_two_directories(seed);
         put_logs(&mut world, ["t", "t"]);
         world.start();
-        let view = world.store.view(world.find("t")).expect("there");
-        assert!(view.online && view.dir == 0, "seed {seed}");
-        let offline = |told: &&Notice| matches!(told, Notice::Offline(..));
-        assert_eq!(world.told.iter().filter(offline).count(), 1);
+        let logs = world.store.logs().filter_map(|log| world.store.view(log));
+        let open = logs.filter(|view| view.topic == "t" && view.online);
+        assert!(open.map(|view| view.dir).eq([0, 1]), "seed {seed}");
     }
 }
 

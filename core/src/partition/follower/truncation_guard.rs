@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Partition;
 use crate::config::{Config, LogConfig};
 use crate::event::{Event, Level};
-use crate::ids::{LeaderEpoch, LogId, Offset, Uuid};
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::log::LogStore;
 use crate::metadata::{Delta, Image, Resource};
@@ -25,10 +25,17 @@ pub struct TruncationGuard {
 
 impl TruncationGuard {
     /// Records the unclean elections in a batch of metadata records. The image forgets them once the leader has recovered.
-    pub fn note(&mut self, image: &Image, delta: &Delta) {
+    pub fn note(&mut self, node: NodeId, image: &Image, delta: &Delta) {
         for &(topic, index) in &delta.partitions {
-            let state = image.topics.partition(topic, index);
-            if let Some(state) = state.filter(|state| state.leader_recovery_state != 0) {
+            let Some(state) = image.topics.partition(topic, index) else {
+                continue;
+            };
+            if state.isr.contains(&node.0) {
+                // An in-sync replica has already truncated for every earlier election.
+                if let Some(epochs) = self.unclean.get_mut(&topic) {
+                    epochs.remove(&index);
+                }
+            } else if state.leader_recovery_state != 0 {
                 self.unclean
                     .entry(topic)
                     .or_default()
