@@ -50,7 +50,7 @@ fn a_distant_follower_rejoins_the_isr_under_steady_writes() {
     create(&mut client, &[1, 2, 3]);
     cluster.stop(2);
     until("node 3 has left the ISR", || isr_size(&mut client) == 2);
-    links.delay(3, Duration::from_millis(35));
+    links.delay(3, Duration::from_millis(70));
     thread::scope(|scope| {
         let rejoin = scope.spawn(|| {
             cluster.restart(2);
