@@ -279,7 +279,7 @@ impl LogStore {
     pub fn reject_duplicates(&mut self, cx: &mut Cx<'_>, logs: [LogId; 2]) {
         let [first, second] = logs.map(|id| self.log_path(id));
         let message = format!(
-            "{first} and {second} hold the same partition, and the metadata names neither log directory. Move the outdated one away and restart the node"
+            "{first} and {second} hold the same partition, and the metadata does not show which one is current. Move the outdated one away and restart the node"
         );
         for id in logs {
             self.take_offline(cx, id, message.clone());

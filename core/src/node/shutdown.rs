@@ -90,7 +90,8 @@ impl Node {
                 check_at,
                 deadline,
             }) => {
-                if check_at.min(deadline) <= now {
+                let is_due = check_at.min(deadline) <= now;
+                if is_due {
                     self.check_progress(cx, remaining, deadline);
                 }
             }
@@ -106,7 +107,8 @@ impl Node {
                 }
             }
             Some(Handover::Election { deadline }) => {
-                if quorum.leader().is_some() || deadline <= now {
+                let has_successor = quorum.leader().is_some();
+                if has_successor || deadline <= now {
                     self.shut_down(cx);
                 }
             }

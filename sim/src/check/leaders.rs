@@ -85,11 +85,11 @@ impl Judge {
     /// The leader confirms that the `live` replicas have deleted the records below `start`.
     ///
     /// The records may return only if a replica that was fenced is elected from the ELR: Kafka's `Partition.lowWatermarkIfLeader` skips fenced
-    /// brokers, and `PartitionChangeBuilder.isValidNewLeader` elects them later.
-    pub(super) fn deletion_confirmed(&mut self, tp: Tp, start: i64, live: &[i32]) {
+    /// brokers, and `PartitionChangeBuilder.isValidNewLeader` elects them later. `elr` is the leader's view, which may have changed in this very step.
+    pub(super) fn deletion_confirmed(&mut self, tp: Tp, start: i64, live: &[i32], elr: &[i32]) {
         let model = self.partitions.entry(tp).or_default();
         let eligible = self.leaders.eligible.get(&tp).into_iter().flatten();
-        for node in eligible.filter(|node| !live.contains(node)) {
+        for node in eligible.chain(elr).filter(|node| !live.contains(node)) {
             model
                 .missed_deletions
                 .entry(*node)

@@ -71,6 +71,9 @@ pub(super) fn members(
             members.push(Client::Member(Box::new(member)));
         }
     }
+    // An idle timeout also closes a connection that waits for JoinGroup (Kafka's `Selector.maybeCloseOldestConnection`). Each retry
+    // then adds a member, and the abandoned ones can keep a small group full for ever.
+    let closes_idle = properties.contains_key("connections.max.idle.ms");
     let mut set = |name: &str, value: &str| properties.insert(name.to_owned(), value.to_owned());
     // Fuzzers commit offsets with a short retention of their own.
     let expiry_interval = if expires {
@@ -93,7 +96,7 @@ pub(super) fn members(
         set("group.consumer.migration.policy", draw.pick(&policies, 305));
     }
     // A full group evicts the last member to join again, and a cooperative one would still own its partitions.
-    if !any_cooperative && draw.below(3, 306) == 0 {
+    if !any_cooperative && draw.below(3, 306) == 0 && !closes_idle {
         set("group.max.size", "3");
         set("group.consumer.max.size", "3");
     }

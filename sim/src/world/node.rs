@@ -233,6 +233,7 @@ impl World {
             Effect::Pause { conn } => self.net.node_pauses(now, conn, choices, &mut out),
             Effect::Resume { conn } => self.net.node_resumes(now, conn, &mut out),
             Effect::Close { conn, why: _ } => {
+                self.judge.connection_ends(conn);
                 self.net.node_closes(now, conn, choices, &mut out);
             }
             Effect::FrameLimit { conn, limit } => self.net.node_limits(conn, limit),

@@ -283,6 +283,19 @@ fn the_metadata_decides_between_two_logs_of_a_partition() {
         wait_for_end(&broker, end + 10);
         until("the duplicate is set aside", || !old.exists());
     }
+
+    // The metadata names the older log, as after a move under release 0.2.0.
+    let [other, named] = &logs;
+    broker.stop();
+    copy(named, &site.path("backup"));
+    broker = setup.start();
+    produce(&broker, 30..40);
+    broker.stop();
+    fs::rename(named, other).expect("moved");
+    fs::rename(site.path("backup"), named).expect("duplicated");
+    let broker = setup.try_start(TIMEOUT).expect("it starts");
+    wait_for_log(&broker, "does not show which one is current");
+    assert!(other.exists() && named.exists());
 }
 
 #[test]

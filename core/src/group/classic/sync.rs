@@ -99,6 +99,8 @@ impl GroupTurn<'_, '_> {
             State::Stable => {
                 self.has_synced(id);
                 self.answer_assignment(waiter, id);
+                // Unlike in Kafka, a JoinGroup response may have waited for replication and used up most of the session.
+                self.restart_session(id);
             }
         }
     }

@@ -79,7 +79,7 @@ impl TruncationGuard {
         let (leader, epoch) = (assignment.leader, assignment.leader_epoch);
         if self.reported.insert(log, epoch) != Some(epoch) {
             let message = format!(
-                "{}-{}: leader {leader} lacks the committed offsets {to} to {last}; its disk may have been restored from a snapshot. This replica keeps those records and stops replicating. To serve them again, stop broker {leader}, and run an unclean leader election if no other replica takes over. To discard them, set unclean.leader.election.enable=true on the topic until this replica is in sync",
+                "{}-{}: leader {leader} lacks the committed offsets {to} to {last}: its disk was rolled back, or it won an unclean election while this broker was down. This replica keeps those records and stops replicating. To discard them, set unclean.leader.election.enable=true on the topic until this replica is in sync. To serve them again and lose everything written since, stop broker {leader}, and run an unclean leader election if no other replica takes over",
                 partition.topic, partition.index
             );
             let level = Level::Error;

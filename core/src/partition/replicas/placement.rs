@@ -52,7 +52,12 @@ pub(super) fn reconcile(
         };
         let (first, second) = (log.min(other), log.max(other));
         let keeps_second = is_assigned(second) && !cx.mutants.has(Mutant::ServeFirstDuplicate);
-        if !is_assigned(first) && !is_assigned(second) && is_electable(state, node) {
+        // Release 0.2.0 did not record the move of a single replica, so the metadata may name the older log.
+        let progress = |log| store.view(log).map(|view| (view.last_epoch, view.end));
+        let is_current = |log, other| {
+            is_assigned(log) && (state.replicas.len() > 1 || progress(log) >= progress(other))
+        };
+        if !is_current(first, second) && !is_current(second, first) && is_electable(state, node) {
             return store.reject_duplicates(cx, [first, second]);
         }
         let stale = if keeps_second { first } else { second };

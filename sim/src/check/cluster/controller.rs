@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, NodeId, Offset};
+use trialog_core::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use trialog_core::metadata::Partition;
 use trialog_core::quorum::records::Content;
 use trialog_core::wire::{
@@ -277,8 +277,21 @@ impl Term {
                     "unclean.leader.election.enable",
                 ) == Some("true"),
         };
-        self.evicted
-            .extend(change.evicted().into_iter().map(|broker| (broker, id)));
+        // An old metadata.version has no directories in which to record that a replica is offline.
+        let is_unexplained = |broker: &i32| {
+            let is_recorded = metadata
+                .brokers
+                .get(broker)
+                .is_some_and(|broker| !broker.log_dirs.is_empty());
+            is_recorded || is_offline(cx, *broker, id) != Some(true)
+        };
+        self.evicted.extend(
+            change
+                .evicted()
+                .into_iter()
+                .filter(is_unexplained)
+                .map(|broker| (broker, id)),
+        );
         self.disqualified
             .extend(change.disqualified().into_iter().map(|broker| (broker, id)));
         self.imbalanced.remove(&id);
@@ -365,4 +378,11 @@ fn rebalance_interval(cx: Context<'_>) -> Option<u64> {
     enabled
         .is_none_or(|value| value == "true")
         .then_some(seconds.unsigned_abs() * SECOND)
+}
+
+/// Whether the log of a replica is offline on its broker; `None` if the broker is down or has no such replica.
+fn is_offline(cx: Context<'_>, broker: i32, (topic, index): PartitionId) -> Option<bool> {
+    let node = cx.machines.get(machine_of(broker)?)?.node()?;
+    let replica = node.partitions().find(topic, PartitionIndex(index))?;
+    Some(node.store().view(replica.log)?.offline.is_some())
 }

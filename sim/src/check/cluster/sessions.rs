@@ -151,7 +151,7 @@ impl Sessions {
             "controller {} began a controlled shutdown that broker {id} did not request",
             cx.id
         );
-        if !change.log_dirs.is_empty() && !(is_local && cx.may_step_down()) {
+        if !(change.log_dirs.is_empty() || is_local && cx.may_step_down()) {
             ensure!(
                 broker
                     .log_dirs

@@ -241,6 +241,7 @@ impl Classic {
         member.session.must_sync = false;
         if state == State::Stable {
             cx.respond(waiter, Outcome::Synced(member.assignment.clone()));
+            member.renew_session(cx);
         } else {
             cx.reject(
                 member.session.sync.replace(waiter),

@@ -492,7 +492,7 @@ impl NodeModel {
         }
         for (partition, shard) in &self.shards {
             let replica = step.node.partitions().of(shard.log);
-            if !replica.is_some_and(|replica| replica.usable(Some(shard.epoch)).is_ok()) {
+            if replica.is_none_or(|replica| replica.usable(Some(shard.epoch)).is_err()) {
                 return Err(Failure::wrong(
                     None,
                     format!(

@@ -176,7 +176,7 @@ impl Judge {
             .partition(log.topic, log.index)
             .filter(|tp| self.is_copied(*tp) && self.leads(*tp, node))
         {
-            self.deletion_confirmed(tp, start, &confirmed);
+            self.deletion_confirmed(tp, start, &confirmed, &state.elr);
         }
     }
 }
