@@ -231,7 +231,21 @@ impl Quorum {
                 let answer = answer.and_then(|answer| answer.read::<FetchSnapshotRequest>());
                 self.on_snapshot_piece(cx, store, (epoch, position), answer);
             }
-            Asked::EndEpoch => {}
+            Asked::EndEpoch { epoch, is_retry } => {
+                // The idle connection to a voter that has rebooted fails at its first use.
+                if answer.is_none() && !is_retry && epoch == self.state.epoch {
+                    let request = self.end_epoch_request(vec![from.0]);
+                    self.tell(
+                        cx,
+                        from,
+                        request,
+                        Asked::EndEpoch {
+                            epoch,
+                            is_retry: true,
+                        },
+                    );
+                }
+            }
         }
     }
 

@@ -225,12 +225,24 @@ impl Quorum {
             .map(|(id, progress)| (progress.end, *id))
             .collect();
         heirs.sort_unstable_by(|a, b| b.cmp(a));
-        let heirs: Vec<i32> = heirs.into_iter().map(|(_, id)| id.0).collect();
+        let request = self.end_epoch_request(heirs.into_iter().map(|(_, id)| id.0).collect());
+        let sent = Asked::EndEpoch {
+            epoch: self.state.epoch,
+            is_retry: false,
+        };
+        for voter in self.others() {
+            self.tell(cx, voter, request.clone(), sent);
+        }
+        self.unattached(cx);
+    }
+
+    /// The request that ends the current epoch and names the preferred successors.
+    pub(super) fn end_epoch_request(&self, heirs: Vec<i32>) -> EndQuorumEpochRequest {
         let candidate = |id: &i32| end_quorum_epoch_request::ReplicaInfo {
             candidate_id: *id,
             ..Default::default()
         };
-        let request = EndQuorumEpochRequest {
+        EndQuorumEpochRequest {
             cluster_id: self.cluster_id.clone(),
             topics: vec![end_quorum_epoch_request::TopicData {
                 topic_name: Str::from_static(TOPIC),
@@ -244,10 +256,6 @@ impl Quorum {
                 ..Default::default()
             }],
             ..Default::default()
-        };
-        for voter in self.others() {
-            self.tell(cx, voter, request.clone(), Asked::EndEpoch);
         }
-        self.unattached(cx);
     }
 }

@@ -207,7 +207,7 @@ pub enum Asked {
     BeginEpoch { epoch: LeaderEpoch },
     Fetch { epoch: LeaderEpoch, from: Offset },
     Snapshot { epoch: LeaderEpoch, position: i64 },
-    EndEpoch,
+    EndEpoch { epoch: LeaderEpoch, is_retry: bool },
     Leader,
 }
 
