@@ -126,6 +126,10 @@ impl LogStore {
         }
         let log = self.appendable(id, cx.mutants)?;
         let news = log.assign_epoch(epoch, base);
+        if let Some((_, epoch_start)) = log.epochs.entries().last() {
+            log.producers
+                .inherit(header.producer_id, *epoch_start, cx.mutants);
+        }
         let applied =
             has_producer(&header).then(|| log.producers.apply(&header, base, batch.marker));
         log.refused.forget(header.producer_id);

@@ -16,6 +16,8 @@ use crate::work::EndMarker;
 
 /// Batches of a producer that are remembered to recognise duplicates.
 const BATCHES_REMEMBERED: usize = 5;
+/// Batches that are also remembered from earlier leader epochs: enough for three leader changes within a request timeout.
+const INHERITED_MAX: usize = 3 * BATCHES_REMEMBERED;
 /// "No epoch".
 const NO_EPOCH: i16 = -1;
 /// Since this `transaction.version` each transaction has an epoch of its own, and its marker the next.
@@ -55,6 +57,8 @@ pub(super) struct Producer {
     transaction: Option<Offset>,
     /// At most five, oldest first; all of the present epoch.
     batches: VecDeque<ProducedBatch>,
+    /// The last batches of earlier leader epochs that have left `batches`, oldest first. Not in snapshots.
+    inherited: VecDeque<ProducedBatch>,
 }
 
 impl Default for Producer {
@@ -65,6 +69,7 @@ impl Default for Producer {
             last_timestamp: NO_TIMESTAMP,
             transaction: None,
             batches: VecDeque::new(),
+            inherited: VecDeque::new(),
         }
     }
 }
@@ -84,6 +89,7 @@ impl Producer {
     fn enter_epoch(&mut self, epoch: i16) {
         if self.epoch != epoch {
             self.batches.clear();
+            self.inherited.clear();
             self.epoch = epoch;
         }
     }
@@ -114,6 +120,28 @@ impl Producers {
         self.producers.contains_key(&id)
     }
 
+    /// Before the producer's next batch pushes its oldest one out of the window, keeps that one if the leader has changed since.
+    ///
+    /// A leader appends all pipelined requests of a connection, so five batches may be replicated but unacknowledged when it hangs.
+    /// Java's producer sends newer batches to the new leader before it retries those five, and never gives up on a rejected retry.
+    pub(super) fn inherit(
+        &mut self,
+        id: ProducerId,
+        leader_epoch_start: Offset,
+        mutants: &mut Mutants,
+    ) {
+        if let Some(producer) = self.producers.get_mut(&id)
+            && producer.batches.len() == BATCHES_REMEMBERED
+            && producer.batches[0].last_offset < leader_epoch_start
+            && !mutants.has(Mutant::ForgetBatchesOfOldLeader)
+        {
+            if producer.inherited.len() == INHERITED_MAX {
+                producer.inherited.pop_front();
+            }
+            producer.inherited.push_back(producer.batches[0]);
+        }
+    }
+
     /// May this batch be appended? `Ok(Some(_))`: it was, and this is where.
     ///
     /// # Errors
@@ -128,7 +156,7 @@ impl Producers {
             return Ok(None);
         };
         if origin == Origin::Client && header.producer_epoch == known.epoch {
-            let duplicate = known.batches.iter().find(|batch| {
+            let duplicate = known.batches.iter().chain(&known.inherited).find(|batch| {
                 batch.first_sequence() == header.base_sequence
                     && batch.last_sequence == header.last_sequence()
             });

@@ -189,6 +189,7 @@ define! {
     ServeOlderEpoch,
     IgnoreEpochOfSameLeader,
     CommitByNewMinimum,
+    ForgetBatchesOfOldLeader,
     OutrunJoiningFollower,
     DeleteOnIsrOnly,
     SkipFollowerWakeup,

@@ -68,4 +68,8 @@ bank! {
 
     /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
     SkipFollowerWakeup: on 3 [Late],
+
+    /// A new leader remembers only a producer's last five batches, and rejects the retries of those that the old leader never acknowledged.
+    ForgetBatchesOfOldLeader: on 3 [Order]
+        missed "simulated producers do not write to a new leader while requests to the old one are pending; a scenario does",
 }
