@@ -74,6 +74,9 @@ pub fn java(class: &str) -> Command {
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
         "-XX:-UsePerfData",
+        // Verifying bytecode takes a quarter of a tool's run. The flag is deprecated, so it would print a warning.
+        "-XX:-PrintWarnings",
+        "-Xverify:none",
         "-cp",
     ]);
     command.arg(class_path()).arg(class);
@@ -388,7 +391,12 @@ impl Setup {
                         "-XX:MaxGCPauseMillis=20",
                         "-XX:InitiatingHeapOccupancyPercent=35",
                     ][..],
-                    false => &["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"],
+                    false => &[
+                        "-Xmx512m",
+                        "-XX:+UseSerialGC",
+                        "-XX:TieredStopAtLevel=1",
+                        "-Xverify:none",
+                    ],
                 });
                 command
                     .args(["-XX:-UsePerfData", "-cp", &class_path(), "kafka.Kafka"])
