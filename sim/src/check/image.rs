@@ -72,6 +72,10 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
             if batch.last > image.offset {
                 break;
             }
+            // Writes to several new segments complete in any order: the disk lags from the first missing batch on.
+            if lags && batch.base > reached.next() {
+                return Ok(None);
+            }
             reached = batch.last;
             let Content::Records(records) = batch.content else {
                 continue;

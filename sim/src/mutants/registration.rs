@@ -15,7 +15,7 @@ bank! {
         missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
 
     /// A broker that was restored from a file copy registers with its previous epoch. It stays eligible, and leads without the newer records.
-    TrustCopiedDirectory: on 3 [Lost],
+    TrustCopiedDirectory: on 3 [HighWatermarkRegressed, Lost],
 
     /// A follower truncates below its high watermark for a cleanly elected leader whose disk was rolled back.
     TruncateCommitted: on 3 [HighWatermarkRegressed],
@@ -24,7 +24,7 @@ bank! {
     KeepWipedReplicaOffline: on 3 [Progress],
 
     /// The controller takes any broker with known directory ids for a restart, so a clone replaces the running original.
-    AdmitClone: on 3 [Fencing],
+    AdmitClone: on 3 [Assignment, Fencing],
 
     /// Of two logs of one partition the broker serves the one in the first log directory, whichever the metadata names. (KIP-858.)
     ServeFirstDuplicate: on 1 [Lost, Damaged, InconsistentOffset, HighWatermarkRegressed],

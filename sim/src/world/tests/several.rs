@@ -16,6 +16,10 @@ fn apart(seed: u64, duration_ms: u64) -> World {
         ..Options::default()
     };
     let mut world = World::of_voters(seed, &options, 3, |machine| machine..machine + 1);
+    // API probes expect the nodes to form one quorum.
+    world
+        .heap
+        .retain(|next| !matches!(next.0.event, Event::ApiProbe));
     for client in &mut world.clients {
         *client = Client::Caller(Caller::new());
     }
@@ -24,7 +28,7 @@ fn apart(seed: u64, duration_ms: u64) -> World {
 
 fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
     while !done(world) {
-        assert_eq!(broken(world), None);
+        assert_eq!(world.judge.violation(), None);
         assert!(world.happen());
     }
 }
