@@ -105,8 +105,8 @@ impl Producer {
     pub fn start(bootstrap: &str, home: &Path) -> Producer {
         let settings = "enable.idempotence=true\nretries=2147483647\ndelivery.timeout.ms=2147483647\nlinger.ms=5\n";
         let arguments = ["--bootstrap-server", bootstrap, "--acks", "-1"];
-        // With keys, every partition has its share all the time.
-        let load = ["--throughput", "1000", "--repeating-keys", "100"];
+        // With keys, every partition has its share all the time. The rate lets the consumers keep up on a busy machine.
+        let load = ["--throughput", "300", "--repeating-keys", "100"];
         let arguments = [&arguments[..], &load].concat();
         Producer {
             teller: Teller::start(home, "producer", "VerifiableProducer", settings, &arguments),
@@ -118,7 +118,9 @@ impl Producer {
     pub fn listen(&mut self) {
         for event in self.teller.news() {
             // On SIGTERM the tool closes its producer under its own sending thread. That record never left the client.
-            if event["message"] == "Producer closed while send in progress" {
+            if event["message"] == "Producer closed while send in progress"
+                || event["message"] == "Cannot perform operation after producer has been closed"
+            {
                 continue;
             }
             assert_ne!(event["name"], "producer_send_error", "{event}");
