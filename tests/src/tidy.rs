@@ -410,11 +410,13 @@ pub fn kept_words(path: &str, source: &str) -> Vec<Complaint> {
 pub fn used(sources: &[(String, String)]) -> Vec<Complaint> {
     let texts: Vec<(&str, String)> = sources
         .iter()
-        .map(|(path, source)| match path.starts_with("core/build/") {
-            // It writes code as text.
-            true => (path.as_str(), source.clone()),
-            false => (path.as_str(), code_only(source)),
-        })
+        .map(
+            |(path, source)| match path.starts_with("core/wire/build/") {
+                // It writes code as text.
+                true => (path.as_str(), source.clone()),
+                false => (path.as_str(), code_only(source)),
+            },
+        )
         .collect();
     let mut times: BTreeMap<&str, usize> = BTreeMap::new();
     let mut defined: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -789,8 +791,10 @@ mod tests {
 
     #[test]
     fn nothing_names_one_machine() {
-        let documents =
-            BTreeSet::from(["README.md".to_owned(), "core/schema/README.md".to_owned()]);
+        let documents = BTreeSet::from([
+            "README.md".to_owned(),
+            "core/wire/schema/README.md".to_owned(),
+        ]);
         let portable = |text: &str| portable("a.rs", text, &documents).len();
         let home = ["", "home", "me", "x"].join("/");
         assert_eq!(portable(&format!("// see {home}")), 1);

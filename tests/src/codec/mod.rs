@@ -9,10 +9,10 @@ use trialog_core::wire::{DecodeError, EncodeError, Message, Parts, Reader, Write
 pub mod random;
 
 #[allow(missing_docs, dead_code)]
-#[path = "../../../core/build/model.rs"]
+#[path = "../../../core/wire/build/model.rs"]
 pub mod model;
 #[allow(missing_docs, dead_code)]
-#[path = "../../../core/build/parse.rs"]
+#[path = "../../../core/wire/build/parse.rs"]
 pub mod parse;
 
 /// A message and how many bytes follow it.
@@ -79,10 +79,10 @@ pub fn codecs() -> Vec<Codec> {
     trialog_core::for_each_message!(all)
 }
 
-/// Every message and record as `core/schema/` describes it, in the order of [`codecs`].
+/// Every message and record as `core/wire/schema/` describes it, in the order of [`codecs`].
 #[must_use]
 pub fn schemas() -> Vec<model::Message> {
-    let schema = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/schema");
+    let schema = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/wire/schema");
     let mut messages = Vec::new();
     for directory in ["messages", "records"] {
         let entries = std::fs::read_dir(schema.join(directory)).expect("the schemas");

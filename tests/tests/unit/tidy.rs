@@ -122,7 +122,8 @@ fn files_introduce_themselves_and_are_finished() {
 #[test]
 fn schemas_are_in_their_one_form() {
     let paths = tree().into_iter().filter(|path| {
-        (path.starts_with("core/schema/messages/") || path.starts_with("core/schema/records/"))
+        (path.starts_with("core/wire/schema/messages/")
+            || path.starts_with("core/wire/schema/records/"))
             && path.ends_with(".txt")
     });
     let checked: Vec<(String, String)> = paths.map(|path| (read(&path), path)).collect();

@@ -1,6 +1,6 @@
 //! Turns the schemas of `schema/` into the types of `wire`: parse, check, emit. Standard library only.
 
-// A build script runs on the developer's machine: the bans of the room are not for it.
+// A build script runs on the developer's machine: the lints that keep the core deterministic do not apply.
 #![allow(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ mod tables;
 
 fn main() {
     let schema =
-        PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("../schema");
+        PathBuf::from(env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("schema");
     println!("cargo::rerun-if-changed={}", schema.display());
-    println!("cargo::rerun-if-changed=../build.rs");
-    println!("cargo::rerun-if-changed=../build");
+    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=build");
 
     let mut messages = Vec::new();
     for directory in ["messages", "records"] {

@@ -1,6 +1,6 @@
 //! The generated types: one module a message, one struct a message with the fields of all its versions.
 //!
-//! `core/schema/` has what they are generated from. `Default` gives Kafka's defaults, so a message is best written as
+//! `core/wire/schema/` has what they are generated from. `Default` gives Kafka's defaults, so a message is best written as
 //! `FetchRequest { max_wait_ms: 500, ..Default::default() }`.
 
 use std::fmt::Debug;
