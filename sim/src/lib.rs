@@ -18,13 +18,13 @@ pub mod mutants;
 pub mod net;
 pub mod report;
 pub mod script;
-mod tale;
+mod trace;
 pub mod workload;
 mod world;
 
 pub use check::{About, Invariant, Violation};
 pub use report::{Report, Verdict};
-pub use tale::LINES_MAX as STORY_LINES_MAX;
+pub use trace::LINES_MAX as STORY_LINES_MAX;
 
 use std::collections::BTreeMap;
 

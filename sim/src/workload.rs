@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use trialog_core::log::Sizes;
 use trialog_core::wire::batch::Compression;
 
-use crate::check::{Judge, TopicNo, Tp};
+use crate::check::{Checker, TopicNo, Tp};
 use crate::choice::{Choices, Subsystem};
 use crate::client::admin::{self, Admin, NewTopic};
 use crate::client::consumer::{self, Consumer};
@@ -72,9 +72,14 @@ impl Draw<'_> {
 }
 
 impl Workload {
-    /// Draws the clients of a seed and makes their producers known to the judge. `swarm` tells what the node's clock will be.
+    /// Draws the clients of a seed and makes their producers known to the checker. `swarm` tells what the node's clock will be.
     #[must_use]
-    pub fn draw(choices: &mut Choices, judge: &mut Judge, swarm: &Swarm, nodes: usize) -> Workload {
+    pub fn draw(
+        choices: &mut Choices,
+        checker: &mut Checker,
+        swarm: &Swarm,
+        nodes: usize,
+    ) -> Workload {
         let mut draw = Draw { choices };
         let mut topics: Vec<NewTopic> = (0..=LASTING)
             .map(|topic| new_topic(&mut draw, topic, nodes))
@@ -104,7 +109,7 @@ impl Workload {
         ))];
         let expiry = expiry(&mut draw, swarm);
         for nth in 0..2 + draw.below(3, 3) {
-            clients.push(producer(&mut draw, judge, nth, &all, expiry.is_some()));
+            clients.push(producer(&mut draw, checker, nth, &all, expiry.is_some()));
         }
         for nth in 0..1 + draw.below(3, 4) {
             clients.push(consumer(&mut draw, nth, &all));
@@ -122,7 +127,7 @@ impl Workload {
         let interval = properties
             .entry("log.retention.check.interval.ms".to_owned())
             .or_insert(interval.to_owned());
-        judge.set_retention_interval(interval.parse::<u64>().expect("a number") * MILLISECOND);
+        checker.set_retention_interval(interval.parse::<u64>().expect("a number") * MILLISECOND);
         if nodes > 1 {
             let mut set =
                 |name: &str, value: usize| properties.insert(name.to_owned(), value.to_string());
@@ -136,7 +141,7 @@ impl Workload {
         let lasting: Vec<TopicNo> = (0..LASTING).collect();
         clients.extend(groups::members(
             &mut draw,
-            judge,
+            checker,
             &mut properties,
             &lasting,
             nodes,
@@ -150,7 +155,7 @@ impl Workload {
                 topic: LOOSE,
                 index: 0,
             }];
-            clients.push(producer(&mut draw, judge, LOOSE_PRODUCER, &only, false));
+            clients.push(producer(&mut draw, checker, LOOSE_PRODUCER, &only, false));
         }
         Workload {
             clients,
@@ -288,7 +293,13 @@ fn some(draw: &mut Draw<'_>, all: &[Tp], what: u64) -> Vec<Tp> {
     some
 }
 
-fn producer(draw: &mut Draw<'_>, judge: &mut Judge, nth: u64, all: &[Tp], expires: bool) -> Client {
+fn producer(
+    draw: &mut Draw<'_>,
+    checker: &mut Checker,
+    nth: u64,
+    all: &[Tp],
+    expires: bool,
+) -> Client {
     let what = 60 + nth;
     // The first is always idempotent, so that every seed judges the strongest promise.
     let idempotent = nth == 0 || (nth != LOOSE_PRODUCER && draw.below(3, what) == 0);
@@ -327,7 +338,7 @@ fn producer(draw: &mut Draw<'_>, judge: &mut Judge, nth: u64, all: &[Tp], expire
         codec: draw.pick(&CODECS, what),
     };
     let ordered = idempotent || max_in_flight == 1;
-    let number = judge.add_producer(idempotent, ordered, settings.codec);
+    let number = checker.add_producer(idempotent, ordered, settings.codec);
     let mut profile = profile(draw, 1 + nth);
     if settings.codec == Compression::Zstd {
         // Produce takes zstd from version 7 on. KIP-110.

@@ -2,7 +2,7 @@
 
 use trialog_core::ids::ConnId;
 
-use super::{GroupNo, Invariant, Judge, TopicNo, Tp, Violation};
+use super::{Checker, GroupNo, Invariant, TopicNo, Tp, Violation};
 use crate::client::number_in;
 use crate::net::ClientId;
 
@@ -44,7 +44,7 @@ impl Tp {
     }
 }
 
-impl Judge {
+impl Checker {
     /// A promise about something is broken; the first one counts.
     pub fn violate_of(&mut self, about: impl Into<About>, invariant: Invariant, message: String) {
         if self.violation.is_none() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Invariant, Judge, Sight, medium};
+use super::{Checker, Invariant, Sight, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
@@ -30,7 +30,7 @@ pub(super) struct Limit {
 /// By the machine and the directory of the log.
 pub(super) type Limits = BTreeMap<MachineId, BTreeMap<String, Limit>>;
 
-impl Judge {
+impl Checker {
     /// Looks for a batch that was appended to a segment which had no room for it.
     pub fn audit_segments(&mut self, dirs: &[(usize, String)], sight: &Sight<'_>) {
         let mut before = self.limits.remove(&sight.machine).unwrap_or_default();

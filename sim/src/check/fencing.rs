@@ -1,6 +1,6 @@
 //! Epochs and votes between nodes, judged when a response leaves.
 //!
-//! A node that accepts an outdated request loses records only after several more faults. So the judge notes on arrival what a node must refuse:
+//! A node that accepts an outdated request loses records only after several more faults. So the checker notes on arrival what a node must refuse:
 //! a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or shuts down (KIP-903, KIP-841), a second candidate in
 //! one epoch. It also checks Raft's commit rule, check-quorum, and that an unclean start ends a broker's eligibility (KIP-966).
 
@@ -20,7 +20,7 @@ use trialog_core::wire::{
 
 use super::image::METADATA_LOG;
 use super::quorum::answer;
-use super::{Invariant, Judge};
+use super::{Checker, Invariant};
 use crate::client::SECOND;
 use crate::disk::Disk;
 use crate::machine::{Machine, machine_of};
@@ -63,11 +63,11 @@ impl Fencing {
         (machine, node): (MachineId, &Node),
         conn: ConnId,
         frame: &Bytes,
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) {
         let mut body = Reader::new(frame.clone());
         if let Ok(header) = RequestHeader::decode(&mut body)
-            && let Some(watched) = self.watch((machine, node), &header, &mut body, judge)
+            && let Some(watched) = self.watch((machine, node), &header, &mut body, checker)
         {
             let of_conn = self.watched.entry(conn).or_default();
             of_conn.insert(header.correlation_id, (header.version, watched));
@@ -79,7 +79,7 @@ impl Fencing {
         (machine, node): (MachineId, &Node),
         header: &RequestHeader,
         body: &mut Reader,
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) -> Option<Watched> {
         let version = header.version;
         match header.api {
@@ -87,14 +87,15 @@ impl Fencing {
                 let request = FetchRequest::decode(body, version).ok()?;
                 if request.topics.first()?.topic_id == Uuid::METADATA_TOPIC {
                     let from = machine_of(request.replica_state.replica_id)?;
-                    self.fetched.insert((machine, from), judge.now);
+                    self.fetched.insert((machine, from), checker.now);
                 }
                 let outdated = outdated_fetches(node, &request);
                 (!outdated.is_empty()).then_some(Watched::Fetch(outdated))
             }
             ApiKey::FetchSnapshot => {
                 let from = FetchSnapshotRequest::decode(body, version).ok()?.replica_id;
-                self.fetched.insert((machine, machine_of(from)?), judge.now);
+                self.fetched
+                    .insert((machine, machine_of(from)?), checker.now);
                 None
             }
             ApiKey::AlterPartition => {
@@ -113,7 +114,7 @@ impl Fencing {
                     .first()
                     .filter(|own| !own.pre_vote)?;
                 let (epoch, candidate) = (asked.replica_epoch, asked.replica_id);
-                self.votes(machine_of(candidate)?, epoch, candidate, judge);
+                self.votes(machine_of(candidate)?, epoch, candidate, checker);
                 Some(Watched::Vote { epoch, candidate })
             }
             ApiKey::BrokerRegistration => {
@@ -128,14 +129,14 @@ impl Fencing {
         }
     }
 
-    fn votes(&mut self, voter: MachineId, epoch: i32, candidate: i32, judge: &mut Judge) {
+    fn votes(&mut self, voter: MachineId, epoch: i32, candidate: i32, checker: &mut Checker) {
         let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if first != candidate {
             let message = format!(
                 "node {} voted for both {first} and {candidate} in epoch {epoch}",
                 voter + 1
             );
-            judge.violate(Invariant::Fencing, message);
+            checker.violate(Invariant::Fencing, message);
         }
     }
 
@@ -145,7 +146,7 @@ impl Fencing {
         (machine, disk): (MachineId, &Disk),
         conn: ConnId,
         parts: &Parts,
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) {
         let of_conn = self.watched.get_mut(&conn).filter(|own| !own.is_empty());
         let watched = of_conn.and_then(|own| {
@@ -155,7 +156,7 @@ impl Fencing {
         let id = machine + 1;
         let mut check = |outdated: &Outdated, partition, code| {
             if let Some(why) = outdated.get(&partition).filter(|_| code == ErrorCode::NONE) {
-                judge.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
+                checker.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
             }
         };
         match watched {
@@ -199,19 +200,19 @@ impl Fencing {
                 {
                     return;
                 }
-                self.votes(machine, epoch, candidate, judge);
+                self.votes(machine, epoch, candidate, checker);
                 if !is_saved(disk, epoch, candidate) {
                     let message = format!(
                         "node {id} voted for {candidate} in epoch {epoch} before quorum-state was synced"
                     );
-                    judge.violate(Invariant::Unsynced, message);
+                    checker.violate(Invariant::Unsynced, message);
                 }
             }
         }
     }
 
     /// Some node serves from `image`, the newest one so far.
-    pub fn metadata_is(&mut self, image: &Image, judge: &mut Judge) {
+    pub fn metadata_is(&mut self, image: &Image, checker: &mut Checker) {
         for (id, broker) in &image.brokers {
             let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
             let mut partitions = image.topics.partitions_after(None);
@@ -221,34 +222,34 @@ impl Fencing {
             {
                 let message =
                     format!("broker {id} registered after an unclean start and is still in an ELR");
-                judge.violate(Invariant::Fencing, message);
+                checker.violate(Invariant::Fencing, message);
             }
         }
     }
 
     /// A node has made a step. A quorum leader moves its high watermark only to a record of its own epoch (Raft, figure 8).
-    pub fn stepped(&mut self, node: &Node, judge: &mut Judge) {
+    pub fn stepped(&mut self, node: &Node, checker: &mut Checker) {
         let quorum = node.quorum();
         let Some(log) = quorum.log().filter(|_| quorum.is_leading()) else {
             return;
         };
         let (epoch, end) = (quorum.epoch(), quorum.high_watermark());
-        let (_, before) = self.epochs.entry(epoch).or_insert((judge.now, end));
+        let (_, before) = self.epochs.entry(epoch).or_insert((checker.now, end));
         if std::mem::replace(before, end) < end {
             let last = node.store().epoch_at(log, Offset(end.0 - 1));
             if last != epoch && last != LeaderEpoch::NONE {
                 let message = format!(
                     "the leader of epoch {epoch} committed the metadata up to {end} by a record of epoch {last}"
                 );
-                judge.violate(Invariant::LeaderEpoch, message);
+                checker.violate(Invariant::LeaderEpoch, message);
             }
         }
     }
 
     /// Has a quorum leader outlived its majority?
-    pub fn audit(&self, machines: &[Machine], judge: &mut Judge) {
+    pub fn audit(&self, machines: &[Machine], checker: &mut Checker) {
         let voters = (0..machines.len()).filter(|at| machines[*at].roles().controller);
-        let now = judge.now;
+        let now = checker.now;
         let is_recent = |at: &u64| at + RESIGNS_WITHIN > now;
         for (at, machine) in machines.iter().enumerate() {
             let quorum = machine
@@ -268,7 +269,7 @@ impl Fencing {
                     at + 1,
                     RESIGNS_WITHIN / SECOND
                 );
-                judge.violate(Invariant::Progress, message);
+                checker.violate(Invariant::Progress, message);
             }
         }
     }

@@ -6,14 +6,14 @@ use trialog_core::ids::{LeaderEpoch, LogId};
 use trialog_core::node::Node;
 
 use super::medium::Place;
-use super::{Invariant, Judge, Sight};
+use super::{Checker, Invariant, Sight};
 use crate::client::MILLISECOND;
 use crate::net::MachineId;
 
 /// For each replica in a leader epoch: a time, and its high watermark at that time.
 pub(super) type Unflushed = BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>;
 
-impl Judge {
+impl Checker {
     /// Has the broker synced what it had committed at an earlier audit?
     pub fn audit_flushes(&mut self, node: &Node, sight: &Sight<'_>) {
         for replica in node.partitions().iter().filter(|own| own.is_open()) {

@@ -7,11 +7,11 @@
 //! - *Nothing is skipped.* The next owner begins where the group has been, or at the first record where nothing was committed.
 //!
 //! That a group comes to rest after the faults is judged by its members' [`rests`](crate::client::Client::rests) and
-//! [`Judge::group_is_whole`]; that its state equals the replay of its log, by [`offsets_log`](super::offsets_log). Owns the model of every group.
+//! [`Checker::group_is_whole`]; that its state equals the replay of its log, by [`offsets_log`](super::offsets_log). Owns the model of every group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{About, Invariant, Judge, TopicNo, TopicState, Tp};
+use super::{About, Checker, Invariant, TopicNo, TopicState, Tp};
 use crate::client::SECOND;
 use crate::net::ClientId;
 
@@ -29,7 +29,7 @@ pub struct Member {
     pub life: u32,
 }
 
-/// A commit of one offset, for [`Judge::commit_ended`].
+/// A commit of one offset, for [`Checker::commit_ended`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommitNo(usize);
 
@@ -124,7 +124,7 @@ impl GroupModel {
     }
 }
 
-impl Judge {
+impl Checker {
     fn group(&mut self, group: GroupNo) -> &mut GroupModel {
         self.groups.entry(group).or_default()
     }

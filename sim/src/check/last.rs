@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Judge, Lookup, PartitionModel, RecordId, SendState, Tp};
+use super::{Checker, Invariant, Lookup, PartitionModel, RecordId, SendState, Tp};
 
-impl Judge {
+impl Checker {
     /// Judges everything that is known, at any moment.
     pub fn audit(&mut self) {
         let orders: Vec<(Tp, String)> = self
@@ -19,7 +19,7 @@ impl Judge {
             .partitions
             .values()
             .flat_map(|partition| &partition.lookups)
-            .filter_map(|lookup| Some((lookup.tp, self.judge_lookup(lookup)?)))
+            .filter_map(|lookup| Some((lookup.tp, self.check_lookup(lookup)?)))
             .collect();
         if let Some((tp, message)) = lookups.into_iter().next() {
             self.violate_of(tp, Invariant::TimestampLookup, message);
@@ -51,7 +51,7 @@ impl Judge {
         None
     }
 
-    pub(super) fn judge_lookup(&self, lookup: &Lookup) -> Option<String> {
+    pub(super) fn check_lookup(&self, lookup: &Lookup) -> Option<String> {
         let partition = self
             .partitions
             .get(&lookup.tp)

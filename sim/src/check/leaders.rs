@@ -6,7 +6,7 @@ use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 
-use super::{Bounds, GroupNo, Judge, TopicNo, Tp};
+use super::{Bounds, Checker, GroupNo, TopicNo, Tp};
 use crate::client::{group_name, number_in};
 
 /// Who leads by the newest metadata.
@@ -27,7 +27,7 @@ impl Leaders {
     }
 }
 
-impl Judge {
+impl Checker {
     /// Some node serves from `image`, the newest one so far.
     pub fn metadata_is(&mut self, image: &Image) {
         let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());

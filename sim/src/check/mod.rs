@@ -1,7 +1,7 @@
-//! The judge: what clients were promised, what they saw, and whether both agree.
+//! The checker: what clients were promised, what they saw, and whether both agree.
 //!
 //! Owns a model of every partition (a plain list of what stands at which offset) and of every record ever sent. It is
-//! judged incrementally by what clients tell, in full by [`Judge::audit`], and finally by [`Judge::finish`]. The rules are those
+//! judged incrementally by what clients tell, in full by [`Checker::audit`], and finally by [`Checker::finish`]. The rules are those
 //! of the public Jepsen workload for Kafka, in our words, and the promises of the durability contract: what acks=all
 //! acknowledged or a consumer has read survives every power cut; what acks=1 acknowledged survives a killed process. It
 //! never looks inside the node or its disk; [`image`], [`offsets_log`] and [`stored`] do.
@@ -11,7 +11,6 @@ pub(crate) mod cluster;
 mod configured;
 pub mod coordinator;
 pub mod derived;
-mod door;
 pub(crate) mod fencing;
 mod flushed;
 mod groups;
@@ -26,6 +25,7 @@ mod partition;
 pub mod quorum;
 mod reads;
 pub(crate) mod replicas;
+mod responses;
 mod retained;
 pub mod stored;
 mod topics;
@@ -34,11 +34,11 @@ mod traffic;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use about::About;
-pub use door::{FORWARDED, Sight};
 pub use groups::{CommitEnd, CommitNo, GroupNo, GroupRules, Member};
 pub use invariant::{Invariant, Violation};
 pub use partition::{Lookup, Target};
 pub use reads::{Poll, Polled};
+pub use responses::{FORWARDED, Sight};
 pub use retained::Checks;
 pub use topics::{TopicRules, TopicState, name_of, next_of_name};
 
@@ -132,14 +132,14 @@ struct ProducerModel {
 
 /// Everything that was promised and seen in one run.
 #[derive(Clone, Debug, Default)]
-pub struct Judge {
+pub struct Checker {
     now: u64,
     topics: BTreeMap<TopicNo, TopicModel>,
     partitions: BTreeMap<Tp, PartitionModel>,
     producers: Vec<ProducerModel>,
     producer_ids: BTreeSet<i64>,
     groups: BTreeMap<GroupNo, groups::GroupModel>,
-    door: door::Door,
+    door: responses::Door,
     due: retained::Due,
     limits: configured::Limits,
     unflushed: flushed::Unflushed,
@@ -158,11 +158,11 @@ pub struct Judge {
     violation: Option<Violation>,
 }
 
-impl Judge {
+impl Checker {
     /// Nothing is promised yet.
     #[must_use]
-    pub fn new() -> Judge {
-        Judge::default()
+    pub fn new() -> Checker {
+        Checker::default()
     }
 
     /// The simulated time of what is told from now on.
@@ -367,7 +367,7 @@ impl Judge {
         self.rules(tp.topic).retains()
     }
 
-    /// The first offset that must still be there, as far as is known: see [`Judge::retains`].
+    /// The first offset that must still be there, as far as is known: see [`Checker::retains`].
     #[must_use]
     pub fn kept_from(&self, tp: Tp) -> i64 {
         self.partitions

@@ -17,7 +17,7 @@ use trialog_core::wire::{
 };
 
 use super::image::{METADATA_LOG, segments};
-use super::{Invariant, Judge};
+use super::{Checker, Invariant};
 use crate::disk::Disk;
 use crate::machine::machine_of;
 use crate::net::MachineId;
@@ -74,7 +74,7 @@ impl Quorum {
         &mut self,
         conn: ConnId,
         frame: &Bytes,
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) -> Option<ApiKey> {
         let mut reader = Reader::new(frame.clone());
         let header = RequestHeader::decode(&mut reader).ok()?;
@@ -95,14 +95,19 @@ impl Quorum {
                 let body = BeginQuorumEpochRequest::decode(&mut reader, version).ok();
                 let topics = body.into_iter().flat_map(|body| body.topics);
                 for told in topics.flat_map(|topic| topic.partitions) {
-                    self.leads(told.leader_epoch, told.leader_id, "BeginQuorumEpoch", judge);
+                    self.leads(
+                        told.leader_epoch,
+                        told.leader_id,
+                        "BeginQuorumEpoch",
+                        checker,
+                    );
                 }
             }
             ApiKey::EndQuorumEpoch => {
                 let body = EndQuorumEpochRequest::decode(&mut reader, version).ok();
                 let topics = body.into_iter().flat_map(|body| body.topics);
                 for told in topics.flat_map(|topic| topic.partitions) {
-                    self.leads(told.leader_epoch, told.leader_id, "EndQuorumEpoch", judge);
+                    self.leads(told.leader_epoch, told.leader_id, "EndQuorumEpoch", checker);
                 }
             }
             _ => {}
@@ -118,7 +123,7 @@ impl Quorum {
         machine: MachineId,
         conn: ConnId,
         parts: &Parts,
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) {
         let waiting = self.waiting.get_mut(&conn).and_then(VecDeque::pop_front);
         let Some(Waiting { header, fetches }) = waiting else {
@@ -179,7 +184,7 @@ impl Quorum {
                 epoch,
                 leader,
                 &format!("a response to {:?}", header.api),
-                judge,
+                checker,
             );
         }
     }
@@ -190,7 +195,7 @@ impl Quorum {
     }
 
     /// Somebody says who leads an epoch; nobody does if it is no node's id.
-    fn leads(&mut self, epoch: i32, leader: i32, said_by: &str, judge: &mut Judge) {
+    fn leads(&mut self, epoch: i32, leader: i32, said_by: &str, checker: &mut Checker) {
         if leader < 0 {
             return;
         }
@@ -200,19 +205,19 @@ impl Quorum {
             let message = format!(
                 "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {said_by}"
             );
-            judge.violate(Invariant::LeaderEpoch, message);
+            checker.violate(Invariant::LeaderEpoch, message);
         }
     }
 
     /// Compares the metadata logs of all machines with what was said, and with each other.
-    pub fn audit(&mut self, disks: &[&Disk], judge: &mut Judge) {
+    pub fn audit(&mut self, disks: &[&Disk], checker: &mut Checker) {
         let logs: Vec<Vec<BatchView>> = disks.iter().map(|disk| log(disk)).collect();
         for (machine, log) in logs.iter().enumerate() {
             let node = machine + 1;
             for view in log {
                 if let Some(leader) = leader_in(view) {
                     let place = format!("the log of node {node}");
-                    self.leads(view.header.leader_epoch.0, leader, &place, judge);
+                    self.leads(view.header.leader_epoch.0, leader, &place, checker);
                 }
             }
             let end = self.known.get(&machine).copied().unwrap_or(0);
@@ -220,7 +225,7 @@ impl Quorum {
                 .iter()
                 .take_while(|view| view.header.last_offset().0 < end);
             for view in known {
-                self.is_as_before(node, view, judge);
+                self.is_as_before(node, view, checker);
             }
         }
         let Some((base, stamp)) = self.committed.last_key_value() else {
@@ -235,7 +240,7 @@ impl Quorum {
             let message = format!(
                 "the metadata up to offset {last} was committed, but only {having} of {voters} nodes have it"
             );
-            judge.violate(Invariant::Lost, message);
+            checker.violate(Invariant::Lost, message);
         }
     }
 
@@ -249,7 +254,7 @@ impl Quorum {
     }
 
     /// A committed batch in the log of a node is the one that was there before, in whichever log.
-    fn is_as_before(&mut self, node: usize, view: &BatchView, judge: &mut Judge) {
+    fn is_as_before(&mut self, node: usize, view: &BatchView, checker: &mut Checker) {
         let (base, stamp) = (view.header.base_offset, stamp_of(view));
         let before = self.committed.range(..=stamp.last).next_back();
         match before.filter(|(_, before)| before.last >= base) {
@@ -260,7 +265,7 @@ impl Quorum {
                 let message = format!(
                     "the committed metadata at offset {base} has changed: it was {before:?} from {at} on, and is {stamp:?} on node {node}"
                 );
-                judge.violate(Invariant::InconsistentOffset, message);
+                checker.violate(Invariant::InconsistentOffset, message);
             }
             Some(_) => {}
         }

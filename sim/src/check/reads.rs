@@ -4,7 +4,7 @@
 
 use trialog_core::wire::batch::Compression;
 
-use super::{Bounds, Invariant, Judge, Lookup, RecordId, SendState, Tp};
+use super::{Bounds, Checker, Invariant, Lookup, RecordId, SendState, Tp};
 
 /// A record as a consumer got it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Poll {
     pub records: Vec<Polled>,
 }
 
-impl Judge {
+impl Checker {
     /// A fetch brought an answer without error for one partition. `consumer` is for the sentence.
     pub fn polled(&mut self, consumer: &str, poll: &Poll) {
         let tp = poll.tp;
@@ -368,7 +368,7 @@ impl Judge {
             // Any record before the answer may have gone.
             lookup.delete_limit = i64::MAX;
         }
-        let fault = self.judge_lookup(&lookup);
+        let fault = self.check_lookup(&lookup);
         let partition = self.partitions.entry(lookup.tp).or_default();
         partition.lookups.push(lookup);
         if let Some(message) = fault {

@@ -12,7 +12,7 @@ use trialog_core::metadata::{Image, OFFSETS_TOPIC, Resource};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{About, Invariant, Judge};
+use super::{About, Checker, Invariant};
 use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -35,7 +35,7 @@ struct Seen {
 
 #[derive(Clone, Debug, Default)]
 struct History {
-    /// The leader epoch of each committed offset; NONE where the record was deleted before the judge saw it.
+    /// The leader epoch of each committed offset; NONE where the record was deleted before the checker saw it.
     epochs: Vec<LeaderEpoch>,
     /// ISR and ELR by the newest metadata.
     electable: Vec<i32>,
@@ -57,10 +57,10 @@ pub struct Replicas {
     moved: BTreeMap<(MachineId, Key), u64>,
 }
 
-fn violate(judge: &mut Judge, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
+fn violate(checker: &mut Checker, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
-    let about = judge.about_dir(&dir, Some(end.0 - 1));
-    judge.violate_of(about, invariant, format!("{dir}: {what}"));
+    let about = checker.about_dir(&dir, Some(end.0 - 1));
+    checker.violate_of(about, invariant, format!("{dir}: {what}"));
 }
 
 /// The log of a replica that is open and not being truncated.
@@ -92,7 +92,7 @@ impl History {
         committed.is_none_or(|epoch| own == *epoch || [own, *epoch].contains(&LeaderEpoch::NONE))
     }
 
-    fn check_electable(&mut self, key: Key, machines: &[Machine], judge: &mut Judge) {
+    fn check_electable(&mut self, key: Key, machines: &[Machine], checker: &mut Checker) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
         self.is_forfeited |= self.is_loose && electable.all(|at| self.unflushed.contains(&at));
         if self.is_forfeited {
@@ -110,7 +110,7 @@ impl History {
                     "node {id} is in the ISR or ELR and lacks records that are committed up to {end}; it has synced up to {}",
                     view.durable
                 );
-                violate(judge, replica, end, Invariant::Lost, &what);
+                violate(checker, replica, end, Invariant::Lost, &what);
             }
         }
     }
@@ -118,7 +118,7 @@ impl History {
 
 impl Replicas {
     /// Some node serves from `image`, the newest one so far.
-    pub fn metadata_is(&mut self, image: &Image, machines: &[Machine], judge: &mut Judge) {
+    pub fn metadata_is(&mut self, image: &Image, machines: &[Machine], checker: &mut Checker) {
         self.histories
             .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
         for (topic, index, partition) in image.topics.partitions_after(None) {
@@ -128,20 +128,25 @@ impl Replicas {
                 ..History::default()
             });
             history.electable = [partition.isr.as_slice(), &partition.elr].concat();
-            history.check_electable(key, machines, judge);
+            history.check_electable(key, machines, checker);
         }
     }
 
     /// The power of `machine` has failed.
-    pub fn power_failed(&mut self, machine: MachineId, machines: &[Machine], judge: &mut Judge) {
+    pub fn power_failed(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        checker: &mut Checker,
+    ) {
         for (key, history) in self.histories.iter_mut().filter(|(_, own)| own.is_loose) {
             history.unflushed.insert(machine);
-            history.check_electable(*key, machines, judge);
+            history.check_electable(*key, machines, checker);
         }
     }
 
     /// Does a broker hold on to a replica that was reassigned?
-    pub fn audit(&mut self, machines: &[Machine], judge: &mut Judge) {
+    pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
         let before = std::mem::take(&mut self.moved);
         for (at, machine) in machines.iter().enumerate() {
             let Some(node) = machine.node() else { continue };
@@ -155,12 +160,12 @@ impl Replicas {
                     continue;
                 }
                 let key = (at, (replica.topic_id, replica.index));
-                let since = before.get(&key).copied().unwrap_or(judge.now);
+                let since = before.get(&key).copied().unwrap_or(checker.now);
                 self.moved.insert(key, since);
-                if since + GIVES_UP_WITHIN <= judge.now {
+                if since + GIVES_UP_WITHIN <= checker.now {
                     let what = format!("node {} keeps a replica that was reassigned", at + 1);
                     violate(
-                        judge,
+                        checker,
                         replica,
                         replica.high_watermark(),
                         Invariant::Replay,
@@ -172,12 +177,12 @@ impl Replicas {
     }
 
     /// The node of `machine` has made a step.
-    pub fn stepped(&mut self, machine: MachineId, machines: &[Machine], judge: &mut Judge) {
+    pub fn stepped(&mut self, machine: MachineId, machines: &[Machine], checker: &mut Checker) {
         let Some(node) = machines[machine].node() else {
             return;
         };
         let (id, life) = (machine + 1, machines[machine].life);
-        judge.image_is(machine, node.image());
+        checker.image_is(machine, node.image());
         let seen = self.seen.entry(machine).or_default();
         for replica in node.partitions().iter().filter(|own| own.is_open()) {
             let (high_watermark, epoch) =
@@ -196,7 +201,7 @@ impl Replicas {
             if before == Some(now) {
                 continue;
             }
-            judge.replica_changed(machine, replica);
+            checker.replica_changed(machine, replica);
             let committed = |seen: Seen| (seen.high_watermark, seen.epoch, seen.is_truncating);
             if before.map(committed) == Some(committed(now)) {
                 continue;
@@ -212,8 +217,9 @@ impl Replicas {
             if high_watermark >= history.end() {
                 history.unflushed.remove(&machine);
             }
-            let mut fail =
-                |invariant, what: String| violate(judge, replica, high_watermark, invariant, &what);
+            let mut fail = |invariant, what: String| {
+                violate(checker, replica, high_watermark, invariant, &what)
+            };
             // An empty replica steps back to the start of the batch in which its leader's log begins.
             if let Some(before) = before.filter(|_| view.start < view.end)
                 && before.high_watermark > high_watermark
@@ -249,7 +255,7 @@ impl Replicas {
                     .epochs
                     .extend(new.map(|offset| node.store().epoch_at(replica.log, offset)));
             }
-            history.check_electable(key, machines, judge);
+            history.check_electable(key, machines, checker);
         }
     }
 }
@@ -258,7 +264,7 @@ impl Replicas {
 ///
 /// Every replica must be in sync. Where some have rotted, it is enough that a leader serves, and that only if a sound replica is in sync.
 #[must_use]
-pub fn under_replicated(image: &Image, machines: &[Machine], judge: &Judge) -> Option<String> {
+pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) -> Option<String> {
     let stuck = image
         .topics
         .partitions_after(None)
@@ -271,12 +277,12 @@ pub fn under_replicated(image: &Image, machines: &[Machine], judge: &Judge) -> O
                 return None;
             }
             let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
-            match judge.about_dir(&dir, None) {
-                About::Partition(tp, _) if judge.is_rotten(tp) => {
+            match checker.about_dir(&dir, None) {
+                About::Partition(tp, _) if checker.is_rotten(tp) => {
                     let mut isr = own.isr.iter().filter_map(|id| machine_of(*id));
                     // Without directory ids a broker cannot report a damaged replica.
                     let can_report = image.brokers.values().all(|own| !own.log_dirs.is_empty());
-                    (!is_served && can_report && isr.any(|at| !judge.is_rotten_on(at, tp)))
+                    (!is_served && can_report && isr.any(|at| !checker.is_rotten_on(at, tp)))
                         .then_some(dir)
                 }
                 _ => Some(dir),

@@ -27,7 +27,7 @@ use trialog_core::wire::{
 
 use super::medium::{self, Place};
 use super::replicas::is_loose;
-use super::{About, Invariant, Judge, TopicNo, Tp, name_of};
+use super::{About, Checker, Invariant, TopicNo, Tp, name_of};
 use crate::client::{MILLISECOND, SECOND, number_in};
 use crate::disk::Disk;
 use crate::machine::Machine;
@@ -40,7 +40,7 @@ const LENGTH: usize = 4;
 /// A node asks the controller for so many nanoseconds for what a client has asked of it.
 pub const FORWARDED: u64 = 60 * SECOND;
 
-/// What the judge looks at when an answer leaves.
+/// What the checker looks at when an answer leaves.
 #[derive(Clone, Copy, Debug)]
 pub struct Sight<'a> {
     /// The disk of the node.
@@ -260,7 +260,7 @@ fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
         .map(|(_, body)| body)
 }
 
-impl Judge {
+impl Checker {
     /// The log that a request of `since` was about.
     fn log(&self, since: u64, (name, id): &Named, index: i32, sight: &Sight<'_>) -> Option<Log> {
         let topic = match *id == Uuid::ZERO {

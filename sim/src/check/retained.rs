@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Invariant, Judge, Sight, medium};
+use super::{Checker, Invariant, Sight, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
@@ -40,7 +40,7 @@ pub struct Checks {
     pub wall_ms: i64,
 }
 
-impl Judge {
+impl Checker {
     /// Sets the nodes' `log.retention.check.interval.ms`, in nanoseconds.
     pub fn set_retention_interval(&mut self, interval: u64) {
         // A node's clock may run fast.

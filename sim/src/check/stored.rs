@@ -2,7 +2,7 @@
 //!
 //! No client can tell why a broker does not answer for a partition; the disk says it. A batch that recovery kept although it
 //! was torn is refused at every read, and nobody gets past it to what was acknowledged behind it. Owns this rule only; who
-//! has rotted is the judge's knowledge.
+//! has rotted is the checker's knowledge.
 
 use bytes::Bytes;
 use trialog_core::wire::batch;

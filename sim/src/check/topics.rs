@@ -10,7 +10,7 @@ use trialog_core::wire::batch::Compression;
 use trialog_core::ids::Offset;
 use trialog_core::metadata::Image;
 
-use super::{About, Invariant, Judge, TopicNo, Tp};
+use super::{About, Checker, Invariant, TopicNo, Tp};
 use crate::client::topic_name;
 
 /// Numbers of topics that have one name, one after the other, are so far apart.
@@ -114,7 +114,7 @@ pub(super) struct Spread {
     everywhere: Offset,
 }
 
-impl Judge {
+impl Checker {
     /// The image of some node of a cluster goes up to `newest`, and those of all nodes go up to `everywhere`.
     pub fn metadata_spreads(&mut self, newest: Offset, everywhere: Offset) {
         self.spread = Some(Spread { newest, everywhere });
@@ -266,7 +266,7 @@ impl Judge {
             .collect()
     }
 
-    /// A list of all topics with their partitions came back; `expected` is [`Judge::expected_topics`] when it was asked for.
+    /// A list of all topics with their partitions came back; `expected` is [`Checker::expected_topics`] when it was asked for.
     pub fn listed(
         &mut self,
         who: &str,

@@ -1,7 +1,7 @@
 //! An admin: creates the topics of the run, then creates, grows, lists and deletes some, and deletes records.
 //!
-//! Owns what it still has to do; one request at a time. What it was told goes to the judge; an answer that never came
-//! leaves the judge in doubt, and it tries again.
+//! Owns what it still has to do; one request at a time. What it was told goes to the checker; an answer that never came
+//! leaves the checker in doubt, and it tries again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -65,8 +65,8 @@ enum Task {
 fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task> {
     let exist = partitions.iter();
     let exist = exist.filter(|(topic, _)| {
-        cx.judge.topic(**topic) == Some(TopicState::Exists)
-            && cx.judge.is_copied(Tp {
+        cx.checker.topic(**topic) == Some(TopicState::Exists)
+            && cx.checker.is_copied(Tp {
                 topic: **topic,
                 index: 0,
             })
@@ -156,8 +156,8 @@ impl Settings {
     /// A topic that was deleted, once more under its name, with other rules.
     fn reborn(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
         let doomed = self.doomed.iter().find_map(|doomed| {
-            let newest = cx.judge.newest_of_name(*doomed)?;
-            (cx.judge.topic(newest) == Some(TopicState::Gone)).then_some((*doomed, newest))
+            let newest = cx.checker.newest_of_name(*doomed)?;
+            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*doomed, newest))
         });
         let (first, newest) = doomed?;
         let old = self.topics.iter().find(|new| new.topic == first)?;
@@ -323,7 +323,7 @@ impl Admin {
                 }
                 None => {
                     // A partition that has rotted may never have a leader again.
-                    if cx.judge.is_rotten(tp) {
+                    if cx.checker.is_rotten(tp) {
                         self.tasks.pop_front();
                     }
                     task = Task::List;
@@ -368,7 +368,7 @@ impl Admin {
                     .partitions
                     .iter()
                     .filter(|(topic, count)| {
-                        **count < 5 && cx.judge.topic(**topic) == Some(TopicState::Exists)
+                        **count < 5 && cx.checker.topic(**topic) == Some(TopicState::Exists)
                     })
                     .map(|(topic, count)| (*topic, *count))
                     .collect();
@@ -381,12 +381,12 @@ impl Admin {
             3 | 4 => {
                 let doomed = self.settings.doomed.iter();
                 let mut candidates: Vec<TopicNo> = doomed
-                    .filter_map(|doomed| cx.judge.newest_of_name(*doomed))
+                    .filter_map(|doomed| cx.checker.newest_of_name(*doomed))
                     .collect();
                 if let Some(from) = self.settings.creates_from {
                     candidates.extend(from + 1..=from + self.created);
                 }
-                candidates.retain(|topic| cx.judge.topic(*topic) == Some(TopicState::Exists));
+                candidates.retain(|topic| cx.checker.topic(*topic) == Some(TopicState::Exists));
                 match candidates.is_empty() {
                     true => Task::List,
                     false => {
@@ -398,7 +398,7 @@ impl Admin {
             5 | 6 if !self.settings.trims.is_empty() => {
                 let nth = cx.below(self.settings.trims.len() as u64, 6) as usize;
                 let tp = self.settings.trims[nth];
-                let (from, to) = (cx.judge.kept_from(tp), cx.judge.promised_end(tp));
+                let (from, to) = (cx.checker.kept_from(tp), cx.checker.promised_end(tp));
                 // Mostly a little, so that something is left to judge.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
                 let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
@@ -413,7 +413,7 @@ impl Admin {
     fn configure(&self, cx: &mut Cx<'_>) -> Task {
         let lasting = self.partitions.keys();
         let lasting: Vec<TopicNo> = lasting
-            .filter(|topic| cx.judge.topic(**topic) == Some(TopicState::Exists))
+            .filter(|topic| cx.checker.topic(**topic) == Some(TopicState::Exists))
             .copied()
             .collect();
         if lasting.is_empty() {
@@ -424,7 +424,7 @@ impl Admin {
             let least = ["1", "2", "3"][cx.below(3, 22) as usize];
             return Task::Configure(topic, "min.insync.replicas", Some(least));
         }
-        // One whose effect the judge sees in every partition.
+        // One whose effect the checker sees in every partition.
         if cx.below(2, 14) == 0 {
             let bytes = (cx.below(4, 15) > 0).then_some("5000");
             return Task::Configure(topic, "internal.segment.bytes", bytes);
@@ -439,7 +439,7 @@ impl Admin {
     fn send(&mut self, cx: &mut Cx<'_>, task: Task) {
         let asked = Asked {
             task: task.clone(),
-            expected: cx.judge.expected_topics(),
+            expected: cx.checker.expected_topics(),
         };
         self.busy = match task {
             Task::Configure(topic, name, value) => {
@@ -481,7 +481,7 @@ impl Admin {
                         copied: new.copies > 1,
                         ..TopicRules::of(&new.configs)
                     };
-                    cx.judge.creating(new.topic, new.partitions, rules);
+                    cx.checker.creating(new.topic, new.partitions, rules);
                 }
                 let body = CreateTopicsRequest {
                     topics: vec![CreatableTopic {
@@ -505,7 +505,7 @@ impl Admin {
                 self.session.request(cx, &body, asked)
             }
             Task::Grow(topic, count) => {
-                cx.judge.growing(topic, count);
+                cx.checker.growing(topic, count);
                 let body = CreatePartitionsRequest {
                     topics: vec![CreatePartitionsTopic {
                         name: topic_name(topic).into(),
@@ -519,7 +519,7 @@ impl Admin {
                 self.session.request(cx, &body, asked)
             }
             Task::Delete(topic) => {
-                cx.judge.deleting(topic);
+                cx.checker.deleting(topic);
                 let by_state = self
                     .session
                     .version(ApiKey::DeleteTopics)
@@ -538,7 +538,7 @@ impl Admin {
                 self.session.request(cx, &body, asked)
             }
             Task::DeleteRecords(tp, offset) => {
-                cx.judge.may_delete(tp, offset);
+                cx.checker.may_delete(tp, offset);
                 let body = DeleteRecordsRequest {
                     topics: vec![DeleteRecordsTopic {
                         name: topic_name(tp.topic).into(),
@@ -586,7 +586,7 @@ impl Admin {
                 let answer = Session::<Asked>::decode::<CreateTopicsRequest>(cx, version, frame);
                 let error = answer.and_then(|answer| Some(answer.topics.first()?.error_code));
                 match error {
-                    Some(ErrorCode::NONE) => cx.judge.violate(
+                    Some(ErrorCode::NONE) => cx.checker.violate(
                         Invariant::Protocol,
                         format!("{:?} was not rejected", asked.task),
                     ),
@@ -667,22 +667,22 @@ impl Admin {
                 match told {
                     Some(told) if told.error_code == ErrorCode::NONE => {
                         if told.low_watermark < *offset {
-                            cx.judge.violate(
+                            cx.checker.violate(
                                 Invariant::Protocol,
                                 format!("records of {tp} below {offset} were deleted, and the log begins at {}", told.low_watermark),
                             );
                         }
                         // The deletion in a replicated partition was recorded when the response left its leader.
-                        if !cx.judge.is_copied(*tp) {
-                            cx.judge.records_deleted(*tp, told.low_watermark);
+                        if !cx.checker.is_copied(*tp) {
+                            cx.checker.records_deleted(*tp, told.low_watermark);
                         }
                         self.done(cx);
                     }
-                    Some(_) if cx.judge.is_rotten(*tp) => self.done(cx),
+                    Some(_) if cx.checker.is_rotten(*tp) => self.done(cx),
                     // A deposed leader does not know what its successor has committed, as in Kafka.
                     Some(told)
                         if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                            && !cx.judge.leads(*tp, self.session.node()) =>
+                            && !cx.checker.leads(*tp, self.session.node()) =>
                     {
                         self.refused(cx, &asked.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     }
@@ -696,7 +696,8 @@ impl Admin {
                 {
                     for topic in &answer.topics {
                         let name = topic.name.as_deref().and_then(number_in);
-                        if let Some(topic_no) = name.and_then(|name| cx.judge.newest_of_name(name))
+                        if let Some(topic_no) =
+                            name.and_then(|name| cx.checker.newest_of_name(name))
                         {
                             self.leaders.learn(topic_no, topic);
                         }
@@ -707,11 +708,11 @@ impl Admin {
                         .filter(|topic| topic.error_code == ErrorCode::NONE)
                         .filter_map(|topic| {
                             let name = number_in(topic.name.as_deref()?)?;
-                            let number = cx.judge.newest_of_name(name).unwrap_or(name);
+                            let number = cx.checker.newest_of_name(name).unwrap_or(name);
                             Some((number, i32::try_from(topic.partitions.len()).ok()?))
                         })
                         .collect();
-                    cx.judge.listed("the admin", &listed, &asked.expected);
+                    cx.checker.listed("the admin", &listed, &asked.expected);
                     self.tasks.pop_front();
                     self.tried = 0;
                     self.proven |= self.stopped;
@@ -730,7 +731,7 @@ impl Admin {
     }
 
     fn grown(&mut self, cx: &mut Cx<'_>, topic: TopicNo, partitions: i32) {
-        cx.judge.created(topic, partitions);
+        cx.checker.created(topic, partitions);
         self.partitions.insert(topic, partitions);
         self.done(cx);
     }
@@ -739,14 +740,14 @@ impl Admin {
     fn moved(&mut self, cx: &mut Cx<'_>, tp: Tp) {
         self.done(cx);
         if self.settings.trims.contains(&tp) {
-            let offset = cx.judge.kept_from(tp).min(cx.judge.promised_end(tp));
+            let offset = cx.checker.kept_from(tp).min(cx.checker.promised_end(tp));
             self.tasks.push_front(Task::DeleteRecords(tp, offset));
             self.next = cx.now;
         }
     }
 
     fn deleted(&mut self, cx: &mut Cx<'_>, topic: TopicNo) {
-        cx.judge.deleted(topic);
+        cx.checker.deleted(topic);
         self.partitions.remove(&topic);
         self.done(cx);
         // Some cannot wait to have it again.
@@ -760,13 +761,13 @@ impl Admin {
     }
 
     fn done(&mut self, cx: &mut Cx<'_>) {
-        cx.judge.acknowledged();
+        cx.checker.acknowledged();
         self.tasks.pop_front();
         self.tried = 0;
     }
 
     fn left_out(&mut self, cx: &mut Cx<'_>, task: &Task) {
-        cx.judge.violate(
+        cx.checker.violate(
             Invariant::Protocol,
             format!("the response to {task:?} has no result for it"),
         );
@@ -786,7 +787,7 @@ impl Admin {
             self.next = cx.now + 100 * MILLISECOND;
             return;
         }
-        cx.judge
+        cx.checker
             .violate(Invariant::Replay, format!("{task:?} returned {error}"));
     }
 }

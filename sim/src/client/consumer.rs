@@ -1,6 +1,6 @@
 //! A consumer that assigns itself partitions: fetch sessions or none, long polls, lookups of offsets, seeks.
 //!
-//! Owns positions. What it reads goes to the judge record by record; it resets its position only when the broker says that
+//! Owns positions. What it reads goes to the checker record by record; it resets its position only when the broker says that
 //! it is out of range, and looks up timestamps now and then. KIP-227 (sessions), KIP-79 (lookups), KIP-734.
 
 mod answers;
@@ -21,7 +21,7 @@ use trialog_core::wire::{
 use super::leaders::Leaders;
 use super::session::{Happened, Profile, Session};
 use super::{Cx, MILLISECOND, topic_name};
-use crate::check::{Bounds, Invariant, Judge, Target, TopicNo, Tp, name_of};
+use crate::check::{Bounds, Checker, Invariant, Target, TopicNo, Tp, name_of};
 use crate::net::ToClient;
 
 /// `fetch.max.wait.ms` of a consumer that is to make progress within a time.
@@ -193,7 +193,7 @@ impl Consumer {
     }
 
     /// It has read all that was promised, and heard of every partition since the faults ended.
-    pub(super) fn rests(&self, judge: &Judge) -> bool {
+    pub(super) fn rests(&self, checker: &Checker) -> bool {
         if self.settings.verifies {
             return self.positions.values().all(|position| position.done);
         }
@@ -201,24 +201,24 @@ impl Consumer {
             && self.positions.iter().all(|(tp, position)| {
                 let read = match position.place {
                     Place::Unknown => false,
-                    Place::At(at) => at >= judge.promised_end(*tp),
+                    Place::At(at) => at >= checker.promised_end(*tp),
                 };
-                (read && position.heard) || judge.is_rotten(*tp)
+                (read && position.heard) || checker.is_rotten(*tp)
             })
     }
 
     /// The last reader has read up to the high watermark and waits for records that are known to stand behind it. At the
     /// end of its time that is the end of the log: what was promised beyond is lost, and not late.
-    pub(super) fn settle_for_less(&mut self, judge: &mut Judge) {
+    pub(super) fn settle_for_less(&mut self, checker: &mut Checker) {
         for (tp, position) in &mut self.positions {
             if let Place::At(at) = position.place
                 && self.settings.verifies
                 && !position.done
                 && position.high_watermark == Some(at)
-                && at < judge.standing_end(*tp)
+                && at < checker.standing_end(*tp)
             {
                 position.done = true;
-                judge.read_to_end(*tp, position.start, at);
+                checker.read_to_end(*tp, position.start, at);
             }
         }
     }
@@ -281,7 +281,7 @@ impl Consumer {
         }
         let orphans = std::mem::take(&mut self.orphans);
         for tp in orphans {
-            match cx.judge.successor(tp.topic) {
+            match cx.checker.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
                     self.positions.extend(positions(&[Tp { topic, index }]));
@@ -366,7 +366,7 @@ impl Consumer {
     fn seek(&mut self, cx: &mut Cx<'_>) {
         let partitions: Vec<Tp> = self.positions.keys().copied().collect();
         let tp = partitions[cx.below(partitions.len() as u64, 3) as usize];
-        let (from, to) = (cx.judge.kept_from(tp), cx.judge.promised_end(tp));
+        let (from, to) = (cx.checker.kept_from(tp), cx.checker.promised_end(tp));
         let span = u64::try_from(to - from).unwrap_or(0);
         let at = from + i64::try_from(cx.below(span + 1, 4)).unwrap_or(0);
         if let Some(position) = self.positions.get_mut(&tp) {
@@ -406,7 +406,7 @@ impl Consumer {
 
     /// Asks where an epoch ends that some record was read in. KIP-101, KIP-320.
     fn ask_epoch_end(&mut self, cx: &mut Cx<'_>, tp: Tp) {
-        let epochs = cx.judge.leader_epochs(tp);
+        let epochs = cx.checker.leader_epochs(tp);
         if epochs.is_empty() {
             return;
         }
@@ -453,7 +453,7 @@ impl Consumer {
                     timestamp,
                     ..Default::default()
                 });
-            asked.push((tp, wanted, cx.judge.bounds_at(tp, self.session.node())));
+            asked.push((tp, wanted, cx.checker.bounds_at(tp, self.session.node())));
         }
         let body = ListOffsetsRequest {
             replica_id: -1,
@@ -472,7 +472,7 @@ impl Consumer {
 
     fn ask_fetch(&mut self, cx: &mut Cx<'_>) {
         let Some(version) = self.session.version(ApiKey::Fetch) else {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 "the broker does not offer Fetch".to_owned(),
             );
@@ -533,7 +533,7 @@ impl Consumer {
         let node = self.session.node();
         let asked = wanted
             .iter()
-            .map(|(tp, (at, _))| (*tp, *at, cx.judge.bounds_at(*tp, node)))
+            .map(|(tp, (at, _))| (*tp, *at, cx.checker.bounds_at(*tp, node)))
             .collect();
         self.fetch.told = wanted;
         let id = |topic: &TopicNo| self.topics.get(topic).copied().unwrap_or_default();

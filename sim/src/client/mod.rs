@@ -1,7 +1,7 @@
 //! Kafka clients as state machines that speak the real protocol over the simulated network.
 //!
 //! Each is as trusting as a real one and no more: it learns versions from ApiVersions and topics from Metadata, matches answers
-//! by correlation id, times out, reconnects, backs off and retries. What it was told and saw goes to the judge; how it asks
+//! by correlation id, times out, reconnects, backs off and retries. What it was told and saw goes to the checker; how it asks
 //! for the network comes back as [`Act`]s. Nothing here knows of faults, or of the node's state.
 
 pub mod admin;
@@ -18,7 +18,7 @@ pub mod stranger;
 
 use bytes::Bytes;
 
-use crate::check::{GroupNo, Judge, TopicNo, name_of};
+use crate::check::{Checker, GroupNo, TopicNo, name_of};
 use crate::choice::{Choices, Subsystem};
 use crate::net::{ClientId, ToClient};
 
@@ -65,7 +65,7 @@ pub struct Cx<'a> {
     /// For what it does next.
     pub choices: &'a mut Choices,
     /// Whom it tells what it was promised and what it saw.
-    pub judge: &'a mut Judge,
+    pub checker: &'a mut Checker,
     /// What it wants of the network.
     pub acts: &'a mut Vec<Act>,
 }
@@ -186,11 +186,11 @@ impl Client {
 
     /// After [`Client::wind_down`]: has it made the progress that was asked for?
     #[must_use]
-    pub fn rests(&self, judge: &Judge) -> bool {
+    pub fn rests(&self, checker: &Checker) -> bool {
         match self {
-            Client::Producer(producer) => producer.rests(judge),
-            Client::Consumer(consumer) => consumer.rests(judge),
-            Client::Member(member) => member.rests(judge),
+            Client::Producer(producer) => producer.rests(checker),
+            Client::Consumer(consumer) => consumer.rests(checker),
+            Client::Member(member) => member.rests(checker),
             Client::GroupFuzzer(_) => true,
             Client::Admin(admin) => admin.rests(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
@@ -198,9 +198,9 @@ impl Client {
     }
 
     /// The time is over: a reader that waits for what ought to be there says what it found instead.
-    pub fn settle_for_less(&mut self, judge: &mut Judge) {
+    pub fn settle_for_less(&mut self, checker: &mut Checker) {
         match self {
-            Client::Consumer(consumer) => consumer.settle_for_less(judge),
+            Client::Consumer(consumer) => consumer.settle_for_less(checker),
             Client::Producer(_)
             | Client::Member(_)
             | Client::GroupFuzzer(_)

@@ -169,10 +169,11 @@ impl Probe {
                         let partition = (topic.topic_id, result.index);
                         let (tp, record) = *records.get(&partition)?;
                         if result.error_code == ErrorCode::NONE {
-                            cx.judge.acked(&[record], tp, Some(result.base_offset), -1);
+                            cx.checker
+                                .acked(&[record], tp, Some(result.base_offset), -1);
                             self.fetch(cx, partition, result.base_offset);
                         } else {
-                            cx.judge.gave_up(&[record]);
+                            cx.checker.gave_up(&[record]);
                             self.record(partition, false, "Produce", result.error_code);
                         }
                     }
@@ -187,7 +188,7 @@ impl Probe {
                     .is_some_and(|records| !records.is_empty());
                 // A broker whose clock is ahead may expire the record at once.
                 let has_expired = result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                    && cx.judge.retains((*self.targets.get(&partition)?)?);
+                    && cx.checker.retains((*self.targets.get(&partition)?)?);
                 let is_served = has_records && result.high_watermark > offset || has_expired;
                 self.record(partition, is_served, "Fetch", result.error_code);
             }
@@ -232,8 +233,8 @@ impl Probe {
                     Some(None) => self.commit(cx, metadata, partition, topic.partitions.len()),
                     Some(Some(tp)) => {
                         let (timestamp, len) = (cx.wall_ms, VALUE_BYTES);
-                        let id = cx.judge.sends(self.producer, tp, timestamp, len);
-                        cx.judge.attempts(&[id], false);
+                        let id = cx.checker.sends(self.producer, tp, timestamp, len);
+                        cx.checker.attempts(&[id], false);
                         sent.insert(partition, (tp, id));
                         let record = Outgoing { id, timestamp, len };
                         partition_data.push(PartitionProduceData {

@@ -21,7 +21,7 @@ use super::leaders::Leaders;
 use super::records::{self, Outgoing, Writer};
 use super::session::{Happened, Profile, Session};
 use super::{Cx, MILLISECOND, SECOND, topic_name};
-use crate::check::{Invariant, Judge, RecordId, TopicNo, TopicState, Tp};
+use crate::check::{Checker, Invariant, RecordId, TopicNo, TopicState, Tp};
 use crate::net::ToClient;
 
 /// What kind of producer.
@@ -125,7 +125,7 @@ enum Tag {
 #[derive(Clone, Debug)]
 pub struct Producer {
     settings: Settings,
-    /// Its number for the judge; a restarted process is a new one.
+    /// Its number for the checker; a restarted process is a new one.
     number: u32,
     session: Session<Tag>,
     id: Option<(i64, i16)>,
@@ -201,10 +201,10 @@ impl Producer {
         )
     }
 
-    pub(super) fn rests(&self, judge: &Judge) -> bool {
+    pub(super) fn rests(&self, checker: &Checker) -> bool {
         let done = |lane: &Lane| lane.queue.is_empty() && !lane.unproven;
         let mut lanes = self.lanes.iter();
-        self.stopped && lanes.all(|(tp, lane)| done(lane) || judge.is_rotten(*tp))
+        self.stopped && lanes.all(|(tp, lane)| done(lane) || checker.is_rotten(*tp))
     }
 
     /// One more batch for each partition proves that it can be written; then no new ones.
@@ -219,7 +219,7 @@ impl Producer {
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
         for lane in self.lanes.values_mut() {
             for batch in lane.queue.drain(..) {
-                cx.judge.gave_up(&batch.ids());
+                cx.checker.gave_up(&batch.ids());
             }
             *lane = Lane {
                 unproven: lane.unproven,
@@ -234,7 +234,7 @@ impl Producer {
         let ordered = self.settings.idempotent || self.settings.max_in_flight == 1;
         let codec = self.settings.codec;
         self.number = cx
-            .judge
+            .checker
             .add_producer(self.settings.idempotent, ordered, codec);
     }
 
@@ -378,7 +378,7 @@ impl Producer {
         lane.queue = kept;
         let tried = refused || gone.iter().any(|batch| batch.attempts > 0);
         for batch in gone {
-            cx.judge.gave_up(&batch.ids());
+            cx.checker.gave_up(&batch.ids());
         }
         if tried {
             self.bump_epoch();
@@ -433,7 +433,7 @@ impl Producer {
             let back = cx.below(self.settings.disorder_ms + 1, 4);
             let timestamp = cx.wall_ms + off - i64::try_from(back).unwrap_or(0);
             let len = 12 + cx.below(value_max, 5) as usize;
-            let id = cx.judge.sends(self.number, tp, timestamp, len);
+            let id = cx.checker.sends(self.number, tp, timestamp, len);
             records.push(Outgoing { id, timestamp, len });
         }
         self.serial += 1;
@@ -529,7 +529,7 @@ impl Producer {
             };
             batch.attempts += 1;
             batch.state = State::InFlight;
-            cx.judge.attempts(&batch.ids(), by_name);
+            cx.checker.attempts(&batch.ids(), by_name);
             let records = records::batch(&batch.records, batch.writer, codec);
             batch.size = records.len();
             let data = PartitionProduceData {
@@ -544,8 +544,8 @@ impl Producer {
             self.session.request_without_answer(cx, &body);
             for (tp, serial) in chosen {
                 if let Some(batch) = self.take(tp, serial) {
-                    cx.judge.gave_up(&batch.ids());
-                    cx.judge.acknowledged();
+                    cx.checker.gave_up(&batch.ids());
+                    cx.checker.acknowledged();
                 }
                 if let Some(lane) = self.lanes.get_mut(&tp) {
                     lane.unproven = false;
@@ -594,7 +594,7 @@ impl Producer {
             return;
         };
         let ids: Vec<RecordId> = records.iter().map(|record| record.id).collect();
-        cx.judge.attempts(&ids, self.names_topics());
+        cx.checker.attempts(&ids, self.names_topics());
         let data = PartitionProduceData {
             index: tp.index,
             records: Some(records::batch(&records, Some(writer), self.settings.codec)),
@@ -621,9 +621,9 @@ impl Producer {
         });
         let later = error.is_some_and(ErrorCode::is_retriable);
         if fenced {
-            cx.judge.acknowledged();
-        } else if !later && cx.judge.topic(tp.topic) == Some(TopicState::Exists) {
-            cx.judge.violate(
+            cx.checker.acknowledged();
+        } else if !later && cx.checker.topic(tp.topic) == Some(TopicState::Exists) {
+            cx.checker.violate(
                 Invariant::Duplicate,
                 format!(
                     "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {error:?}",

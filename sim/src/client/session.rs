@@ -182,7 +182,7 @@ impl<T> Session<T> {
     /// Sends a request; `tag` comes back with its answer.
     pub fn request<R: Request>(&mut self, cx: &mut Cx<'_>, body: &R, tag: T) -> bool {
         let Some(version) = self.version(R::API) else {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!("the broker does not offer {:?}", R::API),
             );
@@ -258,7 +258,7 @@ impl<T> Session<T> {
         match decode_response::<R>(frame, version) {
             Ok((_, body)) => Some(body),
             Err(error) => {
-                cx.judge.violate(
+                cx.checker.violate(
                     Invariant::Protocol,
                     format!(
                         "the response to {:?} v{version} cannot be decoded: {error:?}",
@@ -364,7 +364,7 @@ impl<T> Session<T> {
                 Ok(Some(frame)) => self.answered(cx, frame, happened),
                 Ok(None) => return,
                 Err(error) => {
-                    cx.judge.violate(
+                    cx.checker.violate(
                         Invariant::Protocol,
                         format!("client {} got an invalid frame: {error}", cx.me),
                     );
@@ -377,7 +377,7 @@ impl<T> Session<T> {
     fn answered(&mut self, cx: &mut Cx<'_>, frame: Bytes, happened: &mut Vec<Happened<T>>) {
         let correlation = wire::response_correlation_id(&frame).ok();
         let Some(first) = self.in_flight.pop_front() else {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!(
                     "client {} got a response without a request: {correlation:?}",
@@ -387,7 +387,7 @@ impl<T> Session<T> {
             return;
         };
         if correlation != Some(first.correlation) {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!(
                     "client {} got the response to {correlation:?} before the one to {}",
@@ -425,7 +425,7 @@ impl<T> Session<T> {
             }
         }
         if told.error_code != ErrorCode::NONE {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!("ApiVersions v{version} returned {}", told.error_code),
             );

@@ -128,7 +128,7 @@ struct File {
     hollow: bool,
     /// Sectors that the medium cannot read any more.
     unreadable: BTreeSet<u64>,
-    /// The process reads this byte with a flipped bit. The judge sees the copy that an operator will put back.
+    /// The process reads this byte with a flipped bit. The checker sees the copy that an operator will put back.
     flipped: Option<u64>,
     /// The length of `durable` before each of its last two changes, the older first.
     former_lens: [usize; 2],

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Draw, profile};
-use crate::check::{GroupNo, GroupRules, Judge, TopicNo};
+use crate::check::{Checker, GroupNo, GroupRules, TopicNo};
 use crate::client::group::assignor::Strategy;
 use crate::client::group::fuzzer::{self, GroupFuzzer};
 use crate::client::group::{GroupConsumer, Protocol, Settings};
@@ -23,7 +23,7 @@ const STRATEGIES: [&[Strategy]; 4] = [
 /// The members of every group of the seed. `properties` get those of the coordinator.
 pub(super) fn members(
     draw: &mut Draw<'_>,
-    judge: &mut Judge,
+    checker: &mut Checker,
     properties: &mut BTreeMap<String, String>,
     topics: &[TopicNo],
     nodes: usize,
@@ -49,7 +49,7 @@ pub(super) fn members(
             is_modern: protocols.contains(&Protocol::Modern),
             is_mixed: protocols.len() > 1,
         };
-        judge.group_rules(group, rules);
+        checker.group_rules(group, rules);
         any_mixed |= rules.is_mixed;
         any_cooperative |= protocols.contains(&Protocol::Classic(vec![Strategy::Cooperative]));
         // Each group reads a part of the topics: what it costs is for reading.

@@ -13,7 +13,7 @@ const LEFT_OUT: [&str; 26] = [
     "flush.",
     "log.flush.interval.",
     "log.flush.scheduler.",
-    // The judge knows these where a topic was created with them.
+    // The checker knows these where a topic was created with them.
     "log.retention.bytes",
     "log.retention.ms",
     "max.message.bytes",

@@ -69,7 +69,7 @@ impl World {
             if let (Effect::Send { parts, .. }, Some(probe)) = (effect, &connection.probe)
                 && let Err(why) = probe.check_response(&parts.to_bytes().slice(size_of::<u32>()..))
             {
-                self.judge
+                self.checker
                     .violate(Invariant::Protocol, failure(machine, probe, &why));
             }
         }
@@ -124,7 +124,7 @@ impl World {
         self.step(machine, Input::Frame { conn, frame });
         let probe = self.api_probes.connections.get(&conn)?.probe.as_ref()?;
         if let Err(why) = probe.check_effect(self.machines[machine].node()?) {
-            self.judge
+            self.checker
                 .violate(Invariant::Protocol, failure(machine, probe, &why));
         }
         Some(())

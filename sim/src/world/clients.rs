@@ -77,7 +77,7 @@ impl World {
             nodes: self.brokers,
             line: Line::First,
             choices: &mut self.choices,
-            judge: &mut self.judge,
+            checker: &mut self.checker,
             acts: &mut acts,
         };
         let done = act(&mut self.clients[client], &mut cx);
@@ -111,13 +111,13 @@ impl World {
             None => MILLISECOND / 5,
             Some(_) => 0,
         };
-        let innocent = self.judge.violation().is_none();
+        let innocent = self.checker.violation().is_none();
         let ((), acts) = self.with_client(client, |client, cx| {
             cx.line = line.unwrap_or(cx.line);
             client.happens(cx, event);
         });
         if innocent {
-            self.judge.is_about(About::Client(client));
+            self.checker.is_about(About::Client(client));
         }
         if self.log.is_some()
             && let Client::Member(_) = &self.clients[client]

@@ -10,7 +10,7 @@ use trialog_core::wire::broker_registration_request::{Feature, Listener};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
 
 use super::World;
-use crate::check::{About, Invariant, Judge};
+use crate::check::{About, Checker, Invariant};
 use crate::faults::Fault;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -75,14 +75,14 @@ impl World {
 }
 
 /// Checks that no clone has replaced a broker in the committed metadata.
-pub(super) fn check(image: &Image, judge: &mut Judge) {
+pub(super) fn check(image: &Image, checker: &mut Checker) {
     let mut brokers = image.brokers.values();
     if let Some(broker) = brokers.find(|broker| broker.incarnation_id == CLONE) {
         let message = format!(
             "a clone replaced broker {} while its session was alive",
             broker.broker_id
         );
-        judge.violate(Invariant::Fencing, message);
+        checker.violate(Invariant::Fencing, message);
     }
 }
 

@@ -20,6 +20,6 @@ impl World {
             node,
             now: host.clock.now(self.now),
         };
-        self.coordinators.stepped(&step, events, &mut self.judge);
+        self.coordinators.stepped(&step, events, &mut self.checker);
     }
 }

@@ -58,7 +58,7 @@ impl World {
             self.fault_of(machine, (*tp).into(), || {
                 format!("{} of {dir}/{name} at byte {at}", fault.name())
             });
-            self.judge.rots(machine, *tp);
+            self.checker.rots(machine, *tp);
         }
         self.count(fault.name());
     }
@@ -99,7 +99,7 @@ impl World {
         self.fault_of(machine, (*tp).into(), || {
             format!("{} of {dir}/{name} at byte {at}", fault.name())
         });
-        self.judge.rots(machine, *tp);
+        self.checker.rots(machine, *tp);
         match fault {
             Fault::RotBeside => self.machines[machine].disk.rot(*root, &[dir], name, at),
             _ => self.machines[machine].disk.spoil(*root, &[dir], name, at),
@@ -182,7 +182,7 @@ impl World {
         let last_digit = line + text[line..].find('\n')? - 1;
         let bit = self.choices.pick(&[1, 2, 4], Subsystem::FaultShape, 124);
         disk.flip(0, &[], FILE, last_digit, bit);
-        self.judge.start_offsets_rot();
+        self.checker.start_offsets_rot();
         Some(FILE.to_owned())
     }
 
@@ -190,7 +190,7 @@ impl World {
     fn rot_time_index(&mut self, machine: MachineId) -> Option<String> {
         let mut sealed = self.sealed(machine);
         // The broker does believe the index of a segment whose file has outlived the retention.
-        sealed.retain(|(.., tp)| self.judge.rules(tp.topic).retention_ms.is_none());
+        sealed.retain(|(.., tp)| self.checker.rules(tp.topic).retention_ms.is_none());
         sealed.dedup_by_key(|(.., tp)| *tp);
         let disk = &mut self.machines[machine].disk;
         let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
@@ -199,7 +199,7 @@ impl World {
             (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
         })?;
         disk.flip(root, &[&dir], &name, 2, 1);
-        self.judge.time_index_rots(tp);
+        self.checker.time_index_rots(tp);
         Some(format!("{dir}/{name}"))
     }
 

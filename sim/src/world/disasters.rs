@@ -100,7 +100,7 @@ impl World {
     /// Injects one of the planned disasters, if the run has passed and left a healthy cluster.
     pub(super) fn run_disaster(&mut self) {
         let planned = Vec::from_iter(std::mem::take(&mut self.disasters.planned));
-        if planned.is_empty() || self.stage != Stage::Over || self.judge.violation().is_some() {
+        if planned.is_empty() || self.stage != Stage::Over || self.checker.violation().is_some() {
             return;
         }
         let Some(committed) = self.committed_if_healthy() else {
@@ -145,8 +145,8 @@ impl World {
         let partitions = image.topics.partitions_after(None);
         let committed = partitions.map(|(topic, index, state)| {
             let name = &image.topics.by_id(topic)?.name;
-            let about = self.judge.about_dir(&format!("{name}-{index}"), None);
-            let is_corrupt = matches!(about, About::Partition(tp, _) if self.judge.is_rotten(tp));
+            let about = self.checker.about_dir(&format!("{name}-{index}"), None);
+            let is_corrupt = matches!(about, About::Partition(tp, _) if self.checker.is_rotten(tp));
             (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
             let key = (topic, PartitionIndex(index));
             let config = image.config(&Resource::topic(name.clone()));
@@ -218,14 +218,14 @@ impl World {
                 victim + 1,
                 key.1
             );
-            self.judge.violate(invariant, message);
+            self.checker.violate(invariant, message);
         }
     }
 
     /// Runs the nodes until `done`, for at most `timeout` nanoseconds. Of the main run's checks, only those of a node itself still apply.
     fn run_nodes(&mut self, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&World) -> bool) {
         let deadline = self.now + timeout;
-        while self.judge.violation().is_none() && self.now < deadline && !done(self) {
+        while self.checker.violation().is_none() && self.now < deadline && !done(self) {
             let Some(Reverse(next)) = self.heap.peek() else {
                 return;
             };
@@ -241,11 +241,11 @@ impl World {
             }
             self.happen();
             if self.at_this_instant <= super::SPIN_LIMIT {
-                self.judge
+                self.checker
                     .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
             }
             if let Err(message) = watch.check(&self.machines) {
-                self.judge
+                self.checker
                     .violate(Invariant::HighWatermarkRegressed, message);
             }
         }

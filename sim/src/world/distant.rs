@@ -31,6 +31,6 @@ impl World {
         let cut_off_until = &mut self.machines[machine].cut_off_until;
         *cut_off_until = (until + 100 * delay).max(*cut_off_until);
         self.count(Fault::DistantRestart.name());
-        self.strike(machine, Fault::CleanRestart);
+        self.inject(machine, Fault::CleanRestart);
     }
 }

@@ -28,8 +28,8 @@ impl World {
         let expired = self.machines[machine].clock.now(self.now).wall.0 - expiration;
         let healthy = self.partitions(machine).filter(|(root, _, tp)| {
             !disk.is_given_up(*root)
-                && !self.judge.is_rotten_on(machine, *tp)
-                && !self.judge.is_mistimed(*tp)
+                && !self.checker.is_rotten_on(machine, *tp)
+                && !self.checker.is_mistimed(*tp)
         });
         let mut differences = healthy.filter_map(|(root, dir, tp)| {
             let difference = derived::agrees(disk, (root, &dir), stopped, expired).err();
@@ -38,7 +38,8 @@ impl World {
         });
         if let Some((about, difference)) = differences.next() {
             drop(differences);
-            self.judge.violate_of(about, Invariant::Derived, difference);
+            self.checker
+                .violate_of(about, Invariant::Derived, difference);
         }
     }
 
@@ -59,7 +60,7 @@ impl World {
             wall_ms: self.machines[machine].clock.now(self.now).wall.0,
         };
         let sight = sight(&self.machines, machine, node);
-        self.judge.audit_waiting(&sight);
+        self.checker.audit_waiting(&sight);
         // A log that is offline keeps what it has, and so does the copy of one: its leader tells nobody what is committed.
         let is_open = |dir: &str| {
             let (name, index) = dir.rsplit_once('-')?;
@@ -74,9 +75,9 @@ impl World {
         };
         let mut open = dirs.clone();
         open.retain(|(_, dir)| is_open(dir) == Some(true));
-        self.judge.audit_retention(&open, checks, &sight);
-        self.judge.audit_segments(&dirs, &sight);
-        self.judge.audit_flushes(node, &sight);
+        self.checker.audit_retention(&open, checks, &sight);
+        self.checker.audit_segments(&dirs, &sight);
+        self.checker.audit_flushes(node, &sight);
     }
 
     /// The random faults end. Only a node whose disk has failed is restarted: a restart would clear whatever is stuck in memory.
@@ -217,18 +218,21 @@ impl World {
             && deadline <= self.now
         {
             for client in &mut self.clients {
-                client.settle_for_less(&mut self.judge);
+                client.settle_for_less(&mut self.checker);
             }
         }
         if let Stage::Calm { until } = self.stage {
-            if self.judge.operations() >= OPERATIONS_MIN || until <= self.now {
+            if self.checker.operations() >= OPERATIONS_MIN || until <= self.now {
                 return self.wind_down();
             }
             self.schedule(self.now + 20 * MILLISECOND, Event::Look);
             return;
         }
         // A cluster serves clients while one of its nodes does not.
-        let resting = self.clients.iter().all(|client| client.rests(&self.judge))
+        let resting = self
+            .clients
+            .iter()
+            .all(|client| client.rests(&self.checker))
             && self.down().is_none()
             && self.under_replicated().is_none();
         match self.stage {
@@ -240,16 +244,16 @@ impl World {
             }
             Stage::Drain { .. } if resting => self.read_everything(),
             Stage::LastRead { .. } if resting => {
-                self.judge.finish();
+                self.checker.finish();
                 self.audit();
                 self.stage = Stage::Over;
             }
             Stage::Drain { deadline } | Stage::LastRead { deadline } => {
                 if deadline <= self.now {
                     // What is lost says more than what is late.
-                    self.judge.finish();
+                    self.checker.finish();
                     let mut clients = self.clients.iter();
-                    let late = clients.position(|client| !client.rests(&self.judge));
+                    let late = clients.position(|client| !client.rests(&self.checker));
                     let who = late
                         .map(|client| &self.clients[client])
                         .map(|client| format!("{} ({})", client.name(), client.waits_for()));
@@ -259,8 +263,8 @@ impl World {
                         .under_replicated()
                         .map(|dir| format!("the replication of {dir}")));
                     let stuck = self.under_replicated().filter(|_| down.is_none());
-                    let about = stuck.map_or(About::Node, |dir| self.judge.about_dir(&dir, None));
-                    self.judge.violate_of(
+                    let about = stuck.map_or(About::Node, |dir| self.checker.about_dir(&dir, None));
+                    self.checker.violate_of(
                         late.map_or(about, About::Client),
                         Invariant::Progress,
                         format!(
@@ -302,7 +306,7 @@ impl World {
     /// A partition of a cluster with a replica that should be in sync by the end, and is not.
     fn under_replicated(&self) -> Option<String> {
         let image = newest(&self.machines).filter(|_| self.is_cluster)?;
-        replicas::under_replicated(image, &self.machines, &self.judge)
+        replicas::under_replicated(image, &self.machines, &self.checker)
     }
 
     /// Partitions that lack a leader or replicas by the newest metadata, for whoever looks for what a client waits for.
@@ -336,7 +340,7 @@ impl World {
         self.stage = Stage::LastRead {
             deadline: self.now + self.progress_within(),
         };
-        let partitions = self.judge.final_partitions();
+        let partitions = self.checker.final_partitions();
         self.add_client(last_reader(partitions));
         self.schedule(self.now + 20 * MILLISECOND, Event::Look);
     }

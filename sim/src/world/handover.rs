@@ -49,7 +49,7 @@ impl World {
             })?
         });
         if let Some(message) = problem {
-            self.judge.violate(Invariant::Progress, message);
+            self.checker.violate(Invariant::Progress, message);
         }
     }
 

@@ -20,7 +20,7 @@ const STOP_WITHIN: u64 = 30 * SECOND;
 const NEW_DISKS_WITHIN: u32 = 15;
 
 impl World {
-    pub(super) fn strike(&mut self, machine: MachineId, fault: Fault) {
+    pub(super) fn inject(&mut self, machine: MachineId, fault: Fault) {
         if self.stage != Stage::Safety {
             return;
         }
@@ -107,7 +107,7 @@ impl World {
                     format!("the wall clock is set to be {off} ms off")
                 });
                 self.machines[machine].clock.set(off);
-                self.judge.clock_is_set();
+                self.checker.clock_is_set();
                 self.count(fault.name());
             }
             Fault::SlowDisk => {
@@ -261,8 +261,8 @@ impl World {
     /// The partition whose log a directory is. Where a log directory failed, a deleted topic may have left one of the same name.
     fn partition_in(&self, machine: MachineId, root: usize, dir: &str) -> Option<Tp> {
         let (name, index) = dir.rsplit_once('-')?;
-        let topic = self.judge.newest_of_name(number_in(name)?)?;
-        let exists = self.judge.topic(topic) == Some(TopicState::Exists);
+        let topic = self.checker.newest_of_name(number_in(name)?)?;
+        let exists = self.checker.topic(topic) == Some(TopicState::Exists);
         let is_whole = |node: &&Node| node.is_ready() || self.machines[machine].halted;
         let store = self.machines[machine].node().filter(is_whole)?.store();
         // The directory of a deleted topic may be there until its node hears of that.
@@ -321,7 +321,7 @@ impl World {
         let Machine { disk, choices, .. } = &mut self.machines[machine];
         if power_cut {
             let loss = disk.power_cut(choices, self.cut);
-            self.judge.power_failed(machine);
+            self.checker.power_failed(machine);
             self.fault_of(machine, About::Node, || loss.to_string());
             for (what, count) in [
                 ("lost-write", loss.lost),
@@ -339,14 +339,14 @@ impl World {
                 _ => format!("{name}: the process is killed"),
             });
             self.machines[machine].disk.crash(&mut self.choices);
-            self.judge.process_crashed(machine);
+            self.checker.process_crashed(machine);
             self.note_of(machine, || format!("FAULT {name}"));
         }
-        self.tale_of_end(machine);
+        self.trace_of_end(machine);
         self.machines[machine].end_process(power_cut);
         if power_cut {
             self.replicas
-                .power_failed(machine, &self.machines, &mut self.judge);
+                .power_failed(machine, &self.machines, &mut self.checker);
         }
         let mut out = Outcome::default();
         self.net

@@ -30,8 +30,8 @@ impl World {
         for (key, line) in &now {
             if self.leadership.get(key) != Some(line) {
                 let (topic, index) = key;
-                if let Some(tale) = &mut self.tale {
-                    tale.assigned(self.now, &format!("{topic}-{index}"), line);
+                if let Some(trace) = &mut self.trace {
+                    trace.assigned(self.now, &format!("{topic}-{index}"), line);
                 }
                 self.note(|| format!("METADATA {topic}-{index}: {line}"));
             }

@@ -139,7 +139,7 @@ impl World {
                 log.topic,
                 log.partition
             );
-            self.judge.violate(Invariant::Replay, message);
+            self.checker.violate(Invariant::Replay, message);
         }
     }
 

@@ -79,7 +79,7 @@ impl World {
         if self.choices.below(3, Subsystem::FaultShape, 403) == 0 {
             self.note(|| format!("FAULT {conn:?} is dropped silently"));
             self.net.lose(conn, FOR_GOOD);
-            self.judge.connection_dropped_silently();
+            self.checker.connection_dropped_silently();
         } else {
             self.note(|| format!("FAULT reset of {conn:?}"));
             let mut out = Outcome::default();

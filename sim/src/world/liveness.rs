@@ -62,7 +62,7 @@ pub(super) struct Liveness {
 impl World {
     pub(super) fn begin_liveness(&mut self) {
         for broker in (1..).take(self.brokers) {
-            let producer = self.judge.add_producer(false, false, Compression::None);
+            let producer = self.checker.add_producer(false, false, Compression::None);
             self.add_client(Client::Probe(Probe::new(broker, producer)));
         }
         let mut plan = Vec::new();
@@ -151,7 +151,7 @@ impl World {
         }
         let (ms, situation) = (bound / MILLISECOND, state.situation());
         let message = format!("timed out after {ms} ms {situation}: {unmet}");
-        self.judge.violate_of(about, Invariant::Progress, message);
+        self.checker.violate_of(about, Invariant::Progress, message);
     }
 
     fn goal_reached(&mut self, mut state: Liveness) {
@@ -203,7 +203,7 @@ impl World {
         {
             for index in topic.partitions.keys() {
                 let dir = format!("{}-{index}", topic.name);
-                if let About::Partition(tp, _) = self.judge.about_dir(&dir, None) {
+                if let About::Partition(tp, _) = self.checker.about_dir(&dir, None) {
                     all.insert((topic.id, *index), Some(tp));
                 } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
                     all.insert((topic.id, *index), None);

@@ -14,16 +14,16 @@ mod distant;
 mod ending;
 mod failover;
 mod handover;
+mod inject;
 mod leadership;
 mod leftovers;
 mod links;
 mod liveness;
 mod node;
 mod replaced;
+mod scenario;
 mod slow_connect;
-mod story;
-mod strike;
-mod tale;
+mod trace;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -42,7 +42,7 @@ use crate::check::coordinator::Coordinators;
 use crate::check::fencing::Fencing;
 use crate::check::quorum::Quorum;
 use crate::check::replicas::Replicas;
-use crate::check::{Invariant, Judge, Tp, image, offsets_log, stored};
+use crate::check::{Checker, Invariant, Tp, image, offsets_log, stored};
 use crate::choice::{Choices, Subsystem};
 use crate::client::{Client, MILLISECOND, SECOND, topic_name};
 use crate::disk::{Cut, OpId};
@@ -51,7 +51,7 @@ use crate::hash::Roll;
 use crate::machine::{self, Features, Machine, Seat};
 use crate::net::{ClientId, MachineId, Net, NetEvent, Party};
 use crate::report::{Report, Verdict};
-use crate::tale::Tale;
+use crate::trace::Tale;
 use crate::workload::{Workload, topology};
 
 /// Events at one instant beyond which the node is said to spin.
@@ -166,7 +166,7 @@ pub(crate) struct World {
     /// The machine that each client connected to last.
     doors: Vec<MachineId>,
     machines: Vec<Machine>,
-    judge: Judge,
+    checker: Checker,
     quorum: Quorum,
     replicas: Replicas,
     compares_replicas: bool,
@@ -193,7 +193,7 @@ pub(crate) struct World {
     marks: BTreeMap<Mark, u64>,
     log: Option<Vec<String>>,
     /// The story of a violation that is known from a former run.
-    tale: Option<Box<Tale>>,
+    trace: Option<Box<Tale>>,
     /// What power cuts take; drawn, but in scripts.
     cut: Cut,
     /// A process that ended starts again by itself; not always in scripts.
@@ -236,10 +236,10 @@ impl World {
         let mut own: Vec<Choices> = (0..options.nodes)
             .map(|machine| Choices::of_machine(seed, machine))
             .collect();
-        let mut judge = Judge::new();
+        let mut checker = Checker::new();
         let duration = options.duration_ms * MILLISECOND;
         let swarm = Swarm::draw(&mut choices, &mut own, duration);
-        let workload = Workload::draw(&mut choices, &mut judge, &swarm, brokers);
+        let workload = Workload::draw(&mut choices, &mut checker, &swarm, brokers);
         let links = (0..workload.clients.len() as u64)
             .map(|client| Swarm::link(&mut choices, client))
             .collect();
@@ -279,7 +279,7 @@ impl World {
             }
         }
         let clients = workload.clients;
-        let mut world = World::assemble(choices, judge, machines, net, clients, options.keep_log);
+        let mut world = World::assemble(choices, checker, machines, net, clients, options.keep_log);
         world.is_cluster = options.nodes > 1 && voters(0) == voters(1);
         world.brokers = brokers;
         world.compares_replicas = true;
@@ -317,7 +317,7 @@ impl World {
 
     fn assemble(
         choices: Choices,
-        judge: Judge,
+        checker: Checker,
         machines: Vec<Machine>,
         net: Net,
         clients: Vec<Client>,
@@ -346,7 +346,7 @@ impl World {
             cluster: ClusterChecker::default(),
             api_probes: api_probes::ApiProbes::default(),
             coordinators: Coordinators::default(),
-            judge,
+            checker,
             quorum: Quorum::default(),
             is_cluster: false,
             newest: Offset(-1),
@@ -359,7 +359,7 @@ impl World {
             faults: BTreeMap::new(),
             marks: BTreeMap::new(),
             log: keep_log.then(Vec::new),
-            tale: None,
+            trace: None,
             cut: Cut::Drawn,
             restarts: true,
             ambush: None,
@@ -401,9 +401,9 @@ impl World {
     }
 
     fn go(&mut self) {
-        while self.stage != Stage::Over && self.judge.violation().is_none() {
+        while self.stage != Stage::Over && self.checker.violation().is_none() {
             if !self.happen() {
-                self.judge.violate(
+                self.checker.violate(
                     Invariant::Progress,
                     "deadlock: no event is scheduled".to_owned(),
                 );
@@ -413,7 +413,7 @@ impl World {
     }
 
     fn report(mut self, seed: u64) -> Report {
-        let violation = self.judge.violation().cloned();
+        let violation = self.checker.violation().cloned();
         if let Some(violation) = &violation {
             let (name, message) = (violation.invariant.name(), violation.message.clone());
             self.note(|| format!("VIOLATED {name}: {message}"));
@@ -424,7 +424,7 @@ impl World {
             seed,
             hash: self.roll.value(),
             events: self.events,
-            operations: self.judge.operations(),
+            operations: self.checker.operations(),
             simulated_ms: self.now / MILLISECOND,
             faults: self.faults,
             marks: self.marks,
@@ -484,7 +484,7 @@ impl World {
         };
         if self.at_this_instant > SPIN_LIMIT {
             let wants: Vec<_> = self.machines.iter().map(Machine::wants).collect();
-            self.judge.violate(
+            self.checker.violate(
                 Invariant::Progress,
                 format!(
                     "livelock: simulated time does not advance; the nodes' timers are {wants:?}"
@@ -493,7 +493,7 @@ impl World {
             return true;
         }
         self.now = next.at;
-        self.judge.at(self.now);
+        self.checker.at(self.now);
         self.events += 1;
         self.roll.word(next.at);
         let paused_until =
@@ -562,7 +562,7 @@ impl World {
                     }
                 }
             }
-            Event::Fault(machine, fault) => self.strike(machine, fault),
+            Event::Fault(machine, fault) => self.inject(machine, fault),
             Event::Death(machine, fault) => self.die(machine, fault),
             Event::Operator { machine, life } => {
                 let mended = &mut self.machines[machine];
@@ -578,7 +578,7 @@ impl World {
             Event::StopDeadline { machine, life } => {
                 let asked = &self.machines[machine];
                 if life == asked.life && asked.stopping {
-                    self.judge.violate(
+                    self.checker.violate(
                         Invariant::Progress,
                         "the node has not stopped 30 seconds after the shutdown request".to_owned(),
                     );
@@ -596,17 +596,17 @@ impl World {
 
     /// Judges everything that is known, what is on the disks, and the images and groups of the nodes against their logs.
     fn audit(&mut self) {
-        self.judge.audit();
+        self.checker.audit();
         for machine in 0..self.machines.len() {
             self.audit_machine(machine);
         }
         if self.is_cluster {
             let disks = self.machines.iter().map(|machine| &machine.disk);
             let disks: Vec<_> = disks.collect();
-            self.quorum.audit(&disks, &mut self.judge);
-            self.replicas.audit(&self.machines, &mut self.judge);
-            self.fencing.audit(&self.machines, &mut self.judge);
-            self.cluster.audit(&self.machines, &mut self.judge);
+            self.quorum.audit(&disks, &mut self.checker);
+            self.replicas.audit(&self.machines, &mut self.checker);
+            self.fencing.audit(&self.machines, &mut self.checker);
+            self.cluster.audit(&self.machines, &mut self.checker);
         }
     }
 
@@ -622,35 +622,36 @@ impl World {
         let differs = image::equals_replay(disk, node.image(), lags)
             .and_then(|()| offsets_log::equals_replay(disk, node));
         if let Err((about, difference)) = differs {
-            self.judge.violate_of(about, Invariant::Replay, difference);
+            self.checker
+                .violate_of(about, Invariant::Replay, difference);
         }
         // The node of a follower may not have heard yet of what another one has answered.
         if self.machines.len() == 1 || node.image().offset >= self.newest {
-            self.judge
+            self.checker
                 .audit_topics(&node::sight(&self.machines, machine, node));
         }
         self.audit_due(machine);
     }
 
     fn audit_disk(&mut self, machine: MachineId) {
-        let (disk, judge) = (&self.machines[machine].disk, &self.judge);
+        let (disk, checker) = (&self.machines[machine].disk, &self.checker);
         let damage = self.partitions(machine).find_map(|(root, dir, tp)| {
-            if judge.is_rotten_on(machine, tp) {
+            if checker.is_rotten_on(machine, tp) {
                 return None;
             }
-            let deletable = match judge.retains(tp) {
+            let deletable = match checker.retains(tp) {
                 true => i64::MAX,
-                false => judge.kept_from(tp),
+                false => checker.kept_from(tp),
             };
-            let promised = match judge.is_copied(tp) && !self.is_in_sync(machine, tp) {
+            let promised = match checker.is_copied(tp) && !self.is_in_sync(machine, tp) {
                 true => 0,
-                false => judge.promised_end(tp),
+                false => checker.promised_end(tp),
             };
             let damage = stored::is_whole(disk, root, &dir, deletable, promised).err();
             Some((tp, damage?))
         });
         if let Some((tp, damage)) = damage {
-            self.judge.violate_of(tp, Invariant::Damaged, damage);
+            self.checker.violate_of(tp, Invariant::Damaged, damage);
         }
     }
 

@@ -36,9 +36,9 @@ impl World {
             let line = brief::input(&input);
             self.note_of(machine, || format!("<- {line}"));
         }
-        self.tale_of_input(machine, &input);
+        self.trace_of_input(machine, &input);
         let wall = self.machines[machine].clock.now(self.now).wall;
-        self.judge.broker_wall(wall.0);
+        self.checker.broker_wall(wall.0);
         self.cluster
             .before_step(machine, &self.machines, &input, self.now);
         if let Input::Frame { conn, frame } = &input
@@ -46,16 +46,20 @@ impl World {
         {
             match (talk(*conn), self.machines[machine].node()) {
                 (Talk::AnswersClient, Some(node)) => {
-                    self.judge
+                    self.checker
                         .request_comes(machine, *conn, frame, node.image());
                 }
                 (Talk::AnswersNode, node) => {
                     if let Some(node) = node {
-                        self.fencing
-                            .request_comes((machine, node), *conn, frame, &mut self.judge);
+                        self.fencing.request_comes(
+                            (machine, node),
+                            *conn,
+                            frame,
+                            &mut self.checker,
+                        );
                     }
-                    self.judge.peer_request_comes(machine, *conn, frame);
-                    let api = self.quorum.request_comes(*conn, frame, &mut self.judge);
+                    self.checker.peer_request_comes(machine, *conn, frame);
+                    let api = self.quorum.request_comes(*conn, frame, &mut self.checker);
                     if api == Some(ApiKey::Envelope) {
                         self.leave_worst_majority(machine);
                     }
@@ -64,13 +68,13 @@ impl World {
             }
         }
         if let Input::Closed { conn, .. } = &input {
-            self.judge.connection_ends(*conn);
+            self.checker.connection_ends(*conn);
         }
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
         if stepped.is_ok() {
             self.cluster
-                .after_step(machine, &self.machines, &effects.effects, &mut self.judge);
+                .after_step(machine, &self.machines, &effects.effects, &mut self.checker);
         }
         if stepped.is_ok() {
             self.check_coordinator(machine);
@@ -88,15 +92,15 @@ impl World {
                 let node = self.machines[machine].node();
                 let known = node.map_or(Offset(-1), |node| node.image().offset);
                 if let Some(node) = node.filter(|_| self.is_cluster && known > self.newest) {
-                    self.judge.metadata_is(node.image());
-                    super::cloned::check(node.image(), &mut self.judge);
-                    self.fencing.metadata_is(node.image(), &mut self.judge);
+                    self.checker.metadata_is(node.image());
+                    super::cloned::check(node.image(), &mut self.checker);
+                    self.fencing.metadata_is(node.image(), &mut self.checker);
                     // Scripts may ask for unclean elections, which lose committed records.
                     if self.compares_replicas {
                         self.replicas
-                            .metadata_is(node.image(), &self.machines, &mut self.judge);
+                            .metadata_is(node.image(), &self.machines, &mut self.checker);
                     }
-                    if self.log.is_some() || self.tale.is_some() {
+                    if self.log.is_some() || self.trace.is_some() {
                         let image = node.image().clone();
                         self.tell_leadership(&image);
                     }
@@ -104,11 +108,11 @@ impl World {
                 self.newest = self.newest.max(known);
                 if self.is_cluster {
                     let everywhere = everywhere(&self.machines);
-                    self.judge.metadata_spreads(self.newest, everywhere);
+                    self.checker.metadata_spreads(self.newest, everywhere);
                     self.replicas
-                        .stepped(machine, &self.machines, &mut self.judge);
+                        .stepped(machine, &self.machines, &mut self.checker);
                     if let Some(node) = self.machines[machine].node() {
-                        self.fencing.stepped(node, &mut self.judge);
+                        self.fencing.stepped(node, &mut self.checker);
                     }
                 }
                 self.check_handover(machine);
@@ -116,7 +120,7 @@ impl World {
                 self.spring(machine);
                 self.cut_off_heir(machine);
             }
-            Err(panic) => self.judge.violate(
+            Err(panic) => self.checker.violate(
                 Invariant::NodeInvariant,
                 format!("the node panicked: {panic}"),
             ),
@@ -136,7 +140,7 @@ impl World {
         {
             self.machines[machine].disk.give_up(root);
         }
-        self.tale_of_event(machine, event);
+        self.trace_of_event(machine, event);
         self.note_of(machine, || format!("   {event:?}"));
     }
 
@@ -186,7 +190,7 @@ impl World {
         }
         if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {
-                Talk::AnswersClient => self.tale_of_answer(machine, *conn, parts),
+                Talk::AnswersClient => self.trace_of_answer(machine, *conn, parts),
                 Talk::Asks => self.delay_expansion(machine, parts),
                 Talk::AnswersNode => self.swap_batch(machine, parts),
             }
@@ -194,7 +198,7 @@ impl World {
         let mut out = Outcome::default();
         let (now, choices) = (self.now, &mut self.choices);
         match effect {
-            Effect::Connect { host, port, .. } if self.machines.len() == 1 => self.judge.violate(
+            Effect::Connect { host, port, .. } if self.machines.len() == 1 => self.checker.violate(
                 Invariant::Boundary,
                 format!("a single node connects to {host}:{port}"),
             ),
@@ -213,18 +217,18 @@ impl World {
                 match (talk(conn), self.machines[machine].node()) {
                     (Talk::AnswersClient, Some(node)) => {
                         let sight = sight(&self.machines, machine, node);
-                        self.judge.answer_leaves(conn, &parts, &sight);
+                        self.checker.answer_leaves(conn, &parts, &sight);
                     }
                     (Talk::AnswersNode, node) => {
-                        if let Some(node) = node.filter(|_| self.judge.awaits_response(conn)) {
+                        if let Some(node) = node.filter(|_| self.checker.awaits_response(conn)) {
                             let sight = sight(&self.machines, machine, node);
-                            self.judge.answer_leaves(conn, &parts, &sight);
+                            self.checker.answer_leaves(conn, &parts, &sight);
                         }
                         self.quorum
-                            .answer_leaves(machine, conn, &parts, &mut self.judge);
+                            .answer_leaves(machine, conn, &parts, &mut self.checker);
                         let of = (machine, &self.machines[machine].disk);
                         self.fencing
-                            .answer_leaves(of, conn, &parts, &mut self.judge);
+                            .answer_leaves(of, conn, &parts, &mut self.checker);
                     }
                     (Talk::AnswersClient | Talk::Asks, _) => {}
                 }
@@ -233,7 +237,7 @@ impl World {
             Effect::Pause { conn } => self.net.node_pauses(now, conn, choices, &mut out),
             Effect::Resume { conn } => self.net.node_resumes(now, conn, &mut out),
             Effect::Close { conn, why: _ } => {
-                self.judge.connection_ends(conn);
+                self.checker.connection_ends(conn);
                 self.net.node_closes(now, conn, choices, &mut out);
             }
             Effect::FrameLimit { conn, limit } => self.net.node_limits(conn, limit),
@@ -273,14 +277,14 @@ impl World {
                     self.die(machine, Fault::PowerCut);
                 }
             }
-            Halt::Clean => self.judge.violate(
+            Halt::Clean => self.checker.violate(
                 Invariant::Boundary,
                 "the node stopped without a shutdown request".to_owned(),
             ),
             Halt::Fatal(_) if self.machines[machine].hurt => {
                 self.end_process(machine, Fault::ProcessCrash, SECOND);
             }
-            Halt::Fatal(why) => self.judge.violate(
+            Halt::Fatal(why) => self.checker.violate(
                 Invariant::NodeInvariant,
                 format!("the node halted on a healthy disk: {why}"),
             ),
@@ -293,7 +297,7 @@ impl World {
         let id = match asked.disk.submit(op) {
             Ok(id) => id,
             Err(breach) => {
-                self.judge.violate(Invariant::Boundary, breach);
+                self.checker.violate(Invariant::Boundary, breach);
                 return;
             }
         };

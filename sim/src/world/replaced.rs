@@ -35,7 +35,7 @@ impl World {
     fn can_spare(&mut self, machine: MachineId) -> bool {
         let disks = self.machines.iter().map(|machine| &machine.disk);
         let disks: Vec<_> = disks.collect();
-        self.quorum.audit(&disks, &mut self.judge);
+        self.quorum.audit(&disks, &mut self.checker);
         let others = || {
             let machines = self.machines.iter().enumerate();
             machines.filter(move |(other, _)| *other != machine)

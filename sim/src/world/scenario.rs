@@ -11,7 +11,7 @@ use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 
 use super::{Event, World};
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::choice::Choices;
 use crate::client::caller::{Call, Caller};
 use crate::client::{Client, MILLISECOND, SECOND};
@@ -80,14 +80,20 @@ impl World {
         };
         let clients = vec![Client::Caller(Caller::new()), Client::Caller(Caller::new())];
         let net = Net::new(names, vec![link, link]);
-        let mut world =
-            World::assemble(Choices::new(0), Judge::new(), machines, net, clients, false);
+        let mut world = World::assemble(
+            Choices::new(0),
+            Checker::new(),
+            machines,
+            net,
+            clients,
+            false,
+        );
         world.is_cluster = nodes > 1;
         world
     }
 
     fn broken(&self) -> Option<String> {
-        let violation = self.judge.violation()?;
+        let violation = self.checker.violation()?;
         Some(format!(
             "VIOLATED {}: {}",
             violation.invariant.name(),

@@ -48,7 +48,7 @@ impl World {
             let message = format!(
                 "node {node} cannot connect: it gives up after {timeout_ms} ms, but its DNS lookups take {lookup_ms} ms and socket.connection.setup.timeout.ms allows {configured_ms} ms"
             );
-            self.judge.violate(Invariant::Progress, message);
+            self.checker.violate(Invariant::Progress, message);
         }
     }
 }

@@ -34,7 +34,10 @@ fn started() -> World {
 }
 
 fn broken(world: &World) -> Option<Invariant> {
-    world.judge.violation().map(|violation| violation.invariant)
+    world
+        .checker
+        .violation()
+        .map(|violation| violation.invariant)
 }
 
 #[test]
@@ -209,8 +212,8 @@ fn time_goes_on() {
 /// The last reader, over a topic of one record that acks=1 acknowledged at offset 0 and that is on the disk or is not.
 fn last_word(there: bool) -> Option<crate::Violation> {
     let mut world = started();
-    world.judge.creating(T.topic, 1, TopicRules::default());
-    world.judge.created(T.topic, 1);
+    world.checker.creating(T.topic, 1, TopicRules::default());
+    world.checker.created(T.topic, 1);
     let answer = world.call(Call::Create {
         topic: crate::client::topic_name(T.topic),
         partitions: 1,
@@ -218,10 +221,10 @@ fn last_word(there: bool) -> Option<crate::Violation> {
         configs: Vec::new(),
     });
     assert_eq!(answer, "created");
-    let producer = world.judge.add_producer(false, true, Compression::None);
+    let producer = world.checker.add_producer(false, true, Compression::None);
     let timestamp = crate::clock::EPOCH_MS;
-    let id = world.judge.sends(producer, T, timestamp, 12);
-    world.judge.attempts(&[id], true);
+    let id = world.checker.sends(producer, T, timestamp, 12);
+    world.checker.attempts(&[id], true);
     if there {
         let value = crate::client::records::value(id, 12);
         let answer = world.call(Call::Produce {
@@ -234,15 +237,15 @@ fn last_word(there: bool) -> Option<crate::Violation> {
         });
         assert_eq!(answer, "offset 0");
     }
-    world.judge.acked(&[id], T, Some(0), 1);
+    world.checker.acked(&[id], T, Some(0), 1);
     world.stage = Stage::Drain {
         deadline: world.now + SECOND,
     };
     world.look();
-    while world.stage != Stage::Over && world.judge.violation().is_none() {
+    while world.stage != Stage::Over && world.checker.violation().is_none() {
         assert!(world.happen());
     }
-    world.judge.violation().cloned()
+    world.checker.violation().cloned()
 }
 
 #[test]
@@ -291,8 +294,8 @@ fn the_image_is_the_replay_of_its_log() {
 fn what_a_deleted_topic_left_is_not_its_successors() {
     let mut world = World::for_script(None, 2);
     assert_eq!(world.call(Call::List), "no topics");
-    world.judge.creating(T.topic, 1, TopicRules::default());
-    world.judge.created(T.topic, 1);
+    world.checker.creating(T.topic, 1, TopicRules::default());
+    world.checker.created(T.topic, 1);
     let topic = crate::client::topic_name(T.topic);
     let answer = world.call(Call::Create {
         topic: topic.clone(),
@@ -310,7 +313,7 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
         writer: None,
     });
     assert_eq!(answer, "offset 0");
-    world.judge.acked(&[], T, Some(1), -1);
+    world.checker.acked(&[], T, Some(1), -1);
     let logs: Vec<_> = world.partitions(0).collect();
     let [(root, dir, T)] = logs.as_slice() else {
         panic!("{logs:?}");
@@ -368,7 +371,7 @@ fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     world.act(who, acts, true);
     world.wake_client(who, 0);
     let back = world.now;
-    while world.judge.topic(T.topic).is_none() {
+    while world.checker.topic(T.topic).is_none() {
         assert!(world.happen());
     }
     assert!(world.now >= back + SECOND);

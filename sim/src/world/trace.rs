@@ -10,7 +10,7 @@ use crate::brief;
 use crate::check::{About, Violation};
 use crate::client::{group_name, topic_name};
 use crate::net::{MachineId, Talk, talk};
-use crate::tale::{Tale, Who};
+use crate::trace::{Tale, Who};
 
 /// Names of topics by their ids, as the node knows them.
 fn names(node: Option<&Node>) -> impl Fn(Uuid) -> Option<String> {
@@ -25,10 +25,10 @@ impl World {
     pub(crate) fn tell(mut self, violation: &Violation) -> Vec<String> {
         self.follow(violation);
         self.go();
-        if let Some(tale) = &mut self.tale {
-            tale.closed(self.now, |_, _| true, names(self.machines[0].node()));
+        if let Some(trace) = &mut self.trace {
+            trace.closed(self.now, |_, _| true, names(self.machines[0].node()));
         }
-        self.tale.map_or_else(Vec::new, |tale| tale.lines())
+        self.trace.map_or_else(Vec::new, |trace| trace.lines())
     }
 
     /// From now on the story of this violation is written down.
@@ -46,21 +46,21 @@ impl World {
             // What happens to a client is in no log.
             About::Client(_) | About::Conn(_) => String::new(),
         };
-        self.tale = Some(Box::new(Tale::new(violation, dir, self.machines.len())));
+        self.trace = Some(Box::new(Tale::new(violation, dir, self.machines.len())));
     }
 
     /// The node is given something.
-    pub(super) fn tale_of_input(&mut self, machine: MachineId, input: &Input) {
-        let Some(mut tale) = self.tale.take() else {
+    pub(super) fn trace_of_input(&mut self, machine: MachineId, input: &Input) {
+        let Some(mut trace) = self.trace.take() else {
             return;
         };
-        tale.given(self.now, brief::input(input));
+        trace.given(self.now, brief::input(input));
         match input {
             Input::Frame { conn, frame } if talk(*conn) == Talk::AnswersClient => {
                 let client = self.client_of(*conn);
                 let name = client.map(|client| self.clients[client].name());
                 let name = name.unwrap_or_else(|| "a disconnected client".to_owned());
-                tale.asked(
+                trace.asked(
                     self.now,
                     *conn,
                     Who {
@@ -72,20 +72,20 @@ impl World {
                 );
             }
             Input::Closed { conn, .. } => {
-                tale.closed(
+                trace.closed(
                     self.now,
                     |own, _| own == *conn,
                     names(self.machines[machine].node()),
                 );
             }
             Input::Disk { .. } => {
-                tale.looks(self.now, machine, &self.machines[machine].disk, false);
-                let epoch = tale.partition().and_then(|(topic, index)| {
+                trace.looks(self.now, machine, &self.machines[machine].disk, false);
+                let epoch = trace.partition().and_then(|(topic, index)| {
                     let topics = &self.machines[machine].node()?.image().topics;
                     Some(topics.partition(topics.id(&topic)?, index)?.leader_epoch.0)
                 });
                 if let Some(epoch) = epoch.filter(|_| !self.is_cluster) {
-                    tale.led(self.now, epoch);
+                    trace.led(self.now, epoch);
                 }
             }
             Input::Start
@@ -98,20 +98,20 @@ impl World {
             | Input::Wakeup
             | Input::Shutdown => {}
         }
-        self.tale = Some(tale);
+        self.trace = Some(trace);
     }
 
     /// An answer leaves the node.
-    pub(super) fn tale_of_answer(&mut self, machine: MachineId, conn: ConnId, parts: &Parts) {
-        if let Some(tale) = &mut self.tale {
-            tale.answered(self.now, conn, parts, names(self.machines[machine].node()));
+    pub(super) fn trace_of_answer(&mut self, machine: MachineId, conn: ConnId, parts: &Parts) {
+        if let Some(trace) = &mut self.trace {
+            trace.answered(self.now, conn, parts, names(self.machines[machine].node()));
         }
     }
 
     /// The node says something about itself.
-    pub(super) fn tale_of_event(&mut self, machine: MachineId, event: &NodeEvent) {
-        if let Some(tale) = &mut self.tale {
-            tale.event(self.now, machine, event);
+    pub(super) fn trace_of_event(&mut self, machine: MachineId, event: &NodeEvent) {
+        if let Some(trace) = &mut self.trace {
+            trace.event(self.now, machine, event);
         }
     }
 
@@ -131,21 +131,21 @@ impl World {
 
     /// A fault strikes: it stands in the log and in the story.
     pub(super) fn fault(&mut self, whom: About, line: impl FnOnce() -> String) {
-        if self.log.is_none() && self.tale.is_none() {
+        if self.log.is_none() && self.trace.is_none() {
             return;
         }
         let line = line();
-        if let Some(tale) = &mut self.tale {
-            tale.fault(self.now, whom, line.clone());
+        if let Some(trace) = &mut self.trace {
+            trace.fault(self.now, whom, line.clone());
         }
         self.note(|| format!("FAULT {line}"));
     }
 
     /// The process is over: nobody answers what waits, and the disk may have lost something.
-    pub(super) fn tale_of_end(&mut self, machine: MachineId) {
-        if let Some(tale) = &mut self.tale {
-            tale.looks(self.now, machine, &self.machines[machine].disk, true);
-            tale.closed(
+    pub(super) fn trace_of_end(&mut self, machine: MachineId) {
+        if let Some(trace) = &mut self.trace {
+            trace.looks(self.now, machine, &self.machines[machine].disk, true);
+            trace.closed(
                 self.now,
                 |_, at| at == machine,
                 names(self.machines[machine].node()),

@@ -21,7 +21,7 @@ use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
 
 use super::traffic::{Packet, Traffic};
-use super::{About, Invariant, Judge};
+use super::{About, Checker, Invariant};
 use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::coverage::Coverage;
 use crate::machine::Machine;
@@ -152,23 +152,23 @@ impl ClusterChecker {
         at: MachineId,
         machines: &[Machine],
         effects: &[Effect],
-        judge: &mut Judge,
+        checker: &mut Checker,
     ) {
-        if let Some(cx) = Context::new(at, machines, judge.now)
+        if let Some(cx) = Context::new(at, machines, checker.now)
             && let Err(alarm) = self.check_step(at, cx, effects)
         {
-            alarm.report(judge);
+            alarm.report(checker);
         }
     }
 
     /// Runs the checks that read the disks.
-    pub fn audit(&mut self, machines: &[Machine], judge: &mut Judge) {
+    pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
         for (at, process) in &mut self.processes {
-            if let Some(cx) = Context::new(*at, machines, judge.now)
+            if let Some(cx) = Context::new(*at, machines, checker.now)
                 && !process.disk_was_full
                 && let Err(alarm) = process.leftovers.audit(cx)
             {
-                alarm.report(judge);
+                alarm.report(checker);
             }
         }
     }
@@ -255,15 +255,15 @@ impl Alarm {
         }
     }
 
-    fn report(self, judge: &mut Judge) {
+    fn report(self, checker: &mut Checker) {
         let (about, message) = match self.partition {
             Some(name) => (
-                judge.about_dir(&name, None),
+                checker.about_dir(&name, None),
                 format!("{name}: {}", self.message),
             ),
             None => (About::Node, self.message),
         };
-        judge.violate_of(about, self.invariant, message);
+        checker.violate_of(about, self.invariant, message);
     }
 }
 

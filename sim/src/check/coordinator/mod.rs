@@ -31,7 +31,7 @@ use trialog_core::node::Node;
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
-use super::{About, Invariant, Judge};
+use super::{About, Checker, Invariant};
 use crate::client::group_in;
 use crate::net::MachineId;
 use context::{Context, Decision};
@@ -101,7 +101,7 @@ impl Failure {
 
 impl Coordinators {
     /// Checks the events of one step, and that the node will wake up for the next deadline.
-    pub fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, judge: &mut Judge) {
+    pub fn stepped(&mut self, step: &Step, events: Vec<TraceEvent<Groups>>, checker: &mut Checker) {
         let model = self.nodes.entry(step.machine).or_default();
         if model.incarnation != step.incarnation {
             *model = NodeModel {
@@ -117,7 +117,7 @@ impl Coordinators {
             .values_mut()
             .flat_map(|shard| shard.expired.drain(..));
         for group in expired.filter_map(|name| group_in(&name)) {
-            judge.group_expired(group);
+            checker.group_expired(group);
         }
         if let Err(Failure {
             invariant,
@@ -132,7 +132,7 @@ impl Coordinators {
             let subject = group.map_or("group coordinator".to_owned(), |name| {
                 format!("coordinator of {name:?}")
             });
-            judge.violate_of(
+            checker.violate_of(
                 about,
                 invariant,
                 format!("node {}, {subject}: {message}", step.machine + 1),

@@ -14,22 +14,22 @@ const B: Member = Member {
     life: 0,
 };
 
-/// A judge at `now`, where A has read up to 10 and committed 5, which was acknowledged.
-fn committed(now: u64) -> Judge {
-    let mut judge = Judge::new();
-    judge.at(1);
-    judge.assigned(A, 1, &BTreeSet::from([T]), 100);
-    judge.member_lives(A, 1, 100);
-    judge.reads_on(0, T, 10);
-    let commit = judge.commits(0, T, 5);
-    judge.at(2);
-    judge.commit_ended(A, T, commit, CommitEnd::Acked);
-    judge.at(now);
-    judge
+/// A checker at `now`, where A has read up to 10 and committed 5, which was acknowledged.
+fn committed(now: u64) -> Checker {
+    let mut checker = Checker::new();
+    checker.at(1);
+    checker.assigned(A, 1, &BTreeSet::from([T]), 100);
+    checker.member_lives(A, 1, 100);
+    checker.reads_on(0, T, 10);
+    let commit = checker.commits(0, T, 5);
+    checker.at(2);
+    checker.commit_ended(A, T, commit, CommitEnd::Acked);
+    checker.at(now);
+    checker
 }
 
-fn broken(judge: &Judge) -> Option<Invariant> {
-    judge.violation().map(|violation| violation.invariant)
+fn broken(checker: &Checker) -> Option<Invariant> {
+    checker.violation().map(|violation| violation.invariant)
 }
 
 #[test]
@@ -53,61 +53,61 @@ fn a_partition_has_one_owner() {
 
 #[test]
 fn committed_offsets_do_not_go_back() {
-    let told = |judge: &mut Judge, offset| {
-        judge.committed_told(0, T, offset, 20);
-        broken(judge)
+    let told = |checker: &mut Checker, offset| {
+        checker.committed_told(0, T, offset, 20);
+        broken(checker)
     };
     assert_eq!(told(&mut committed(21), Some(5)), None);
     let lost = Some(Invariant::CommittedOffset);
     assert_eq!(told(&mut committed(21), None), lost);
     assert_eq!(told(&mut committed(21), Some(7)), lost, "nobody sent it");
     // Nobody was told what became of the next one: it counts or does not, but not one after the other.
-    let mut judge = committed(10);
-    judge.commits(0, T, 8);
-    judge.at(21);
-    assert_eq!(told(&mut judge.clone(), Some(5)), None);
-    assert_eq!(told(&mut judge, Some(8)), None);
-    judge.at(31);
-    judge.committed_told(0, T, Some(5), 30);
-    assert_eq!(broken(&judge), lost);
+    let mut checker = committed(10);
+    checker.commits(0, T, 8);
+    checker.at(21);
+    assert_eq!(told(&mut checker.clone(), Some(5)), None);
+    assert_eq!(told(&mut checker, Some(8)), None);
+    checker.at(31);
+    checker.committed_told(0, T, Some(5), 30);
+    assert_eq!(broken(&checker), lost);
 }
 
 #[test]
 fn who_is_no_owner_any_more_commits_nothing() {
-    let mut judge = committed(101);
-    judge.assigned(B, 2, &BTreeSet::from([T]), 200);
-    judge.at(102);
-    let commit = judge.commits(0, T, 6);
-    judge.commit_ended(A, T, commit, CommitEnd::Refused);
-    assert_eq!(broken(&judge), None);
-    judge.commit_ended(A, T, commit, CommitEnd::Acked);
-    assert_eq!(broken(&judge), Some(Invariant::CommittedOffset));
+    let mut checker = committed(101);
+    checker.assigned(B, 2, &BTreeSet::from([T]), 200);
+    checker.at(102);
+    let commit = checker.commits(0, T, 6);
+    checker.commit_ended(A, T, commit, CommitEnd::Refused);
+    assert_eq!(broken(&checker), None);
+    checker.commit_ended(A, T, commit, CommitEnd::Acked);
+    assert_eq!(broken(&checker), Some(Invariant::CommittedOffset));
 }
 
 #[test]
 fn the_next_owner_skips_nothing() {
-    let mut judge = committed(3);
-    judge.resumes(0, T, 10);
-    assert_eq!(broken(&judge), None);
-    judge.resumes(0, T, 11);
-    assert_eq!(broken(&judge), Some(Invariant::GroupSkip));
+    let mut checker = committed(3);
+    checker.resumes(0, T, 10);
+    assert_eq!(broken(&checker), None);
+    checker.resumes(0, T, 11);
+    assert_eq!(broken(&checker), Some(Invariant::GroupSkip));
 }
 
 #[test]
 fn offsets_expire_when_the_clock_jumps_and_nobody_is_there() {
     let expired = |set_at: u64, is_modern: bool| {
-        let mut judge = committed(set_at);
+        let mut checker = committed(set_at);
         let rules = GroupRules {
             expires: true,
             is_modern,
             is_mixed: false,
         };
-        judge.group_rules(0, rules);
-        judge.clock_is_set();
-        judge.at(40);
-        judge.member_lives(A, 30, 100);
-        judge.committed_told(0, T, None, 40);
-        broken(&judge)
+        checker.group_rules(0, rules);
+        checker.clock_is_set();
+        checker.at(40);
+        checker.member_lives(A, 30, 100);
+        checker.committed_told(0, T, None, 40);
+        broken(&checker)
     };
     let lost = Some(Invariant::CommittedOffset);
     assert_eq!(expired(20, false), lost, "A was there all the while");

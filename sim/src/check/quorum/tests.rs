@@ -18,7 +18,7 @@ const FETCH: i16 = 17;
 struct Stage {
     disks: [Disk; 3],
     quorum: Quorum,
-    judge: Judge,
+    checker: Checker,
 }
 
 /// A batch of one record: its epoch, and the leader that it names or the time that tells it from others.
@@ -33,7 +33,7 @@ impl Stage {
         Stage {
             disks: [1, 1, 1].map(Disk::new),
             quorum: Quorum::default(),
-            judge: Judge::new(),
+            checker: Checker::new(),
         }
     }
 
@@ -83,7 +83,7 @@ impl Stage {
         };
         let frame = request_frame(FETCH, 1, None, &asked).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
-        self.quorum.request_comes(CONN, &frame, &mut self.judge);
+        self.quorum.request_comes(CONN, &frame, &mut self.checker);
         let told = FetchResponse {
             responses: vec![FetchableTopicResponse {
                 topic_id: Uuid::METADATA_TOPIC,
@@ -102,7 +102,7 @@ impl Stage {
         };
         let parts = response_frame(ApiKey::Fetch, FETCH, 1, &told).expect("an answer");
         self.quorum
-            .answer_leaves(leader, CONN, &parts, &mut self.judge);
+            .answer_leaves(leader, CONN, &parts, &mut self.checker);
     }
 
     /// A leader tells another node that its epoch has begun.
@@ -122,13 +122,15 @@ impl Stage {
         let frame = request_frame(1, 2, None, &body).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
         self.quorum
-            .request_comes(ConnId(2), &frame, &mut self.judge);
+            .request_comes(ConnId(2), &frame, &mut self.checker);
     }
 
     fn broken(&mut self) -> Option<Invariant> {
         let disks: Vec<&Disk> = self.disks.iter().collect();
-        self.quorum.audit(&disks, &mut self.judge);
-        self.judge.violation().map(|violation| violation.invariant)
+        self.quorum.audit(&disks, &mut self.checker);
+        self.checker
+            .violation()
+            .map(|violation| violation.invariant)
     }
 }
 

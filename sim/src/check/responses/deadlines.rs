@@ -2,7 +2,7 @@
 
 use trialog_core::wire::ApiKey;
 
-use super::{Ask, FORWARDED, Judge, Sight, Waiting};
+use super::{Ask, Checker, FORWARDED, Sight, Waiting};
 use crate::check::{About, Invariant};
 use crate::client::{MILLISECOND, SECOND};
 
@@ -71,7 +71,7 @@ fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
     }
 }
 
-impl Judge {
+impl Checker {
     /// The network has dropped a connection between two nodes without notifying them.
     pub fn connection_dropped_silently(&mut self) {
         self.door.silent_drop = Some(self.now);

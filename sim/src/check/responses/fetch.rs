@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, batch};
 
 use super::followers::Fetched;
-use super::{Judge, Log, Named, Sight, Waiting};
+use super::{Checker, Log, Named, Sight, Waiting};
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
 
@@ -118,7 +118,7 @@ fn first_batch(records: &Parts) -> i64 {
         .map_or(0, |first| first.bytes.len() as i64)
 }
 
-impl Judge {
+impl Checker {
     pub(super) fn fetch_leaves(
         &mut self,
         asked: &Waiting,

@@ -9,7 +9,7 @@ use trialog_core::ids::{ConnId, NodeId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
-use super::{Judge, Log, Sight, Waiting};
+use super::{Checker, Log, Sight, Waiting};
 use crate::check::Invariant;
 use crate::client::{MILLISECOND, SECOND};
 use crate::net::MachineId;
@@ -115,7 +115,7 @@ fn lag_max(sight: &Sight<'_>) -> u64 {
         .saturating_mul(MILLISECOND)
 }
 
-impl Judge {
+impl Checker {
     /// The leader of `log` has accepted a follower's fetch.
     pub(super) fn follower_fetched(
         &mut self,

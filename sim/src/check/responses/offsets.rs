@@ -5,7 +5,7 @@ use trialog_core::wire::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use super::{Judge, Log, Sight, Waiting};
+use super::{Checker, Log, Sight, Waiting};
 use crate::check::{Invariant, medium};
 use crate::machine::machine_of;
 
@@ -15,7 +15,7 @@ const MAX_TIMESTAMP: i64 = -3;
 /// `replica_id` of a consumer. Other readers see uncommitted records.
 const CONSUMER: i32 = -1;
 
-impl Judge {
+impl Checker {
     pub(super) fn check_list_offsets(
         &mut self,
         request: &Waiting,

@@ -8,7 +8,7 @@ use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 
 use super::deadlines::nanos;
 use super::timeline::Timeline;
-use super::{Judge, Log, Named, Sight, Waiting};
+use super::{Checker, Log, Named, Sight, Waiting};
 use crate::check::{Invariant, Polled, RecordId, Tp};
 use crate::client::{MILLISECOND, records};
 use crate::net::MachineId;
@@ -62,7 +62,7 @@ impl LeaderAcks {
     }
 }
 
-impl Judge {
+impl Checker {
     pub(super) fn check_produce(
         &mut self,
         request: &Waiting,

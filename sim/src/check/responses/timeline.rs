@@ -9,7 +9,7 @@ use trialog_core::ids::LeaderEpoch;
 use trialog_core::partition::Partition;
 
 use super::followers::Follower;
-use super::{Judge, Log, Sight, Waiting};
+use super::{Checker, Log, Sight, Waiting};
 use crate::check::Invariant;
 use crate::net::MachineId;
 
@@ -53,7 +53,7 @@ pub(super) struct Term {
     pub(super) followers: BTreeMap<i32, Follower>,
 }
 
-impl Judge {
+impl Checker {
     /// A step has changed a replica on `machine`.
     pub(in crate::check) fn replica_changed(&mut self, machine: MachineId, replica: &Partition) {
         let log = Log {

@@ -54,7 +54,7 @@ fn record(offset: i64) -> Bytes {
 struct Node {
     disk: Disk,
     image: Image,
-    judge: Judge,
+    checker: Checker,
 }
 
 impl Node {
@@ -92,24 +92,28 @@ impl Node {
                 .apply(record, &mut Delta::default())
                 .expect("they fit");
         }
-        let judge = Judge::new();
-        Node { disk, image, judge }
+        let checker = Checker::new();
+        Node {
+            disk,
+            image,
+            checker,
+        }
     }
 
     fn asked<R: Request>(&mut self, at: u64, body: &R) {
         let version = R::API.latest_stable_version();
         let frame = request_frame(version, 5, None, body).expect("it can be said");
-        self.judge.at(at);
-        self.judge
+        self.checker.at(at);
+        self.checker
             .request_comes(0, CONN, &frame.to_bytes().slice(4..), &self.image);
     }
 
     fn answers<R: Request>(&mut self, at: u64, body: &R::Response) {
         let version = R::API.latest_stable_version();
         let parts = response_frame(R::API, version, 5, body).expect("it can be said");
-        self.judge.at(at);
+        self.checker.at(at);
         let sight = sight(&self.disk, &self.image);
-        self.judge.answer_leaves(CONN, &parts, &sight);
+        self.checker.answer_leaves(CONN, &parts, &sight);
     }
 
     /// An acks=all append of one record is answered with an offset.
@@ -205,9 +209,9 @@ fn sight<'a>(disk: &'a Disk, image: &'a Image) -> Sight<'a> {
 fn what_is_acknowledged_is_on_the_medium() {
     let mut node = Node::new();
     node.appends(0, 1);
-    assert_eq!(node.judge.violation(), None);
+    assert_eq!(node.checker.violation(), None);
     node.appends(0, 2);
-    assert_eq!(broken(&node.judge), Some(Invariant::Unsynced));
+    assert_eq!(broken(&node.checker), Some(Invariant::Unsynced));
 }
 
 #[test]
@@ -215,10 +219,10 @@ fn a_high_watermark_is_on_the_medium() {
     let mut node = Node::new();
     node.fetches(0, 2, 1000);
     node.fetched(0, 2, &[]);
-    assert_eq!(node.judge.violation(), None);
+    assert_eq!(node.checker.violation(), None);
     node.fetches(0, 2, 1000);
     node.fetched(0, 3, &[]);
-    assert_eq!(broken(&node.judge), Some(Invariant::Unsynced));
+    assert_eq!(broken(&node.checker), Some(Invariant::Unsynced));
 }
 
 #[test]
@@ -243,7 +247,7 @@ fn what_is_said_to_be_deleted_does_not_come_back() {
         };
         node.answers::<DeleteRecordsRequest>(0, &answer);
         let wanted = (!good).then_some(Invariant::Unsynced);
-        assert_eq!(broken(&node.judge), wanted, "{checkpoint:?}");
+        assert_eq!(broken(&node.checker), wanted, "{checkpoint:?}");
     }
 }
 
@@ -252,10 +256,10 @@ fn an_answer_is_no_larger_than_was_asked_for_but_for_one_batch() {
     let mut node = Node::new();
     node.fetches(0, 0, 10);
     node.fetched(0, 2, &[record(0)]);
-    assert_eq!(node.judge.violation(), None);
+    assert_eq!(node.checker.violation(), None);
     node.fetches(0, 0, 10);
     node.fetched(0, 2, &[record(0), record(1)]);
-    assert_eq!(broken(&node.judge), Some(Invariant::Oversized));
+    assert_eq!(broken(&node.checker), Some(Invariant::Oversized));
 }
 
 #[test]
@@ -264,18 +268,18 @@ fn a_fetch_is_woken_by_a_record_and_brings_it() {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
         // Another reader was told of the record meanwhile.
-        let waiting = node.judge.door.waiting.remove(&CONN).expect("it waits");
+        let waiting = node.checker.door.waiting.remove(&CONN).expect("it waits");
         node.appends(200 * MILLISECOND, 1);
-        node.judge.door.waiting.insert(CONN, waiting);
+        node.checker.door.waiting.insert(CONN, waiting);
         node.fetched((200 + late) * MILLISECOND, 2, &[record(1)]);
         let wanted = (!good).then_some(Invariant::Late);
-        assert_eq!(broken(&node.judge), wanted, "{late} ms");
+        assert_eq!(broken(&node.checker), wanted, "{late} ms");
     }
     let mut node = Node::new();
     node.appends(0, 1);
     node.fetches(SECOND, 1, 1000);
     node.fetched(SECOND, 2, &[]);
-    assert_eq!(broken(&node.judge), Some(Invariant::Late), "it was there");
+    assert_eq!(broken(&node.checker), Some(Invariant::Late), "it was there");
 }
 
 #[test]
@@ -283,11 +287,11 @@ fn nobody_is_forgotten() {
     let mut node = Node::new();
     node.asked(0, &HeartbeatRequest::default());
     node.answers::<HeartbeatRequest>(SECOND, &HeartbeatResponse::default());
-    assert_eq!(node.judge.violation(), None);
+    assert_eq!(node.checker.violation(), None);
     node.asked(SECOND, &HeartbeatRequest::default());
-    node.judge.at(4 * SECOND);
-    node.judge.audit_waiting(&sight(&node.disk, &node.image));
-    assert_eq!(broken(&node.judge), Some(Invariant::Late));
+    node.checker.at(4 * SECOND);
+    node.checker.audit_waiting(&sight(&node.disk, &node.image));
+    assert_eq!(broken(&node.checker), Some(Invariant::Late));
 }
 
 /// A node whose admin was told that its topic has this property, which the image has, too.
@@ -328,14 +332,14 @@ fn configured(name: &'static str, value: &'static str) -> Node {
 #[test]
 fn the_image_is_what_admins_were_told() {
     let mut node = configured("retention.ms", "1000");
-    node.judge.audit_topics(&sight(&node.disk, &node.image));
-    assert_eq!(node.judge.violation(), None);
-    let mut other = node.judge.clone();
+    node.checker.audit_topics(&sight(&node.disk, &node.image));
+    assert_eq!(node.checker.violation(), None);
+    let mut other = node.checker.clone();
     other.audit_topics(&sight(&node.disk, &Image::default()));
     assert_eq!(broken(&other), Some(Invariant::Replay), "it has no topic");
     node.image.configs.clear();
-    node.judge.audit_topics(&sight(&node.disk, &node.image));
-    assert_eq!(broken(&node.judge), Some(Invariant::Replay));
+    node.checker.audit_topics(&sight(&node.disk, &node.image));
+    assert_eq!(broken(&node.checker), Some(Invariant::Replay));
 }
 
 #[test]
@@ -361,17 +365,17 @@ fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
                 ..Default::default()
             },
         );
-        node.judge.connection_ends(CONN);
-        node.judge.at(seconds * SECOND);
-        node.judge.audit_topics(&sight(&node.disk, &node.image));
-        assert_eq!(node.judge.violation(), None);
+        node.checker.connection_ends(CONN);
+        node.checker.at(seconds * SECOND);
+        node.checker.audit_topics(&sight(&node.disk, &node.image));
+        assert_eq!(node.checker.violation(), None);
         let properties = BTreeMap::from([("retention.ms".to_owned(), value.to_owned())]);
         node.image
             .configs
             .insert(Resource::topic(TOPIC.into()), properties);
-        node.judge.audit_topics(&sight(&node.disk, &node.image));
+        node.checker.audit_topics(&sight(&node.disk, &node.image));
         assert_eq!(
-            broken(&node.judge),
+            broken(&node.checker),
             (!is_excused).then_some(Invariant::Replay),
             "{value} after {seconds} s"
         );
@@ -391,13 +395,13 @@ fn what_is_past_its_retention_goes() {
             wall_ms: 5000,
         };
         for seconds in [0, 5, 10] {
-            node.judge.at(seconds * SECOND);
+            node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
             let sight = sight(&node.disk, &node.image);
-            node.judge.audit_retention(&dirs, checks, &sight);
+            node.checker.audit_retention(&dirs, checks, &sight);
         }
         let wanted = (!good).then_some(Invariant::Retained);
-        assert_eq!(broken(&node.judge), wanted, "{retention} ms");
+        assert_eq!(broken(&node.checker), wanted, "{retention} ms");
     }
 }
 
@@ -410,14 +414,18 @@ fn a_segment_has_no_more_than_its_topic_says() {
             let log: Vec<u8> = (0..batches).flat_map(record).collect();
             let file = name("00000000000000000000.log");
             node.disk.install(0, Some(&name("topic-0-0")), &file, &log);
-            assert_eq!(broken(&node.judge), None, "what was there before may stay");
-            node.judge.at(seconds * SECOND);
+            assert_eq!(
+                broken(&node.checker),
+                None,
+                "what was there before may stay"
+            );
+            node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
             let sight = sight(&node.disk, &node.image);
-            node.judge.audit_segments(&dirs, &sight);
+            node.checker.audit_segments(&dirs, &sight);
         }
         let wanted = (!good).then_some(Invariant::Configured);
-        assert_eq!(broken(&node.judge), wanted, "{limit} bytes");
+        assert_eq!(broken(&node.checker), wanted, "{limit} bytes");
     }
 }
 

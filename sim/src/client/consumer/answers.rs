@@ -1,4 +1,4 @@
-//! What a consumer does with each response, and what it tells the judge.
+//! What a consumer does with each response, and what it tells the checker.
 
 use bytes::Bytes;
 use trialog_core::wire::fetch_response::PartitionData;
@@ -8,7 +8,7 @@ use trialog_core::wire::{
 };
 
 use super::{Consumer, FetchSession, Place, Tag, Wanted};
-use crate::check::{Bounds, Invariant, Judge, Lookup, Poll, TopicState, Tp};
+use crate::check::{Bounds, Checker, Invariant, Lookup, Poll, TopicState, Tp};
 use crate::client::records;
 use crate::client::session::Session;
 use crate::client::{Cx, MILLISECOND, SECOND, idle_pause, named};
@@ -20,7 +20,7 @@ impl Consumer {
                 self.ask_metadata_at = Some(cx.now + 60 * SECOND);
                 let answer = Session::<Tag>::decode::<MetadataRequest>(cx, version, frame);
                 let mut missing = false;
-                self.drop_deleted(cx.judge);
+                self.drop_deleted(cx.checker);
                 for topic in answer.map(|answer| answer.topics).unwrap_or_default() {
                     let name = topic.name.as_deref().unwrap_or_default();
                     let number = named(name, self.positions.keys().map(|tp| tp.topic));
@@ -46,11 +46,11 @@ impl Consumer {
         }
     }
 
-    fn drop_deleted(&mut self, judge: &Judge) {
+    fn drop_deleted(&mut self, checker: &Checker) {
         let orphans = &mut self.orphans;
         self.positions.retain(|tp, _| {
             let deleted = matches!(
-                judge.topic(tp.topic),
+                checker.topic(tp.topic),
                 Some(TopicState::Deleting | TopicState::Gone)
             );
             if deleted {
@@ -74,7 +74,7 @@ impl Consumer {
             topic.partitions.into_iter().next()
         });
         let Some(told) = told else {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!("the OffsetForLeaderEpoch response omits {tp}"),
             );
@@ -85,8 +85,8 @@ impl Consumer {
         }
         let ends = (told.leader_epoch, told.end_offset);
         // For a deposed leader its own epoch has not ended.
-        if cx.judge.leads(tp, self.session.node()) {
-            cx.judge.epoch_ended(&self.name(), tp, asked, ends);
+        if cx.checker.leads(tp, self.session.node()) {
+            cx.checker.epoch_ended(&self.name(), tp, asked, ends);
         }
     }
 
@@ -119,7 +119,7 @@ impl Consumer {
                 }
                 match wanted {
                     Wanted::Reset | Wanted::Earliest | Wanted::EarliestLocal => {
-                        cx.judge.begins(&self.name(), tp, told.offset, *bounds);
+                        cx.checker.begins(&self.name(), tp, told.offset, *bounds);
                         if let Some(position) = self
                             .positions
                             .get_mut(&tp)
@@ -130,10 +130,10 @@ impl Consumer {
                         }
                     }
                     Wanted::Latest => {
-                        let lives = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
+                        let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
                         let floor = bounds.promised;
                         if told.offset < floor && lives {
-                            cx.judge.violate(
+                            cx.checker.violate(
                                 Invariant::Lost,
                                 format!(
                                     "the latest offset of {tp} is {}, but {floor} was committed",
@@ -141,11 +141,11 @@ impl Consumer {
                                 ),
                             );
                         }
-                        cx.judge.acknowledged();
+                        cx.checker.acknowledged();
                     }
                     Wanted::Tiered(which) => {
                         if told.offset != -1 {
-                            cx.judge.violate(
+                            cx.checker.violate(
                                 Invariant::Protocol,
                                 format!(
                                     "{which} of {tp} is {}, and nothing is tiered",
@@ -153,14 +153,14 @@ impl Consumer {
                                 ),
                             );
                         }
-                        cx.judge.acknowledged();
+                        cx.checker.acknowledged();
                     }
-                    Wanted::Lookup(target) => cx.judge.looked_up(Lookup {
+                    Wanted::Lookup(target) => cx.checker.looked_up(Lookup {
                         tp,
                         target: *target,
                         answer: (told.offset >= 0).then_some((told.offset, told.timestamp)),
                         bounds: *bounds,
-                        delete_limit: cx.judge.kept_from(tp),
+                        delete_limit: cx.checker.kept_from(tp),
                     }),
                 }
             }
@@ -169,12 +169,12 @@ impl Consumer {
 
     fn refused(&mut self, cx: &mut Cx<'_>, tp: Tp, error: ErrorCode) {
         if !error.is_retriable() && error != ErrorCode::UNKNOWN_TOPIC_ID {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!("a request of {} for {tp} returned {error}", self.name()),
             );
         }
-        self.drop_deleted(cx.judge);
+        self.drop_deleted(cx.checker);
         self.not_before = cx.now + 100 * MILLISECOND;
         self.ask_metadata_at = Some(cx.now + 100 * MILLISECOND);
     }
@@ -205,7 +205,7 @@ impl Consumer {
             };
         }
         let mut brought = false;
-        self.judge_silence(cx, asked, &answer);
+        self.check_silence(cx, asked, &answer);
         for topic in answer.responses {
             let number = match version < 13 {
                 true => named(&topic.topic, asked.iter().map(|(tp, ..)| tp.topic)),
@@ -241,7 +241,7 @@ impl Consumer {
     }
 
     /// An answer without any record, and without an error that says why, where records were promised before it was asked for.
-    fn judge_silence(&self, cx: &mut Cx<'_>, asked: &[(Tp, i64, Bounds)], answer: &FetchResponse) {
+    fn check_silence(&self, cx: &mut Cx<'_>, asked: &[(Tp, i64, Bounds)], answer: &FetchResponse) {
         let mut told = answer.responses.iter().flat_map(|topic| &topic.partitions);
         let is_silent = |told: &PartitionData| {
             let records = told.records.as_ref().map_or(0, |records| records.len());
@@ -251,13 +251,13 @@ impl Consumer {
             return;
         }
         let overdue = asked.iter().find(|(tp, from, bounds)| {
-            let lives = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
+            let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             // A new leader learns from its followers how far everything is committed.
-            let is_known = !cx.judge.is_copied(*tp);
-            *from < bounds.promised && lives && is_known && !cx.judge.is_rotten(*tp)
+            let is_known = !cx.checker.is_copied(*tp);
+            *from < bounds.promised && lives && is_known && !cx.checker.is_rotten(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Progress,
                 format!(
                     "{} fetched {tp} from {from} and got nothing from any partition, but everything below {} was committed",
@@ -282,11 +282,11 @@ impl Consumer {
             return false;
         };
         if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            let kept = cx.judge.kept_from(tp);
-            let lives = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
+            let kept = cx.checker.kept_from(tp);
+            let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             let floor = bounds.promised;
-            if (kept..=floor).contains(&from) && !cx.judge.retains(tp) && lives {
-                cx.judge.violate(
+            if (kept..=floor).contains(&from) && !cx.checker.retains(tp) && lives {
+                cx.checker.violate(
                     Invariant::Lost,
                     format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {floor}"),
                 );
@@ -307,7 +307,7 @@ impl Consumer {
         let records = match records::read(&block, from) {
             Ok(records) => records,
             Err(why) => {
-                cx.judge.violate(
+                cx.checker.violate(
                     Invariant::Altered,
                     format!("{name} fetched {tp} from {from}: {why}"),
                 );
@@ -315,11 +315,11 @@ impl Consumer {
             }
         };
         if let Some(before) = position.high_watermark.replace(told.high_watermark) {
-            cx.judge
+            cx.checker
                 .high_watermarks(&name, tp, before, told.high_watermark);
         }
         if told.log_start_offset >= 0 {
-            cx.judge.begins(&name, tp, told.log_start_offset, bounds);
+            cx.checker.begins(&name, tp, told.log_start_offset, bounds);
         }
         let next = records.last().map_or(from, |record| record.offset + 1);
         position.place = Place::At(next);
@@ -330,14 +330,14 @@ impl Consumer {
             high_watermark: told.high_watermark,
             records,
         };
-        cx.judge.polled(&name, &poll);
+        cx.checker.polled(&name, &poll);
         // What was promised while the answer travelled is read too, and what acks=1 answered before its sync is over.
         let caught_up = self.settings.verifies
             && poll.records.is_empty()
-            && next >= told.high_watermark.max(cx.judge.standing_end(tp));
+            && next >= told.high_watermark.max(cx.checker.standing_end(tp));
         if caught_up {
             position.done = true;
-            cx.judge.read_to_end(tp, position.start, next);
+            cx.checker.read_to_end(tp, position.start, next);
         }
         !poll.records.is_empty()
     }

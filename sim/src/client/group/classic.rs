@@ -106,9 +106,9 @@ impl GroupConsumer {
         self.strategy = Strategy::named(name);
         if self.strategy.is_none() {
             let message = format!("{} was given the unknown assignor {name:?}", self.name());
-            return cx.judge.violate(Invariant::Protocol, message);
+            return cx.checker.violate(Invariant::Protocol, message);
         }
-        // The judge takes no JoinGroup for proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
+        // The checker takes no JoinGroup for proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
         // admits a member that it had removed.
         self.has_loaded = true;
         self.member_id = answer.member_id.detached();
@@ -171,7 +171,7 @@ impl GroupConsumer {
         }
         let Some(share) = assignor::decoded(&answer.assignment) else {
             let message = format!("{} cannot decode its assignment", self.name());
-            return cx.judge.violate(Invariant::Protocol, message);
+            return cx.checker.violate(Invariant::Protocol, message);
         };
         // Who only hears its share once more, after the coordinator has loaded its state, has not said that it lives. Neither has who asks when
         // the leader has brought the shares already: from the beginning of the generation on it is waited for.
@@ -188,7 +188,7 @@ impl GroupConsumer {
             self.owned.remove(tp);
         }
         let gives_up = !lost.is_empty() && self.is_cooperative();
-        cx.judge.gives_up(self.member(cx), lost);
+        cx.checker.gives_up(self.member(cx), lost);
         self.owns(cx, asked, share);
         if gives_up {
             // Now somebody else can have them.
@@ -207,7 +207,7 @@ impl GroupConsumer {
         match answer.map(|answer| answer.error_code) {
             Some(ErrorCode::NONE) if self.has_loaded => {
                 let (member, until) = (self.member(cx), self.lives_until(cx, asked));
-                cx.judge.member_lives(member, asked, until);
+                cx.checker.member_lives(member, asked, until);
             }
             Some(ErrorCode::NONE) => {}
             Some(error) => self.refused(cx, error),

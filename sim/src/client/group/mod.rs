@@ -20,7 +20,7 @@ use trialog_core::wire::{ErrorCode, Str};
 use super::leaders::Leaders;
 use super::session::{Happened, Profile, Session};
 use super::{Cx, Line, MILLISECOND, SECOND, group_name};
-use crate::check::{Bounds, CommitNo, GroupNo, Invariant, Judge, Member, TopicNo, Tp};
+use crate::check::{Bounds, Checker, CommitNo, GroupNo, Invariant, Member, TopicNo, Tp};
 use crate::net::ToClient;
 
 use assignor::Strategy;
@@ -266,7 +266,7 @@ impl GroupConsumer {
     /// The coordinator has answered what was asked at `asked`: it will wait for this member until then, whatever its clock.
     fn lives_until(&self, cx: &Cx<'_>, asked: u64) -> u64 {
         if !cx
-            .judge
+            .checker
             .coordinates(self.settings.group, self.session.node())
         {
             return 0;
@@ -294,9 +294,9 @@ impl GroupConsumer {
     }
 
     /// It has its share, has read and committed all that was promised of it, and its group has left nothing out.
-    pub(super) fn rests(&self, judge: &Judge) -> bool {
+    pub(super) fn rests(&self, checker: &Checker) -> bool {
         let settled = |(tp, own): (&Tp, &Position)| {
-            judge.is_rotten(*tp) || (own.heard && own.is_committed_to(judge.promised_end(*tp)))
+            checker.is_rotten(*tp) || (own.heard && own.is_committed_to(checker.promised_end(*tp)))
         };
         if self.away_until == u64::MAX {
             return true;
@@ -304,7 +304,7 @@ impl GroupConsumer {
         self.stopped
             && self.phase == Phase::Stable
             && self.owned.iter().all(settled)
-            && judge.group_is_whole(self.settings.group, &self.settings.topics)
+            && checker.group_is_whole(self.settings.group, &self.settings.topics)
     }
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
@@ -383,13 +383,13 @@ impl GroupConsumer {
     fn lose_all(&mut self, cx: &mut Cx<'_>) {
         let all = std::mem::take(&mut self.owned);
         self.revoking.clear();
-        cx.judge.gives_up(self.member(cx), all.into_keys());
+        cx.checker.gives_up(self.member(cx), all.into_keys());
     }
 
     /// It is told which partitions it has: what is new to it waits to be placed.
     fn owns(&mut self, cx: &mut Cx<'_>, asked: u64, partitions: BTreeSet<Tp>) {
         let (member, until) = (self.member(cx), self.lives_until(cx, asked));
-        cx.judge.assigned(member, self.epoch, &partitions, until);
+        cx.checker.assigned(member, self.epoch, &partitions, until);
         for tp in partitions {
             self.owned.entry(tp).or_default();
         }
@@ -497,7 +497,7 @@ impl GroupConsumer {
     /// It has gone to a node. Its coordinator may have started anew meanwhile.
     fn arrives(&mut self, cx: &Cx<'_>) {
         if self.session.node() == Some(self.coordinator) {
-            let ended = cx.judge.ended(self.coordinator);
+            let ended = cx.checker.ended(self.coordinator);
             self.has_loaded &= ended == self.coordinator_ended;
             self.coordinator_ended = ended;
         }
@@ -555,14 +555,14 @@ impl GroupConsumer {
                 if self.strays_until < cx.now
                     && self.phase == Phase::Stable
                     && cx
-                        .judge
+                        .checker
                         .coordinates(self.settings.group, self.session.node()) =>
             {
                 let message = format!(
                     "{} was fenced, although no other member has its id",
                     self.name()
                 );
-                cx.judge.violate(Invariant::GroupFenced, message);
+                cx.checker.violate(Invariant::GroupFenced, message);
             }
             ErrorCode::UNKNOWN_MEMBER_ID
             | ErrorCode::FENCED_MEMBER_EPOCH
@@ -592,7 +592,7 @@ impl GroupConsumer {
             }
             error => {
                 let message = format!("{} received the unexpected error {error}", self.name());
-                cx.judge.violate(Invariant::Protocol, message);
+                cx.checker.violate(Invariant::Protocol, message);
             }
         }
     }

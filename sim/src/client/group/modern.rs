@@ -86,7 +86,7 @@ impl GroupConsumer {
             Phase::Outside | Phase::Joined(_) => asked,
         };
         let (member, until) = (self.member(cx), self.lives_until(cx, asked));
-        cx.judge.member_lives(member, asked, until);
+        cx.checker.member_lives(member, asked, until);
         self.epoch = answer.member_epoch;
         self.phase = Phase::Stable;
         let Some(assignment) = answer.assignment else {
@@ -124,7 +124,7 @@ impl GroupConsumer {
         for tp in &lost {
             self.owned.remove(tp);
         }
-        cx.judge.gives_up(self.member(cx), lost);
+        cx.checker.gives_up(self.member(cx), lost);
     }
 
     pub(super) fn leave_modern(&mut self, cx: &mut Cx<'_>) -> bool {

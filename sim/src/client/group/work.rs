@@ -246,11 +246,11 @@ impl GroupConsumer {
         };
         let group = self.settings.group;
         let known = (offset >= 0).then_some(offset);
-        cx.judge.committed_told(group, tp, known, asked);
+        cx.checker.committed_told(group, tp, known, asked);
         position.committed = known;
         position.place = match known {
             Some(offset) => {
-                cx.judge.resumes(group, tp, offset);
+                cx.checker.resumes(group, tp, offset);
                 Place::At(offset)
             }
             None => Place::First,
@@ -278,7 +278,7 @@ impl GroupConsumer {
                                 topic: *topic,
                                 index: *index,
                             };
-                            asked.push((tp, cx.judge.bounds_at(tp, self.reader.node())));
+                            asked.push((tp, cx.checker.bounds_at(tp, self.reader.node())));
                             ListOffsetsPartition {
                                 partition_index: *index,
                                 timestamp: EARLIEST,
@@ -314,11 +314,11 @@ impl GroupConsumer {
                     self.refused(cx, told.error_code);
                     continue;
                 }
-                cx.judge.begins(&name, *tp, told.offset, *bounds);
+                cx.checker.begins(&name, *tp, told.offset, *bounds);
                 let position = self.owned.get_mut(tp);
                 if let Some(position) = position.filter(|own| own.place == Place::First) {
                     position.place = Place::At(told.offset);
-                    cx.judge.resets(self.settings.group, *tp, told.offset);
+                    cx.checker.resets(self.settings.group, *tp, told.offset);
                 }
             }
         }
@@ -332,7 +332,7 @@ impl GroupConsumer {
         let news = self.owned.iter();
         let news: Vec<(Tp, i64, CommitNo)> = news
             .filter_map(|(tp, own)| Some((*tp, own.news()?)))
-            .map(|(tp, offset)| (tp, offset, cx.judge.commits(group, tp, offset)))
+            .map(|(tp, offset)| (tp, offset, cx.checker.commits(group, tp, offset)))
             .collect();
         if news.is_empty() {
             return false;
@@ -386,7 +386,7 @@ impl GroupConsumer {
                 };
                 match told.error_code {
                     ErrorCode::NONE => {
-                        cx.judge.commit_ended(member, *tp, *no, CommitEnd::Acked);
+                        cx.checker.commit_ended(member, *tp, *no, CommitEnd::Acked);
                         if let Some(position) = self.owned.get_mut(tp) {
                             position.committed = Some(*offset);
                         }
@@ -394,7 +394,8 @@ impl GroupConsumer {
                     error => {
                         // Where the coordinator has lost its log, nobody knows what the next one finds in it.
                         if !error.is_retriable() {
-                            cx.judge.commit_ended(member, *tp, *no, CommitEnd::Refused);
+                            cx.checker
+                                .commit_ended(member, *tp, *no, CommitEnd::Refused);
                         }
                         failed = Some(error);
                     }
@@ -405,7 +406,7 @@ impl GroupConsumer {
             Some(error) => self.refused(cx, error),
             None => {
                 self.has_loaded = true;
-                cx.judge.acknowledged();
+                cx.checker.acknowledged();
             }
         }
     }
@@ -424,7 +425,7 @@ impl GroupConsumer {
         };
         let node = self.reader.node();
         let asked = places.iter();
-        let asked = asked.map(|(tp, at)| (*tp, *at, cx.judge.bounds_at(*tp, node)));
+        let asked = asked.map(|(tp, at)| (*tp, *at, cx.checker.bounds_at(*tp, node)));
         let asked = asked.collect();
         let body = FetchRequest {
             replica_id: -1,
@@ -488,7 +489,7 @@ impl GroupConsumer {
                         continue;
                     }
                     // In the end a partition that has rotted must not slow down the reading of the others.
-                    ErrorCode::KAFKA_STORAGE_ERROR if self.stopped && cx.judge.is_rotten(*tp) => {
+                    ErrorCode::KAFKA_STORAGE_ERROR if self.stopped && cx.checker.is_rotten(*tp) => {
                         continue;
                     }
                     error => {
@@ -511,7 +512,7 @@ impl GroupConsumer {
                     }
                     Err(why) => {
                         let message = format!("{} fetched {tp} from {from}: {why}", self.name());
-                        cx.judge.violate(Invariant::Altered, message);
+                        cx.checker.violate(Invariant::Altered, message);
                     }
                 }
             }
@@ -525,7 +526,7 @@ impl GroupConsumer {
 
     fn polled(&mut self, cx: &mut Cx<'_>, poll: &Poll) {
         let name = self.name();
-        cx.judge.polled(&name, poll);
+        cx.checker.polled(&name, poll);
         // What it had asked for before the partition was given to somebody else, and back, is no news.
         let position = self.owned.get_mut(&poll.tp);
         let Some(position) = position.filter(|own| own.place == Place::At(poll.from)) else {
@@ -535,19 +536,19 @@ impl GroupConsumer {
         if let Some(last) = poll.records.last() {
             let next = last.offset + 1;
             position.place = Place::At(next);
-            cx.judge.reads_on(self.settings.group, poll.tp, next);
+            cx.checker.reads_on(self.settings.group, poll.tp, next);
         }
     }
 
     /// Records up to its place are deleted: it goes on at the first one that is left.
     fn out_of_range(&mut self, cx: &mut Cx<'_>, tp: Tp, from: i64, bounds: Bounds) {
-        let kept = cx.judge.kept_from(tp);
-        if (kept..=bounds.promised).contains(&from) && !cx.judge.retains(tp) {
+        let kept = cx.checker.kept_from(tp);
+        if (kept..=bounds.promised).contains(&from) && !cx.checker.retains(tp) {
             let (name, promised) = (self.name(), bounds.promised);
             let message = format!(
                 "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {promised}"
             );
-            cx.judge.violate(Invariant::Lost, message);
+            cx.checker.violate(Invariant::Lost, message);
         }
         let position = self.owned.get_mut(&tp);
         if let Some(position) = position.filter(|own| own.place == Place::At(from)) {

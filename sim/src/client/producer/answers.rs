@@ -1,4 +1,4 @@
-//! What a producer does with each response, and what it tells the judge.
+//! What a producer does with each response, and what it tells the checker.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl Producer {
                 for (tp, serial) in batches {
                     match told.remove(&tp) {
                         Some(partition) => self.settle(cx, tp, serial, &partition),
-                        None => cx.judge.violate(
+                        None => cx.checker.violate(
                             Invariant::Protocol,
                             format!("the Produce response omits {tp}"),
                         ),
@@ -60,7 +60,7 @@ impl Producer {
                 let answer = Session::<Tag>::decode::<InitProducerIdRequest>(cx, version, frame);
                 match answer {
                     Some(answer) if answer.error_code == ErrorCode::NONE => {
-                        cx.judge.producer_id(answer.producer_id);
+                        cx.checker.producer_id(answer.producer_id);
                         self.id = Some((answer.producer_id, answer.producer_epoch));
                     }
                     Some(_) | None => self.ask_init_at = cx.now + 100 * MILLISECOND,
@@ -104,7 +104,7 @@ impl Producer {
             .keys()
             .filter(|tp| {
                 matches!(
-                    cx.judge.topic(tp.topic),
+                    cx.checker.topic(tp.topic),
                     Some(TopicState::Deleting | TopicState::Gone)
                 )
             })
@@ -113,7 +113,7 @@ impl Producer {
         for tp in gone {
             if let Some(lane) = self.lanes.remove(&tp) {
                 for batch in lane.queue {
-                    cx.judge.gave_up(&batch.ids());
+                    cx.checker.gave_up(&batch.ids());
                 }
             }
             self.orphans.push(tp);
@@ -135,7 +135,7 @@ impl Producer {
         }
         let orphans = std::mem::take(&mut self.orphans);
         for tp in orphans {
-            match cx.judge.successor(tp.topic) {
+            match cx.checker.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
                     self.lanes.insert(Tp { topic, index }, Lane::default());
@@ -151,12 +151,12 @@ impl Producer {
     }
 
     /// A batch is too large if it has more bytes than the topic takes, and only then.
-    fn judge_size(&mut self, cx: &mut Cx<'_>, tp: Tp, serial: u64, error: ErrorCode) {
-        let rules = cx.judge.rules(tp.topic);
+    fn check_size(&mut self, cx: &mut Cx<'_>, tp: Tp, serial: u64, error: ErrorCode) {
+        let rules = cx.checker.rules(tp.topic);
         let (Some(limit), None) = (rules.max_message_bytes, rules.compression) else {
             return;
         };
-        if cx.judge.topic(tp.topic) != Some(TopicState::Exists) {
+        if cx.checker.topic(tp.topic) != Some(TopicState::Exists) {
             return;
         }
         let Some(size) = self.batch(tp, serial).map(|batch| batch.size) else {
@@ -165,7 +165,7 @@ impl Producer {
         let refused = error == ErrorCode::MESSAGE_TOO_LARGE;
         let taken = error == ErrorCode::NONE;
         if (refused && size <= limit) || (taken && size > limit) {
-            cx.judge.violate(
+            cx.checker.violate(
                 Invariant::Protocol,
                 format!(
                     "a batch of {size} bytes for {tp}, whose limit is {limit}, returned {error}"
@@ -181,7 +181,7 @@ impl Producer {
             .get(&tp)
             .and_then(|lane| lane.queue.front())
             .is_some_and(|batch| batch.serial == serial);
-        self.judge_size(cx, tp, serial, error);
+        self.check_size(cx, tp, serial, error);
         if error != ErrorCode::NONE {
             self.error = Some(error);
         }
@@ -193,11 +193,11 @@ impl Producer {
             if let Some(batch) = taken {
                 if told.log_append_time_ms >= 0 && batch.attempts == 1 {
                     for id in batch.ids() {
-                        cx.judge.stamped(id, told.log_append_time_ms);
+                        cx.checker.stamped(id, told.log_append_time_ms);
                     }
                 }
                 let base = (told.base_offset >= 0).then_some(told.base_offset);
-                cx.judge.acked(&batch.ids(), tp, base, self.settings.acks);
+                cx.checker.acked(&batch.ids(), tp, base, self.settings.acks);
                 if let Some(base) = base.filter(|_| self.settings.acks == 1) {
                     self.probe_end(cx, tp, base + batch.records.len() as i64);
                 }
@@ -213,15 +213,15 @@ impl Producer {
             || error == ErrorCode::INVALID_PRODUCER_EPOCH
         {
             // In a topic that has the name of a deleted one, a late batch of a former epoch may have been the first that it had.
-            let exists = cx.judge.topic(tp.topic) == Some(TopicState::Exists);
+            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             let known = self.lanes.get(&tp).is_some_and(|lane| lane.known);
             let retry = self.batch(tp, serial).filter(|batch| batch.attempts > 1);
             let record = retry.and_then(|batch| batch.records.first());
             let may_be_forgotten =
-                record.is_some_and(|record| cx.judge.was_attempt_deleted(tp, record.id));
+                record.is_some_and(|record| cx.checker.was_attempt_deleted(tp, record.id));
             if first && known && exists && !may_be_forgotten && self.leaders.are_newest(cx, tp) {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
-                cx.judge.violate(
+                cx.checker.violate(
                     Invariant::Order,
                     format!(
                         "{} sent all its batches to {tp} in order, but {writer:?} returned {error}",
@@ -244,7 +244,7 @@ impl Producer {
             self.again(cx.now, tp, serial);
         } else {
             if let Some(batch) = self.take(tp, serial) {
-                cx.judge.refused(&batch.ids());
+                cx.checker.refused(&batch.ids());
                 self.give_up(cx, tp, true);
             }
         }

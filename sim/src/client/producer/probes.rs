@@ -18,7 +18,8 @@ impl Producer {
             return;
         }
         // Topic 0 keeps all records, and the name of topic 3 passes to other topics.
-        let may_delete = matches!(tp.topic, 1 | 2) && end <= DELETED_MAX && !cx.judge.is_copied(tp);
+        let may_delete =
+            matches!(tp.topic, 1 | 2) && end <= DELETED_MAX && !cx.checker.is_copied(tp);
         match cx.below(8, 90) {
             0 => {
                 let partition = ListOffsetsPartition {
@@ -39,7 +40,7 @@ impl Producer {
                 self.session.request(cx, &request, Tag::Probe);
             }
             1 | 2 if may_delete => {
-                cx.judge.may_delete(tp, end);
+                cx.checker.may_delete(tp, end);
                 let partition = DeleteRecordsPartition {
                     partition_index: tp.index,
                     offset: end,

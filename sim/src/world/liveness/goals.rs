@@ -106,8 +106,8 @@ impl World {
             return false;
         };
         // Probes commit offsets of the first topic. The end of the run checks the partitions that have a corrupt replica.
-        let exists = self.judge.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
-        if !exists || tp.is_some_and(|tp| self.judge.is_rotten(tp)) {
+        let exists = self.checker.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
+        if !exists || tp.is_some_and(|tp| self.checker.is_rotten(tp)) {
             return false;
         }
         let works = |id: &i32| machine_of(*id).is_some_and(|at| !state.victims.contains(&at));

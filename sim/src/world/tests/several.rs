@@ -28,7 +28,7 @@ fn apart(seed: u64, duration_ms: u64) -> World {
 
 fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
     while !done(world) {
-        assert_eq!(world.judge.violation(), None);
+        assert_eq!(world.checker.violation(), None);
         assert!(world.happen());
     }
 }

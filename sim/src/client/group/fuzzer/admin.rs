@@ -319,7 +319,7 @@ impl GroupFuzzer {
                         _ => metadata.trim_end() == label(offset, partition.committed_leader_epoch),
                     };
                     if !matches {
-                        cx.judge.violate(Invariant::CommittedOffset, format!("OffsetFetch v{version} returned what no client committed: {partition:?}"));
+                        cx.checker.violate(Invariant::CommittedOffset, format!("OffsetFetch v{version} returned what no client committed: {partition:?}"));
                     }
                 }
                 Some(response.error_code)
@@ -331,7 +331,7 @@ impl GroupFuzzer {
 
 fn check_names<'a>(cx: &mut Cx<'_>, api: ApiKey, names: impl Iterator<Item = &'a Str>) {
     if !names.cloned().eq(described_groups()) {
-        cx.judge.violate(
+        cx.checker.violate(
             Invariant::Protocol,
             format!(
                 "the {} response does not list the requested groups",

@@ -251,7 +251,7 @@ impl GroupFuzzer {
                 self.coordinator = (error == ErrorCode::NONE).then_some(node);
                 let text = response.error_message.as_deref();
                 if error == ErrorCode::NONE && (1..4).contains(&version) && text != Some("NONE") {
-                    cx.judge.violate(Invariant::Protocol, format!("FindCoordinator v{version} succeeded with the message {text:?}, not NONE"));
+                    cx.checker.violate(Invariant::Protocol, format!("FindCoordinator v{version} succeeded with the message {text:?}, not NONE"));
                 }
                 None
             }
