@@ -4,6 +4,7 @@
 //! its disk has then, and which faults strike. Owns what happened to that one partition, topic, group or client, and which
 //! of it is worth a line. Changes nothing in the run.
 
+mod injection;
 mod log;
 mod wire;
 
@@ -19,6 +20,7 @@ use crate::client::{MILLISECOND, SECOND, group_name, topic_name};
 use crate::disk::Disk;
 use crate::net::{ClientId, MachineId};
 
+pub use injection::{Direction, Injection, Phase, node_id};
 use log::Shape;
 use wire::{Asked, Said};
 

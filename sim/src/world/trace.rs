@@ -9,8 +9,8 @@ use super::World;
 use crate::brief;
 use crate::check::{About, Violation};
 use crate::client::{group_name, topic_name};
-use crate::net::{MachineId, Talk, talk};
-use crate::trace::{Tale, Who};
+use crate::net::{ClientId, MachineId, Talk, talk};
+use crate::trace::{Injection, Phase, Tale, Who};
 
 /// Names of topics by their ids, as the node knows them.
 fn names(node: Option<&Node>) -> impl Fn(Uuid) -> Option<String> {
@@ -151,5 +151,26 @@ impl World {
                 names(self.machines[machine].node()),
             );
         }
+    }
+
+    /// A fault acts on a machine.
+    pub(super) fn emit_fault(&mut self, machine: MachineId, fault: impl FnOnce() -> Injection) {
+        self.fault_of(machine, About::Node, || fault().to_string());
+    }
+
+    /// A fault acts on a client.
+    pub(super) fn emit_client_fault(
+        &mut self,
+        client: ClientId,
+        fault: impl FnOnce() -> Injection,
+    ) {
+        self.fault(About::Client(client), || {
+            format!("client {client}: {}", fault())
+        });
+    }
+
+    /// The run enters a phase.
+    pub(super) fn emit_phase(&mut self, phase: impl FnOnce() -> Phase) {
+        self.note(|| phase().to_string());
     }
 }
