@@ -1,16 +1,25 @@
 //! What happened, as a closed enum: it feeds logs, traces, coverage marks, reports and metrics, and decides nothing.
 
+mod cluster;
+mod groups;
+mod requests;
+
+pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
+pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
+pub use requests::{CompletedRequest, Flow};
+
 use crate::ids::{ConnId, Offset};
 use crate::mark::Mark;
+use crate::wire::Str;
 
-/// How much an operator wants to hear of an event.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
     /// For tracing only.
     Debug,
-    /// Once in a node's life or an operator's action.
+    /// A normal change of state.
     Info,
-    /// Something was refused or repaired.
+    /// Something was rejected or repaired.
     Warn,
     /// Something is lost to service until someone acts.
     Error,
@@ -21,16 +30,42 @@ pub enum Level {
 pub enum Event {
     /// A rare branch was reached.
     Mark(Mark),
+    /// A request has ended.
+    RequestCompleted(CompletedRequest),
+    /// Records of one partition were appended or returned.
+    Traffic {
+        /// The name of an existing topic.
+        topic: Str,
+        /// The direction.
+        flow: Flow,
+        /// The size of the record batches.
+        bytes: u64,
+        /// The number of records for [`Flow::Produced`], otherwise 0.
+        records: u64,
+    },
+    /// A change in the cluster.
+    Cluster(ClusterEvent),
+    /// A change in the group with this id.
+    Group(Str, GroupEvent),
+    /// The metadata sets a property that this release does not act on.
+    PropertyIgnored {
+        /// `topic`, `broker`, `group` or `client-metrics`.
+        kind: &'static str,
+        /// The resource's name; empty for the default of all brokers.
+        resource: Str,
+        /// The property's name. Its value may be a secret, and is left out.
+        property: Str,
+    },
     /// The node serves clients from now on.
     Ready {
         /// Partitions whose logs are open.
         partitions: u64,
     },
-    /// A connection was refused or closed by the core, and why.
+    /// A connection was rejected or closed by the core, and why.
     ConnectionClosed {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// Why.
+        /// The reason.
         why: CloseWhy,
     },
     /// A log was opened.
@@ -44,7 +79,7 @@ pub enum Event {
         /// Were its segments scanned?
         recovered: bool,
     },
-    /// A damaged tail that nothing had promised was cut off.
+    /// Recovery truncated incomplete writes that were never acknowledged as durable.
     TailCut {
         /// `topic-partition`.
         log: String,
@@ -57,21 +92,21 @@ pub enum Event {
     PartitionOffline {
         /// `topic-partition`.
         log: String,
-        /// The sentence.
+        /// The text for the operator.
         message: String,
     },
     /// A log directory failed; everything in it is offline.
     DirectoryFailed {
         /// Its path.
         path: String,
-        /// The sentence.
+        /// The text for the operator.
         message: String,
     },
     /// Anything else worth a line in the log.
     Note {
-        /// How loud.
+        /// The severity.
         level: Level,
-        /// The sentence.
+        /// The text for the operator.
         message: String,
     },
     /// The node is stopping.
@@ -92,11 +127,11 @@ pub enum CloseWhy {
     },
     /// No request for `connections.max.idle.ms`.
     Idle,
-    /// The peer does not read its answers.
+    /// The peer does not read its responses.
     Stalled,
     /// The node stops.
     Shutdown,
-    /// A produce with acks=0 failed: closing is the only way to tell (as Kafka does).
+    /// A produce with acks=0 failed: closing is the only way to report it (as Kafka does).
     AcksZeroFailed,
     /// There are too many connections: `max.connections.per.ip` and its overrides, or `max.connections`.
     TooManyConnections {
@@ -105,7 +140,7 @@ pub enum CloseWhy {
         /// How many there may be.
         limit: u32,
     },
-    /// Another node decides on metadata now: what became of the request is not known here.
+    /// The active controller changed or cannot be reached, so the outcome of the request is unknown.
     NewController,
     /// This node opened the connection, and needs it no more.
     Done,

@@ -48,6 +48,8 @@ impl Teller {
     pub fn tell<'a>(&mut self, event: &Event, peer: impl FnOnce(ConnId) -> Option<&'a str>) {
         match event {
             Event::Mark(mark) => trace!(?mark, "mark"),
+            Event::RequestCompleted(_) | Event::Traffic { .. } => {}
+            Event::Cluster(_) | Event::Group(..) | Event::PropertyIgnored { .. } => debug!(?event),
             Event::Ready { partitions } => info!("Ready: {partitions} partition logs are open."),
             Event::ConnectionClosed { conn, why } => {
                 self.closed(*conn, peer(*conn).unwrap_or(UNKNOWN_PEER), why)

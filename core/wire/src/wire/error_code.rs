@@ -21,6 +21,33 @@ impl fmt::Display for ErrorCode {
     }
 }
 
+/// How often each error code occurs in a message, without allocating. NONE is not counted, nor is a fifth distinct code.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ErrorCounts([(ErrorCode, u32); 4]);
+
+impl ErrorCounts {
+    /// Counts `code` `count` more times.
+    #[inline]
+    pub fn add(&mut self, code: ErrorCode, count: u32) {
+        if code != ErrorCode::NONE
+            && let Some(slot) = self.0.iter_mut().find(|slot| slot.0 == code || slot.1 == 0)
+        {
+            *slot = (code, slot.1.saturating_add(count));
+        }
+    }
+
+    /// The codes and their counts, in order of first occurrence.
+    pub fn iter(&self) -> impl Iterator<Item = (ErrorCode, u32)> {
+        self.0.into_iter().filter(|(_, count)| *count > 0)
+    }
+
+    /// True if the message has no error.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0[0].1 == 0
+    }
+}
+
 include!(concat!(env!("OUT_DIR"), "/errors.rs"));
 
 #[cfg(test)]

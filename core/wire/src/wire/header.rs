@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::api_key::ApiKey;
+use super::error_code::ErrorCounts;
 use super::frame::LENGTH_BYTES;
 use super::messages::{Message, Request};
 use super::parts::Parts;
@@ -125,6 +126,16 @@ pub fn response_frame<M: Message>(
     correlation_id: i32,
     body: &M,
 ) -> Result<Parts, EncodeError> {
+    counted_response_frame(api, version, correlation_id, body).map(|(frame, _)| frame)
+}
+
+/// As [`response_frame`], with the error codes that the response contains.
+pub fn counted_response_frame<M: Message>(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    body: &M,
+) -> Result<(Parts, ErrorCounts), EncodeError> {
     debug_assert_eq!(
         M::KEY,
         Some(api.code()),
@@ -139,7 +150,8 @@ pub fn response_frame<M: Message>(
         "ResponseHeader",
     )?;
     body.encode(&mut writer, version)?;
-    finish_frame(writer, M::NAME)
+    let errors = writer.errors();
+    Ok((finish_frame(writer, M::NAME)?, errors))
 }
 
 /// A request as a whole frame, its length included. For clients and for the channel to other nodes.

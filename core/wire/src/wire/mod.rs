@@ -44,10 +44,11 @@ pub mod types;
 pub mod writer;
 
 pub use api_key::ApiKey;
-pub use error_code::ErrorCode;
+pub use error_code::{ErrorCode, ErrorCounts};
 pub use frame::{FrameDecoder, FrameError};
 pub use header::{
-    RequestHeader, decode_response, request_frame, response_correlation_id, response_frame,
+    RequestHeader, counted_response_frame, decode_response, request_frame, response_correlation_id,
+    response_frame,
 };
 pub use messages::*;
 pub use parts::Parts;

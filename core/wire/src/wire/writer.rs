@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-use super::error_code::ErrorCode;
+use super::error_code::{ErrorCode, ErrorCounts};
 use super::parts::Parts;
 use super::reader::STRING_BYTES_MAX;
 use super::types::{F64Bits, TaggedFields};
@@ -84,6 +84,7 @@ pub struct Writer {
     /// Shared payloads, each with the number of inline bytes before it.
     shared: Vec<(usize, Bytes)>,
     shared_len: usize,
+    errors: ErrorCounts,
 }
 
 /// The tagged fields of one struct while they are written.
@@ -117,6 +118,12 @@ impl Writer {
     #[must_use]
     pub fn len(&self) -> usize {
         self.inline.len() + self.shared_len
+    }
+
+    /// The error codes written so far.
+    #[must_use]
+    pub fn errors(&self) -> ErrorCounts {
+        self.errors
     }
 
     /// True if nothing was written.
@@ -228,6 +235,7 @@ impl Writer {
     /// An error code.
     #[inline]
     pub fn error_code(&mut self, value: ErrorCode) {
+        self.errors.add(value, 1);
         self.int16(value.0);
     }
 
