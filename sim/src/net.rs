@@ -8,7 +8,7 @@ mod arrival;
 mod connecting;
 mod connection;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -180,7 +180,8 @@ pub struct Net {
     hosts: Vec<(String, Host)>,
     conns: BTreeMap<ConnId, Connection>,
     clients: Vec<Link>,
-    nodes: BTreeMap<BTreeSet<MachineId>, Link>,
+    /// Links between machines, keyed with the lower id first.
+    nodes: BTreeMap<(MachineId, MachineId), Link>,
     next: u64,
     clogs: BTreeMap<Way, u64>,
     /// Until when a way typically takes so many nanoseconds longer.
@@ -228,15 +229,15 @@ impl Net {
     }
 
     /// How two machines are linked, in both directions.
-    pub fn join(&mut self, machines: [MachineId; 2], link: Link) {
-        self.nodes.insert(machines.into(), link);
+    pub fn join(&mut self, [a, b]: [MachineId; 2], link: Link) {
+        self.nodes.insert((a.min(b), a.max(b)), link);
     }
 
     fn link(&self, way: Way) -> Link {
         match (way.from, way.to) {
             (Party::Client(client), _) | (_, Party::Client(client)) => self.clients[client],
             (Party::Node(from), Party::Node(to)) => {
-                let link = self.nodes.get(&BTreeSet::from([from, to]));
+                let link = self.nodes.get(&(from.min(to), from.max(to)));
                 link.copied().unwrap_or(LOCAL)
             }
         }

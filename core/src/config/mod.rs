@@ -158,7 +158,7 @@ impl Config {
     /// If there is no such property: a typing error of ours.
     #[must_use]
     pub fn value(&self, name: &str) -> &Value {
-        let at = table::position(&table::BROKER, name);
+        let at = table::broker_position(name);
         &self.values[at.unwrap_or_else(|| panic!("{name} is no broker property"))]
     }
 

@@ -184,6 +184,23 @@ pub fn position(table: &[Property], name: &str) -> Option<usize> {
     table.binary_search_by(|row| row.name.cmp(name)).ok()
 }
 
+/// The index of `name` in [`BROKER`]. Steps read properties often, so names are bucketed by length and first letter.
+#[must_use]
+pub fn broker_position(name: &str) -> Option<usize> {
+    fn bucket(name: &str) -> usize {
+        name.len() % 64 * 32 + usize::from(name.bytes().next().unwrap_or(0)) % 32
+    }
+    static BUCKETS: LazyLock<Vec<Vec<(&str, usize)>>> = LazyLock::new(|| {
+        let mut buckets = vec![Vec::new(); 64 * 32];
+        for (index, row) in BROKER.iter().enumerate() {
+            buckets[bucket(row.name)].push((row.name, index));
+        }
+        buckets
+    });
+    let mut candidates = BUCKETS[bucket(name)].iter();
+    candidates.find_map(|(known, index)| (*known == name).then_some(*index))
+}
+
 impl Property {
     /// Its default: `None` if it must be set.
     #[must_use]

@@ -174,8 +174,10 @@ impl Net {
             {
                 // One frame at a time: the node may pause between any two.
                 out.nodes.push((machine, ToNode::Frame(end.conn, frame)));
-                out.later
-                    .push((now, end.party, NetEvent::Deliver(conn, side)));
+                if !end.held.is_empty() || !end.coming.queue.is_empty() {
+                    out.later
+                        .push((now, end.party, NetEvent::Deliver(conn, side)));
+                }
                 return;
             }
             let clogged_until = end.coming.clogged_until;
