@@ -24,9 +24,9 @@ const CLUSTER_ID_HELP: &str = "All nodes need the same cluster id, from -t or th
 /// What `trialog format` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The node's configuration file, in the format of Kafka's server.properties.
+    /// The node's configuration file, in the format of Kafka's server.properties. Optional if KAFKA_* variables configure the node.
     #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// The cluster id, which must be the same on every node. `trialog random-uuid` generates one, and `trialog status` shows that of a
     /// running cluster. Default: the id of this node's formatted log directories, else $CLUSTER_ID, else a random id.
     #[arg(short = 't', long, value_name = "ID")]
@@ -57,7 +57,7 @@ fn feature(text: &str) -> Result<(String, i16), String> {
 
 /// Formats the log directories.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let mut properties = Properties::load(&args.config, &args.overrides)?;
+    let mut properties = Properties::gather(args.config.as_deref(), &args.overrides)?;
     let config = properties.check()?;
     for note in properties.notes(&config) {
         exit::say(format_args!("{note}."));
@@ -67,15 +67,13 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .iter()
         .map(|(name, level)| (name.as_str(), *level))
         .collect();
-    let from_environment = std::env::var("CLUSTER_ID").ok().filter(|id| !id.is_empty());
+    let from_environment = environment_cluster_id();
     let stored = stored_cluster_id(&config);
     let requested = args.cluster_id.as_ref().or(from_environment.as_ref());
     if let Some((requested, stored)) = requested.zip(stored.as_ref())
         && requested != stored
     {
-        exit::say(format_args!(
-            "warning: cluster id mismatch: this node is already formatted for cluster {stored}, not {requested}. To move it to {requested}, empty all its log directories, which deletes their data, and format again."
-        ));
+        exit::say(format_args!("warning: {}", id_mismatch(stored, requested)));
     }
     let chosen = args.cluster_id.clone().or(stored).or(from_environment);
     let cluster_id = chosen.clone().unwrap_or_else(random_id);
@@ -111,10 +109,50 @@ pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failur
     Ok(())
 }
 
+/// Formats a new node for `trialog start`, if `CLUSTER_ID` is set or the environment alone configures a single node.
+///
+/// Never formats a directory beside a formatted one: it may be the mount point of a missing disk.
+pub fn on_first_start(config: &Config, has_file: bool) -> Result<(), Failure> {
+    let requested = environment_cluster_id();
+    if let Some((requested, stored)) = requested.as_ref().zip(stored_cluster_id(config))
+        && *requested != stored
+    {
+        let message = id_mismatch(&stored, requested);
+        if !has_file {
+            return Err(Failure::config(message));
+        }
+        tracing::warn!("Ignoring CLUSTER_ID: {message}");
+    }
+    let is_new = !config
+        .log_dirs()
+        .iter()
+        .any(|dir| is_formatted(Path::new(dir)));
+    let is_alone = config.voters().len() == 1 && !has_other_nodes(config);
+    if is_new && (requested.is_some() || (is_alone && !has_file)) {
+        for outcome in format(config, requested.as_deref(), false, false, &[])? {
+            tracing::info!("{outcome}");
+        }
+    }
+    Ok(())
+}
+
+fn environment_cluster_id() -> Option<String> {
+    std::env::var("CLUSTER_ID").ok().filter(|id| !id.is_empty())
+}
+
+fn id_mismatch(stored: &str, requested: &str) -> String {
+    format!(
+        "cluster id mismatch: this node is already formatted for cluster {stored}, not {requested}. To move it to {requested}, empty all its log directories, which deletes their data, and format again."
+    )
+}
+
 /// Tells the operator of an unformatted node how to format it.
-pub fn instructions(config: &Config, file: &Path, overrides: &[Override]) -> String {
+pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
     let command = command(config, file, overrides);
     match has_other_nodes(config) && stored_cluster_id(config).is_none() {
+        true if file.is_none() => {
+            format!("set CLUSTER_ID to format it at startup. {CLUSTER_ID_HELP}")
+        }
         true => format!("run `{command} -t ID` first. {CLUSTER_ID_HELP}"),
         false => format!("run `{command}` first"),
     }
@@ -135,8 +173,11 @@ fn stored_cluster_id(config: &Config) -> Option<String> {
 }
 
 /// The command that formats what `config` needs and is not formatted, for a node that is started from `file` with these overrides.
-fn command(config: &Config, file: &Path, overrides: &[Override]) -> String {
-    let mut command = format!("trialog format -c {}", quoted(&file.display().to_string()));
+fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
+    let mut command = "trialog format".to_owned();
+    if let Some(file) = file {
+        command += &format!(" -c {}", quoted(&file.display().to_string()));
+    }
     for flag in overrides {
         command += &format!(" -X {}", quoted(&flag.to_string()));
     }
@@ -296,7 +337,7 @@ mod tests {
         let (one, two) = (home.path().join("one"), home.path().join("two"));
         let (one, two) = (one.display().to_string(), two.display().to_string());
         let config = Config::single(1, &[&one, &two], &[]).expect("valid");
-        let file = Path::new("a b.properties");
+        let file = Some(Path::new("a b.properties"));
         let flag: Override = "log.dirs=it's".parse().expect("valid");
         assert_eq!(
             command(&config, file, &[flag]),
@@ -305,7 +346,7 @@ mod tests {
         format(&config, Some("own"), false, false, &[]).expect("formatted");
         fs::remove_dir_all(&two).expect("removed");
         assert_eq!(
-            command(&config, Path::new("server.properties"), &[]),
+            command(&config, Some(Path::new("server.properties")), &[]),
             "trialog format -c server.properties -t own --ignore-formatted"
         );
         let dynamic = [
@@ -314,7 +355,7 @@ mod tests {
         ];
         let config = Config::single(1, &[&two], &dynamic).expect("valid");
         assert_eq!(
-            command(&config, Path::new("server.properties"), &[]),
+            command(&config, Some(Path::new("server.properties")), &[]),
             "trialog format -c server.properties --standalone"
         );
     }

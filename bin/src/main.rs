@@ -8,15 +8,20 @@ mod client;
 mod dev;
 mod exit;
 mod format;
+mod listeners;
+mod logging;
+mod output;
 mod properties;
 mod serve;
+mod signals;
 mod sim;
 mod start;
 mod status;
+mod tools;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use exit::Failure;
 use trialog_net::allocator::{self, Allocator};
@@ -25,7 +30,7 @@ use trialog_net::allocator::{self, Allocator};
 static ALLOCATOR: Allocator = Allocator;
 
 /// What scripts may rely on.
-const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive, 64 usage error, 70 internal error, 78 configuration error";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive or no broker responds, 64 usage error, 70 internal error, 78 configuration error";
 
 /// A Kafka-compatible event log with a deterministic chaos simulator.
 #[derive(Parser)]
@@ -43,12 +48,24 @@ enum Command {
     Format(format::Args),
     /// Print a new cluster id, for `trialog format -t`.
     RandomUuid,
-    /// Run a node from Kafka's server.properties.
+    /// Run a node from Kafka's server.properties, or from KAFKA_* environment variables.
+    ///
+    /// If CLUSTER_ID is set, the first start formats the log directories.
     Start(start::Args),
     /// Show the health of a cluster, and how to fix each problem. Works with Apache Kafka, too.
     ///
     /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
+    /// Create, list, describe, alter and delete topics.
+    Topic(tools::topic::Args),
+    /// List, describe, reset and delete consumer groups.
+    Group(tools::group::Args),
+    /// Write each line of stdin to a topic.
+    Produce(tools::produce::Args),
+    /// Print the records of topics, alone or in a consumer group.
+    Consume(tools::consume::Args),
+    /// Print a completion script. For bash: source <(trialog completions bash)
+    Completions { shell: clap_complete::Shell },
     /// Run and replay deterministic chaos simulations.
     #[command(subcommand)]
     Sim(sim::Command),
@@ -66,15 +83,27 @@ fn main() -> ExitCode {
         Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Topic(args) => tools::topic::run(&args),
+        Command::Group(args) => tools::group::run(&args),
+        Command::Produce(args) => tools::produce::run(&args),
+        Command::Consume(args) => tools::consume::run(&args),
+        Command::Completions { shell } => print_completions(shell),
         Command::Sim(command) => sim::run(command),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, message }) => {
             if !message.is_empty() {
-                exit::say(message);
+                logging::fatal(&message);
             }
             ExitCode::from(code)
         }
     }
+}
+
+fn print_completions(shell: clap_complete::Shell) -> Result<(), Failure> {
+    // The generator panics if a write fails, so it writes to memory.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "trialog", &mut script);
+    exit::print(String::from_utf8_lossy(&script).trim_end())
 }

@@ -3,10 +3,9 @@
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::sync::OnceLock;
 
-use tokio::signal::unix::{SignalKind, signal};
+use sd_notify::NotifyState;
 use tokio::sync::{mpsc, oneshot};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::config::Config;
@@ -16,18 +15,46 @@ use trialog_core::node::Node;
 use trialog_net::admission::ConnectionLimits;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Stop, Witness, World};
-use trialog_net::listen::{self, Listen};
+use trialog_net::listen;
 use trialog_net::machine;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 
 use crate::exit::{self, Failure};
-use crate::format;
+use crate::logging::LogFormat;
+use crate::{format, listeners, signals};
 
 /// Frames that have begun to arrive may take so many bytes together, and more where the largest one asks for it.
 const FRAME_MEMORY_MIN: u64 = 256 << 20;
 
 /// The end of the recording, if there is one.
 static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
+
+/// The flags that `trialog start` and `trialog dev` share.
+#[derive(clap::Args, Clone)]
+pub struct Options {
+    /// The format of the log on stderr.
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        default_value = "text",
+        env = "TRIALOG_LOG_FORMAT"
+    )]
+    pub log_format: LogFormat,
+    #[command(flatten)]
+    recording: Recording,
+}
+
+impl Options {
+    /// The same flags for node `id` of a development cluster.
+    pub fn of_node(&self, id: u16) -> Vec<OsString> {
+        let mut arguments = self.recording.of_node(id);
+        arguments.push(match self.log_format {
+            LogFormat::Text => "--log-format=text".into(),
+            LogFormat::Json => "--log-format=json".into(),
+        });
+        arguments
+    }
+}
 
 /// Where to record.
 #[derive(clap::Args, Clone, Default)]
@@ -64,35 +91,12 @@ pub struct Serve {
     pub notes: Vec<String>,
     /// What to do about a log directory that does not exist or is not formatted.
     pub unformatted: String,
-    /// Where to record, if at all.
-    pub recording: Recording,
+    /// Whether listeners without a host bind to all interfaces.
+    pub bind_all: bool,
+    /// The command-line flags.
+    pub options: Options,
     /// Called once when the node serves clients, with its listeners.
     pub ready: Option<Box<dyn FnOnce(&[ListenerBoot])>>,
-}
-
-/// Sends the log to stderr: what TRIALOG_LOG asks for, or what an operator should know.
-pub fn log_to_stderr() {
-    use tracing_subscriber::filter::EnvFilter;
-    let asked = std::env::var("TRIALOG_LOG").ok();
-    let wanted = asked.as_deref().map(EnvFilter::try_new);
-    let (wanted, fault) = match wanted {
-        Some(Ok(wanted)) => (wanted, None),
-        Some(Err(fault)) => (EnvFilter::new("info"), Some(fault)),
-        None => (EnvFilter::new("info"), None),
-    };
-    tracing_subscriber::fmt()
-        .with_env_filter(wanted)
-        .with_target(false)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-        // A line that cannot be written is lost. It would be told on stderr again, by a panic.
-        .log_internal_errors(false)
-        .init();
-    if let Some(fault) = fault {
-        tracing::warn!(
-            "Ignoring TRIALOG_LOG: {fault}. Set a log level, such as TRIALOG_LOG=debug."
-        );
-    }
 }
 
 /// Runs the node to its end.
@@ -145,18 +149,12 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     }
     let descriptors = machine::descriptors(roots.len(), config.listeners().len());
     let disk = FileDisk::open(&roots, descriptors.files).map_err(Failure::failed)?;
-    let listens: Vec<Listen> = config
-        .listeners()
-        .iter()
-        .map(|listener| Listen {
-            name: listener.name.clone(),
-            host: listener.host.clone(),
-            port: listener.port,
-        })
-        .collect();
+    let listens = listeners::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
+    listeners::warn_if_unreachable(&config, &bound);
+    let published = listeners::published(&config, &bound);
     if config.roles().broker {
-        tracing::info!("Advertised listeners: {}.", advertised(&config, &bound));
+        tracing::info!("Advertised listeners: {}.", advertised(&config, &published));
     }
     let boot = Boot {
         boot_id: machine::boot_id(),
@@ -164,17 +162,17 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             .iter()
             .map(|(dir, path)| trialog_net::disk::fingerprint::describe(*dir, path))
             .collect(),
-        listeners: bound.clone(),
+        listeners: published,
     };
     let seed: [u8; 32] = rand::random();
-    let witness = record(&serve.recording, &config, seed, &boot)?;
+    let witness = record(&serve.options.recording, &config, seed, &boot)?;
     // Two of the largest at a time at least, so that one that stalls does not stand in the way of all.
     let frame_memory_bytes = FRAME_MEMORY_MIN.max(2 * u64::from(config.socket_request_max_bytes()));
     let (ready, is_ready) = oneshot::channel();
     let world = World {
         listeners,
         disk: Box::new(disk),
-        stop: signals()?,
+        stop: stop_requests()?,
         connection_limits: ConnectionLimits {
             shared: descriptors.connections,
             reserve: descriptors.reserve,
@@ -185,15 +183,18 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         ready: Some(ready),
     };
     let node = Node::new(config, seed, boot);
-    let tell = async {
-        if let (Ok(()), Some(tell)) = (is_ready.await, serve.ready) {
-            tell(&bound);
+    let announce = async {
+        if is_ready.await.is_ok() {
+            notify_systemd(NotifyState::Ready);
+            if let Some(on_ready) = serve.ready {
+                on_ready(&bound);
+            }
         }
         std::future::pending().await
     };
     let (ended, disk) = tokio::select! {
         ended = driver::run(node, world) => ended,
-        never = tell => never,
+        never = announce => never,
     };
     // Nobody waits for a device that does not answer: its threads, and the locks on the directories, end with the process.
     std::mem::forget(disk);
@@ -255,46 +256,20 @@ fn record(
     Ok(Some(Box::new(recorder)))
 }
 
-/// Signals this close together are one: `timeout` and some supervisors send theirs to the process and to its group.
-const ONE_SIGNAL: Duration = Duration::from_millis(200);
-
-/// SIGTERM, SIGINT and the end of the terminal, SIGHUP, ask for a stop.
-pub fn signals() -> Result<mpsc::Receiver<Stop>, Failure> {
-    let failed = |error| {
-        Failure::failed(format_args!(
-            "cannot install signal handlers: {error}. Check `ulimit -n`."
-        ))
-    };
-    let (ask, asked) = mpsc::channel(4);
-    let first = Arc::new(OnceLock::new());
-    let mut kinds = vec![SignalKind::terminate(), SignalKind::interrupt()];
-    if !machine::ignores_hangup() {
-        kinds.push(SignalKind::hangup());
-    }
-    for kind in kinds {
-        let mut signal = signal(kind).map_err(failed)?;
-        let (ask, first) = (ask.clone(), Arc::clone(&first));
-        tokio::spawn(async move {
-            while signal.recv().await.is_some() {
-                let is_first = first.set(Instant::now()).is_ok();
-                let since = first.get().map_or(Duration::ZERO, Instant::elapsed);
-                if !is_first && since < ONE_SIGNAL {
-                    continue;
-                }
-                if !is_first {
-                    std::thread::spawn(end_soon);
-                }
-                if ask.send(Stop::Gracefully).await.is_err() {
-                    return;
-                }
-            }
-        });
-    }
-    Ok(asked)
+/// Turns stop signals into requests to the driver.
+fn stop_requests() -> Result<mpsc::Receiver<Stop>, Failure> {
+    let (sender, receiver) = mpsc::channel(4);
+    signals::spawn_handler(move || {
+        notify_systemd(NotifyState::Stopping);
+        // The channel is full or closed only if the node is already stopping.
+        let _ = sender.try_send(Stop::Gracefully);
+    })?;
+    Ok(receiver)
 }
 
-/// After the second signal the process ends, even if a disk that does not answer holds up its threads.
-fn end_soon() {
-    std::thread::sleep(Duration::from_millis(500));
-    std::process::exit(1);
+/// Does nothing unless `NOTIFY_SOCKET` is set.
+fn notify_systemd(state: NotifyState) {
+    if let Err(error) = sd_notify::notify(false, &[state]) {
+        tracing::warn!("Cannot notify systemd through NOTIFY_SOCKET: {error}.");
+    }
 }

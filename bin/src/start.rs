@@ -1,43 +1,48 @@
-//! `trialog start`: a node from a configuration file.
+//! `trialog start`: runs a node from a configuration file, the environment, or both.
 
 use std::path::PathBuf;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use crate::exit::Failure;
-use crate::format;
 use crate::properties::{Override, Properties};
-use crate::serve::{self, Recording, Serve};
+use crate::serve::{self, Serve};
+use crate::{format, logging};
 
-/// What `trialog start` takes.
+/// The arguments of `trialog start`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The node's configuration file, in the format of Kafka's server.properties.
-    config: PathBuf,
+    /// The node's configuration file, in the format of Kafka's server.properties. Optional if KAFKA_* variables configure the node.
+    config: Option<PathBuf>,
     /// Override a property of the file or the environment (where KAFKA_LOG_DIRS sets log.dirs). Repeatable.
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
+    /// Bind listeners without a host, such as PLAINTEXT://:9092, to all interfaces, as Kafka does. Default: 127.0.0.1 only.
+    #[arg(long, env = "TRIALOG_BIND_ALL", value_parser = clap::builder::BoolishValueParser::new())]
+    bind_all: bool,
     #[command(flatten)]
-    recording: Recording,
-    /// End, as by `kill -9`, when the process that started this one is gone.
+    options: serve::Options,
+    /// Get SIGKILL when the parent process exits.
     #[arg(long, hide = true)]
     with_parent: bool,
 }
 
 /// Runs the node until it is stopped.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    serve::log_to_stderr();
+    logging::init(args.options.log_format);
     if args.with_parent {
         set_parent_process_death_signal(Some(Signal::KILL)).map_err(Failure::failed)?;
     }
-    let mut properties = Properties::load(&args.config, &args.overrides)?;
+    let file = args.config.as_deref();
+    let mut properties = Properties::gather(file, &args.overrides)?;
     let config = properties.check()?;
-    let unformatted = format::instructions(&config, &args.config, &args.overrides);
+    format::on_first_start(&config, file.is_some())?;
     serve::run(Serve {
         notes: properties.notes(&config),
+        unformatted: format::instructions(&config, file, &args.overrides),
         config,
-        unformatted,
-        recording: args.recording.clone(),
+        bind_all: args.bind_all,
+        options: args.options.clone(),
         ready: None,
     })
 }

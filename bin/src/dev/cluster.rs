@@ -14,9 +14,9 @@ use super::Args;
 use super::control::{self, Asker, Order, Outcome};
 use super::node::Node;
 use super::plan::Plan;
-use crate::client::Client;
+use crate::client::Connection;
 use crate::exit::{self, Failure};
-use crate::{format, serve};
+use crate::{format, signals};
 
 /// A node that serves nobody after this time has not enough others, or is too slow to wait for.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
@@ -51,7 +51,8 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     let (events, happens) = mpsc::channel();
     let hear = events.clone();
     control::listen(move |order, asker| drop(hear.send(Event::Asked(order, asker))))?;
-    pass_on_signals(events.clone())?;
+    let stops = events.clone();
+    signals::on_stop(move || drop(stops.send(Event::Stop)))?;
     let plan = Plan::of(args, count)?;
     let mut cluster = Cluster {
         nodes: plan.nodes,
@@ -72,20 +73,6 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     }
     super::remove(plan.temporary);
     ended
-}
-
-/// The signals that ask for a stop become events.
-fn pass_on_signals(events: Sender<Event>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = { runtime }.enable_all().build().map_err(Failure::failed)?;
-    let mut asked = {
-        let _within = runtime.enter();
-        serve::signals()?
-    };
-    thread::spawn(move || {
-        while runtime.block_on(asked.recv()).is_some() && events.send(Event::Stop).is_ok() {}
-    });
-    Ok(())
 }
 
 impl Cluster {
@@ -320,7 +307,7 @@ impl Cluster {
 fn serves(address: &str, brokers: usize) -> bool {
     let until = Instant::now() + SERVES_WITHIN;
     loop {
-        let client = Client::connect(address, Duration::from_secs(1));
+        let client = Connection::open(address, Duration::from_secs(1));
         if client
             .and_then(|mut client| client.brokers())
             .is_ok_and(|known| known >= brokers)
@@ -335,7 +322,7 @@ fn serves(address: &str, brokers: usize) -> bool {
 }
 
 /// This program as people called it, so that what they are shown works for them.
-fn me() -> String {
+pub fn me() -> String {
     let name = std::env::args_os().next().unwrap_or_default();
     format::quoted(&name.to_string_lossy())
 }

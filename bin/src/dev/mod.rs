@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use control::Order;
 
 use crate::exit::{self, Failure};
-use crate::format;
 use crate::properties::{self, Override, Properties};
-use crate::serve::{self, Recording, Serve};
+use crate::serve::{self, Serve};
+use crate::{format, logging};
 
 /// Where clients connect if nobody says otherwise.
 const HOST: &str = "127.0.0.1";
@@ -44,7 +44,7 @@ pub struct Args {
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
     #[command(flatten)]
-    recording: Recording,
+    options: serve::Options,
 }
 
 /// Runs what is asked for until it is stopped, or passes on an order to what runs.
@@ -78,7 +78,7 @@ fn obey(order: Order) -> Result<(), Failure> {
 }
 
 fn run_one(args: Args) -> Result<(), Failure> {
-    serve::log_to_stderr();
+    logging::init(args.options.log_format);
     let mut overrides = asked_for(args.host.as_deref(), args.port, args.data.as_deref())?;
     overrides.extend(args.overrides.iter().cloned());
     let environment = environment::below(&args, properties::variables());
@@ -104,7 +104,8 @@ fn run_one(args: Args) -> Result<(), Failure> {
         notes: properties.notes(&config),
         config,
         unformatted: "create it, or leave out --data".into(),
-        recording: args.recording,
+        bind_all: false,
+        options: args.options,
         ready: Some(Box::new(move |bound| {
             let clients = bound.iter().find(|own| Some(&own.name) == clients.as_ref());
             if let Some(clients) = clients {
@@ -228,11 +229,12 @@ fn owned<'a>(properties: impl IntoIterator<Item = (&'a str, &'a str)>) -> BTreeM
 
 /// Says on stdout where clients connect, and what to do next.
 fn greet(addresses: &str, data: &str, more: &str) {
+    let program = cluster::me();
     let text = format!(
         "bootstrap.servers={addresses}\n\
          Data: {data}. Stop with Ctrl-C. Try:\n  \
-         echo hello | kcat -b {addresses} -P -t greetings\n  \
-         kcat -b {addresses} -X auto.offset.reset=earliest -G readers greetings\n{more}"
+         echo hello | {program} produce greetings -b {addresses}\n  \
+         {program} consume greetings -b {addresses}\n{more}"
     );
     // Whoever started it may not read what it says.
     let _ = std::io::stdout().write_all(text.as_bytes());

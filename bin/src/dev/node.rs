@@ -77,6 +77,7 @@ impl Node {
                 command.env_remove(name);
             }
         }
+        command.env_remove("CLUSTER_ID");
         // Ctrl-C in the terminal is for the cluster, which stops its nodes.
         command.process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -141,6 +142,10 @@ fn pass_on(id: u16, said: ChildStderr) {
         }
         if !line.ends_with(b"\n") {
             line.push(b'\n');
+        }
+        if line[who.len()..].starts_with(b"{\"") {
+            // A JSON line gets a field instead of the prefix.
+            line.splice(..=who.len(), format!("{{\"dev_node\":{id},").into_bytes());
         }
         // The node goes on if nobody can read it.
         let _ = io::stderr().write_all(&line);

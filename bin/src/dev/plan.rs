@@ -164,7 +164,7 @@ fn nodes(args: &Args, count: u16, common: &Properties, base: &Path) -> Result<Ve
             address,
             file,
             config,
-            args.recording.of_node(id),
+            args.options.of_node(id),
         ))
     };
     (1..=count).map(node).collect()

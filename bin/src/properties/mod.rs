@@ -118,8 +118,22 @@ impl From<BTreeMap<String, String>> for Properties {
 }
 
 impl Properties {
+    /// Combines the optional file, the environment and the command line.
+    pub fn gather(file: Option<&Path>, overrides: &[Override]) -> Result<Properties, Failure> {
+        if let Some(path) = file {
+            return Properties::load(path, overrides);
+        }
+        let properties = Properties::default().under(variables(), overrides);
+        if properties.values.is_empty() {
+            return Err(Failure::usage(
+                "the node has no configuration. Pass a server.properties file, set KAFKA_* environment variables, or try `trialog dev`.",
+            ));
+        }
+        Ok(properties)
+    }
+
     /// Reads `path` and puts the environment and the command line on top.
-    pub fn load(path: &Path, overrides: &[Override]) -> Result<Properties, Failure> {
+    fn load(path: &Path, overrides: &[Override]) -> Result<Properties, Failure> {
         let shown = path.display();
         let bytes = std::fs::read(path).map_err(|error| {
             Failure::config(format_args!(

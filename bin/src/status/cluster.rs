@@ -10,6 +10,7 @@ use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
 use super::{Probes, Responses};
+use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
 /// twice a second.
@@ -229,17 +230,9 @@ impl Faults {
     }
 }
 
-/// `1 topic`, `2 topics`.
-pub fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Where clients reach a broker.
 pub fn address(broker: &DescribeClusterBroker) -> String {
-    match broker.host.contains(':') {
-        true => format!("[{}]:{}", broker.host, broker.port),
-        false => format!("{}:{}", broker.host, broker.port),
-    }
+    crate::client::address(&broker.host, broker.port)
 }
 
 fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {

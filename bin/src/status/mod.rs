@@ -19,9 +19,10 @@ use trialog_core::wire::{
     Str, describe_quorum_response,
 };
 
-use crate::client::Client;
-use crate::dev;
+use crate::client::Connection;
 use crate::exit::{self, Failure};
+use crate::output::plain;
+use crate::tools::options::Bootstrap;
 use cluster::Cluster;
 
 /// The timeout of each request.
@@ -35,10 +36,8 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// What `trialog status` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Brokers to query, such as 127.0.0.1:9092,127.0.0.1:9093. Default: those of the `trialog dev` that runs in this
-    /// directory, else 127.0.0.1:9092.
-    #[arg(short, long, value_name = "HOST:PORT", value_delimiter = ',')]
-    bootstrap_server: Vec<String>,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
     /// Print one JSON object, which also lists every topic.
     #[arg(long)]
     json: bool,
@@ -46,11 +45,7 @@ pub struct Args {
 
 /// Prints the status of the cluster. Fails if it has a problem.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let servers = match args.bootstrap_server.is_empty() {
-        true => dev::addresses().unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
-        false => args.bootstrap_server.clone(),
-    };
-    let responses = query_any(&servers)?;
+    let responses = query_any(&args.bootstrap.servers())?;
     let cluster = Cluster::of(&responses, &probe_brokers(&responses));
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
@@ -96,7 +91,7 @@ fn query_any(servers: &[String]) -> Result<Responses, Failure> {
         code: 2,
         message: format!(
             "cannot get the cluster status: {}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
-            show::plain(&reasons.join("; "))
+            plain(&reasons.join("; "))
         ),
     })
 }
@@ -118,7 +113,7 @@ fn probe_brokers(responses: &Responses) -> Probes {
 
 /// The log directories of a broker; none if it is reachable but does not describe them.
 fn log_dirs(address: &str) -> Result<Vec<DescribeLogDirsResult>, String> {
-    let response = Client::connect(address, PROBE_TIMEOUT)?.ask(&DescribeLogDirsRequest {
+    let response = Connection::open(address, PROBE_TIMEOUT)?.call(&DescribeLogDirsRequest {
         topics: Some(Vec::new()),
         ..Default::default()
     });
@@ -129,15 +124,15 @@ fn log_dirs(address: &str) -> Result<Vec<DescribeLogDirsResult>, String> {
 
 impl Responses {
     fn of(server: &str) -> Result<Responses, String> {
-        let mut client = Client::connect(server, TIMEOUT)?;
-        let metadata = client.ask(&MetadataRequest {
+        let mut client = Connection::open(server, TIMEOUT)?;
+        let metadata = client.call(&MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
             ..Default::default()
         })?;
         check_error(metadata.error_code)?;
         let version = client.version(ApiKey::DescribeCluster);
-        let cluster = client.ask(&DescribeClusterRequest {
+        let cluster = client.call(&DescribeClusterRequest {
             // Before Kafka 4.0 brokers do not list fenced brokers.
             include_fenced_brokers: version.is_some_and(|version| version >= 2),
             ..Default::default()
@@ -164,7 +159,7 @@ fn check_error(code: ErrorCode) -> Result<(), String> {
 
 /// How many replicas must be in sync for acks=all, for each topic that lacks some.
 fn min_in_sync(
-    client: &mut Client,
+    client: &mut Connection,
     metadata: &MetadataResponse,
 ) -> Result<BTreeMap<Str, usize>, String> {
     let lacking = metadata.topics.iter().filter(|topic| {
@@ -181,7 +176,7 @@ fn min_in_sync(
         configuration_keys: Some(vec![MIN_IN_SYNC.into()]),
         ..Default::default()
     });
-    let response = client.ask(&DescribeConfigsRequest {
+    let response = client.call(&DescribeConfigsRequest {
         resources: resources.collect(),
         ..Default::default()
     })?;
@@ -194,8 +189,8 @@ fn min_in_sync(
 }
 
 /// What the active controller says of the metadata log. A broker passes the question on to it.
-fn quorum(client: &mut Client) -> Result<describe_quorum_response::PartitionData, String> {
-    let response = client.ask(&DescribeQuorumRequest {
+fn quorum(client: &mut Connection) -> Result<describe_quorum_response::PartitionData, String> {
+    let response = client.call(&DescribeQuorumRequest {
         topics: vec![TopicData {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![PartitionData::default()],

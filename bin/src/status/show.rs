@@ -2,8 +2,9 @@
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use super::cluster::{Cluster, Node, State, Topic, counted};
+use super::cluster::{Cluster, Node, State, Topic};
 use crate::exit::Failure;
+use crate::output::{counted, plain};
 
 /// One object on one line.
 pub fn json(cluster: &Cluster) -> Result<String, Failure> {
@@ -77,12 +78,6 @@ fn row(node: &Node, active: Option<i32>) -> [String; 7] {
         format!("{}/{}", node.replicas_in_sync, node.replicas),
         metadata,
     ]
-}
-
-/// Escapes the control characters in text that came from a broker.
-pub fn plain(text: &str) -> String {
-    let escaped = text.escape_debug().to_string();
-    escaped.replace("\\\"", "\"").replace("\\'", "'")
 }
 
 #[cfg(test)]

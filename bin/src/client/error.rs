@@ -1,0 +1,129 @@
+//! Client errors, and the retry policy for them.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use trialog_core::wire::{ErrorCode, Str};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// The result of a client operation.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// A failed client operation.
+#[derive(Debug)]
+pub struct Error {
+    /// The broker's error code, or NONE for a local or network error.
+    pub code: ErrorCode,
+    pub is_retriable: bool,
+    /// May contain unescaped text from a broker.
+    pub message: String,
+}
+
+impl Error {
+    pub fn fatal(message: impl Display) -> Error {
+        Error {
+            code: ErrorCode::NONE,
+            is_retriable: false,
+            message: message.to_string(),
+        }
+    }
+
+    pub fn retriable(message: impl Display) -> Error {
+        Error {
+            is_retriable: true,
+            ..Error::fatal(message)
+        }
+    }
+
+    /// A response lacks the entry for `subject`.
+    pub fn omitted(subject: impl Display) -> Error {
+        Error::fatal(format_args!("the broker's response omits {subject}"))
+    }
+
+    /// Fails with a fatal one of `errors` if there is one, else with the first.
+    pub fn most_severe(errors: Vec<Error>) -> Result<()> {
+        errors
+            .into_iter()
+            .min_by_key(|error| error.is_retriable)
+            .map_or(Ok(()), Err)
+    }
+
+    /// Converts an error code and the broker's message. `action` completes "cannot …".
+    pub fn check(code: ErrorCode, detail: Option<&Str>, action: impl Display) -> Result<()> {
+        if code == ErrorCode::NONE {
+            return Ok(());
+        }
+        let detail = detail
+            .map(|text| text.trim_end_matches('.'))
+            .filter(|text| !text.is_empty());
+        let message = match detail.or(explanation(code)) {
+            Some(detail) => format!("cannot {action}: {detail} ({code})"),
+            None => format!("cannot {action}: {code}"),
+        };
+        // The client would resend the same bytes after CORRUPT_MESSAGE.
+        let is_retriable = code.is_retriable() && code != ErrorCode::CORRUPT_MESSAGE;
+        Err(Error {
+            code,
+            is_retriable,
+            message,
+        })
+    }
+}
+
+/// Explains the common errors that brokers return without a message.
+fn explanation(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::COORDINATOR_NOT_AVAILABLE => {
+            "the group has no coordinator; a new cluster needs offsets.topic.replication.factor brokers"
+        }
+        ErrorCode::GROUP_ID_NOT_FOUND => "the group does not exist",
+        ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
+            "its members support neither the range nor the roundrobin assignor"
+        }
+        ErrorCode::INVALID_TOPIC_EXCEPTION => {
+            "the topic is internal, or its name is not 1 to 249 of the characters a-z A-Z 0-9 . _ -"
+        }
+        ErrorCode::MESSAGE_TOO_LARGE => "a record is larger than the topic's max.message.bytes",
+        ErrorCode::NON_EMPTY_GROUP => "the group has members; stop its consumers first",
+        ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
+            "fewer than min.insync.replicas replicas are in sync"
+        }
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "it does not exist",
+        _ => return None,
+    })
+}
+
+/// Exponential backoff for a series of failures, with a limit on its total duration.
+pub struct Backoff {
+    started: Instant,
+    timeout: Duration,
+    delay: Duration,
+}
+
+impl Backoff {
+    pub fn new(timeout: Duration) -> Backoff {
+        Backoff {
+            started: Instant::now(),
+            timeout,
+            delay: BACKOFF_MIN,
+        }
+    }
+
+    /// Sleeps before the next attempt. Returns a fatal error if `error` is fatal or the timeout has expired.
+    pub fn wait(&mut self, mut error: Error) -> Result<()> {
+        if error.is_retriable && self.started.elapsed() >= self.timeout {
+            let timeout = humantime::format_duration(self.timeout);
+            error.message +=
+                &format!(". Timed out after {timeout}: check `trialog status`, or raise --timeout");
+            error.is_retriable = false;
+        }
+        if !error.is_retriable {
+            return Err(error);
+        }
+        std::thread::sleep(self.delay);
+        self.delay = BACKOFF_MAX.min(self.delay * 2);
+        Ok(())
+    }
+}

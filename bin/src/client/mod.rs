@@ -1,0 +1,21 @@
+//! A small blocking Kafka client for the commands. It uses only the public protocol, so it also works with Apache Kafka.
+//!
+//! Every socket is opened by [`Connection::open`].
+
+pub mod admin;
+pub mod assignor;
+mod cluster;
+mod connection;
+mod error;
+pub mod fetcher;
+pub mod groups;
+pub mod member;
+pub mod offsets;
+pub mod producer;
+pub mod records;
+mod topic_partition;
+
+pub use cluster::{Client, partitions_of};
+pub use connection::{Connection, address};
+pub use error::Error;
+pub use topic_partition::{Offsets, TopicPartition};

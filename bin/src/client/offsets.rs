@@ -1,0 +1,226 @@
+//! Positions in a partition, as users write them, and their lookup with ListOffsets.
+
+use std::str::FromStr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use trialog_core::wire::ListOffsetsRequest;
+use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+
+use super::cluster::Client;
+use super::error::{Error, Result};
+use super::topic_partition::{Offsets, TopicPartition, by_topic};
+
+/// The ListOffsets timestamp for the log start offset.
+pub const EARLIEST: i64 = -2;
+/// The ListOffsets timestamp for the high watermark, or the last stable offset.
+pub const LATEST: i64 = -1;
+
+/// Whether records of open and aborted transactions are visible (KIP-98).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+/// A position that applies to each partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    Start,
+    End,
+    Offset(i64),
+    BeforeEnd(i64),
+    /// The first record at or after this time, in milliseconds since the epoch.
+    Time(i64),
+}
+
+impl FromStr for Position {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Position, Self::Err> {
+        let position = match (text, text.split_at_checked(1)) {
+            ("start" | "earliest" | "beginning", _) => Some(Position::Start),
+            ("end" | "latest", _) => Some(Position::End),
+            (_, Some(("@", time))) => parse_time(time).map(Position::Time),
+            (_, Some(("-", count))) => parse_number(count).map(Position::BeforeEnd),
+            _ => parse_number(text).map(Position::Offset),
+        };
+        position.ok_or("expected start, end, an offset, -N (before the end), or a time: @1767225600000, @2026-01-01T00:00:00Z, @-15m")
+    }
+}
+
+fn parse_number(text: &str) -> Option<i64> {
+    text.parse().ok().filter(|number| *number >= 0)
+}
+
+fn parse_time(text: &str) -> Option<i64> {
+    if let Some(age) = text.strip_prefix('-') {
+        return SystemTime::now()
+            .checked_sub(humantime::parse_duration(age).ok()?)
+            .map(epoch_ms);
+    }
+    let date_time = humantime::parse_rfc3339_weak(text)
+        .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")));
+    parse_number(text).or(date_time.ok().map(epoch_ms))
+}
+
+/// Milliseconds since the epoch; 0 for earlier times.
+pub fn epoch_ms(time: SystemTime) -> i64 {
+    let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// The offset of `position` in each partition, clamped to the partition's start and end.
+pub fn resolve(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    position: Position,
+    isolation: Isolation,
+) -> Result<Offsets> {
+    let mut list = |timestamp| {
+        let mut found = Offsets::new();
+        client
+            .retry(|client| list_missing(client, partitions, timestamp, isolation, &mut found))
+            .map(|()| found)
+    };
+    // The end is read first, so that a record that arrives between the two lookups is not skipped.
+    let (mut offsets, lower) = match position {
+        Position::Start => return list(EARLIEST),
+        Position::End => return list(LATEST),
+        Position::Time(time) => (list(LATEST)?, list(time)?),
+        Position::Offset(_) | Position::BeforeEnd(_) => (list(LATEST)?, list(EARLIEST)?),
+    };
+    for (partition, offset) in &mut offsets {
+        let (lower, end) = (lower[partition], *offset);
+        *offset = match position {
+            Position::Offset(wanted) => wanted.min(end).max(lower),
+            Position::BeforeEnd(count) => end.saturating_sub(count).max(lower),
+            _ if lower < 0 => end,
+            _ => lower,
+        };
+    }
+    Ok(offsets)
+}
+
+/// The offsets at `timestamp` for a report. Omits partitions whose leader is missing or unreachable.
+pub fn list_available(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+) -> Offsets {
+    let mut found = Offsets::new();
+    // Only an error from a live broker is worth waiting for: it is about to lead, or knows the new leader.
+    let _ = client.retry(|client| {
+        list_missing(
+            client,
+            partitions,
+            timestamp,
+            Isolation::ReadUncommitted,
+            &mut found,
+        )
+        .map_err(|error| Error {
+            is_retriable: error.code.is_retriable(),
+            ..error
+        })
+    });
+    found
+}
+
+/// Makes one attempt to look up the partitions that `found` lacks.
+fn list_missing(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    timestamp: i64,
+    isolation: Isolation,
+    found: &mut Offsets,
+) -> Result<()> {
+    let missing: Vec<_> = partitions
+        .iter()
+        .filter(|partition| !found.contains_key(partition))
+        .cloned()
+        .collect();
+    let routes = client.route(missing)?;
+    let mut failure = routes.error;
+    for (broker, led) in &routes.by_leader {
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: isolation as i8,
+            timeout_ms: client.broker_timeout_ms(),
+            topics: by_topic(
+                led,
+                |partition| ListOffsetsPartition {
+                    partition_index: partition.index,
+                    timestamp,
+                    ..Default::default()
+                },
+                |name, partitions| ListOffsetsTopic {
+                    name,
+                    partitions,
+                    ..Default::default()
+                },
+            ),
+            ..Default::default()
+        };
+        let response = match client.call(broker, &request) {
+            Ok(response) => response,
+            Err(error) => {
+                failure = Some(error);
+                continue;
+            }
+        };
+        let mut results = std::collections::BTreeMap::new();
+        for topic in &response.topics {
+            results.extend(topic.partitions.iter().map(|result| {
+                (
+                    TopicPartition::new(&topic.name, result.partition_index),
+                    result,
+                )
+            }));
+        }
+        for partition in led {
+            let result = results
+                .get(partition)
+                .ok_or_else(|| Error::omitted(partition))?;
+            match Error::check(
+                result.error_code,
+                None,
+                format_args!("list the offsets of {partition}"),
+            ) {
+                Ok(()) => drop(found.insert(partition.clone(), result.offset)),
+                Err(error) => failure = Some(error),
+            }
+        }
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_parsed() {
+        let new_year = Position::Time(1_767_225_600_000);
+        for (text, expected) in [
+            ("end", Position::End),
+            ("7", Position::Offset(7)),
+            ("-7", Position::BeforeEnd(7)),
+            ("@1767225600000", new_year),
+            ("@2026-01-01", new_year),
+            ("@2026-01-01T00:00:00Z", new_year),
+            ("@-999years", Position::Time(0)),
+        ] {
+            assert_eq!(text.parse(), Ok(expected), "{text}");
+        }
+        for text in [
+            "",
+            "@",
+            "--1",
+            "@-1",
+            "é",
+            "9223372036854775808",
+            "@2026-01-01T00:00:00+02:00",
+        ] {
+            assert!(text.parse::<Position>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Chooses the addresses that a node binds, and checks them against the addresses that it publishes.
+
+use std::net::{IpAddr, ToSocketAddrs};
+
+use trialog_core::config::Config;
+use trialog_core::io::ListenerBoot;
+use trialog_net::listen::Listen;
+
+use crate::client::address;
+
+const ALL_INTERFACES: &str = "0.0.0.0";
+
+/// The sockets to bind. A listener without a host gets all interfaces with `bind_all`, and loopback otherwise.
+pub fn to_bind(config: &Config, bind_all: bool) -> Vec<Listen> {
+    let listens = config.listeners().iter().map(|listener| Listen {
+        name: listener.name.clone(),
+        host: match listener.host.as_str() {
+            "" if bind_all => ALL_INTERFACES.to_owned(),
+            host => host.to_owned(),
+        },
+        port: listener.port,
+    });
+    listens.collect()
+}
+
+/// The bound listeners as the node should publish them. As in Kafka, the host name stands in for a wildcard address.
+pub fn published(config: &Config, bound: &[ListenerBoot]) -> Vec<ListenerBoot> {
+    let mut published = bound.to_vec();
+    for listener in &mut published {
+        let is_wildcard = listener
+            .host
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        // A controller publishes its voter address.
+        if is_wildcard && !config.is_controller_listener(&listener.name) {
+            let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
+            listener.host = name.as_deref().map_or("localhost", str::trim).to_owned();
+        }
+    }
+    published
+}
+
+/// Warns if the node does not listen on its voter or advertised address. Resolves names in the background.
+pub fn warn_if_unreachable(config: &Config, bound: &[ListenerBoot]) {
+    let (config, bound) = (config.clone(), bound.to_vec());
+    std::thread::spawn(move || {
+        for listener in &bound {
+            if let Some(warning) = mismatch(&config, listener) {
+                tracing::warn!("{warning}");
+            }
+        }
+    });
+}
+
+fn mismatch(config: &Config, listener: &ListenerBoot) -> Option<String> {
+    let ListenerBoot { name, host, port } = listener;
+    let local = resolve(host);
+    let accepts = |published: &str| {
+        published.is_empty()
+            || local.iter().any(IpAddr::is_unspecified)
+            || resolve(published).iter().any(|ip| local.contains(ip))
+    };
+    let is_for_voters = config
+        .list("controller.listener.names")
+        .first()
+        .is_some_and(|first| first.eq_ignore_ascii_case(name));
+    let (property, published) = if is_for_voters {
+        let voter = config
+            .voters()
+            .iter()
+            .find(|voter| voter.id == config.node_id())?;
+        // A sole voter never connects to itself, so it may bind any free port.
+        if accepts(&voter.host) && (voter.port == *port || config.voters().len() == 1) {
+            return None;
+        }
+        ("controller.quorum.voters", address(&voter.host, voter.port))
+    } else {
+        let advertised = config
+            .advertised_listeners()
+            .iter()
+            .find(|advertised| advertised.name == *name)?;
+        // NAT or a load balancer can forward to any address except loopback.
+        if !local.iter().all(IpAddr::is_loopback) || accepts(&advertised.host) {
+            return None;
+        }
+        (
+            "advertised.listeners",
+            address(&advertised.host, advertised.port),
+        )
+    };
+    Some(format!(
+        "Listener {name} is bound to {}, but {property} gives this node's address as {published}, where it does not listen. \
+         Pass --bind-all (or set TRIALOG_BIND_ALL=true) to bind listeners without a host to all interfaces, or correct `listeners`.",
+        address(host, port)
+    ))
+}
+
+fn resolve(host: &str) -> Vec<IpAddr> {
+    (host, 0)
+        .to_socket_addrs()
+        .into_iter()
+        .flatten()
+        .map(|address| address.ip())
+        .collect()
+}

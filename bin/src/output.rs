@@ -1,0 +1,33 @@
+//! Text for the terminal: tables, counts, and escaping of text that brokers and other clients chose.
+
+use comfy_table::{Table, presets};
+
+/// Escapes control characters, so that the text cannot drive the terminal.
+pub fn plain(text: &str) -> String {
+    let escaped = text.escape_debug().to_string();
+    escaped.replace("\\\"", "\"").replace("\\'", "'")
+}
+
+/// `1 topic`, `2 topics`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The value, or `-` if it is unknown.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// A comma-separated list, or `-` if it is empty.
+pub fn joined(values: &[impl ToString]) -> String {
+    let values: Vec<String> = values.iter().map(ToString::to_string).collect();
+    or_dash((!values.is_empty()).then(|| values.join(",")))
+}
+
+/// A table without borders. Cells are escaped.
+pub fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(header);
+    table.add_rows(rows.map(|row| row.map(|cell| plain(&cell))));
+    table.trim_fmt()
+}

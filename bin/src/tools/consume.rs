@@ -1,0 +1,321 @@
+//! `trialog consume`: prints records, alone or as a member of a group.
+//!
+//! An offset is committed only after its record has been written to stdout, so delivery is at least once.
+
+use std::io::{self, BufWriter, StdoutLock, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use trialog_core::wire::Str;
+
+use super::options::{Options, name};
+use super::record_format::{self, Format};
+use crate::client::fetcher::{FetchedBatch, Fetcher};
+use crate::client::member::{Member, existing_partitions};
+use crate::client::offsets::{self, Isolation, Position};
+use crate::client::records::Batch;
+use crate::client::{Client, Offsets, TopicPartition};
+use crate::exit::{self, Failure};
+use crate::output::{joined, plain};
+use crate::signals;
+
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to look for new partitions.
+const METADATA_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Set by the first stop signal.
+static STOP: AtomicBool = AtomicBool::new(false);
+
+/// The arguments of `trialog consume`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The topics to read.
+    #[arg(required = true, value_name = "TOPIC", value_parser = name)]
+    topics: Vec<Str>,
+    /// Where to begin in each partition: start, end, an offset, -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and
+    /// epoch milliseconds). A group's committed offsets take precedence. Default: start.
+    #[arg(short, long, value_name = "POSITION", allow_negative_numbers = true)]
+    offset: Option<Position>,
+    /// Exit before this position, or at the current end if that comes first.
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+    until: Option<Position>,
+    /// Exit at the current end instead of waiting for new records. The same as --until end.
+    #[arg(short, long, conflicts_with = "until")]
+    exit: bool,
+    /// Exit after this many records.
+    #[arg(short = 'n', long)]
+    count: Option<u64>,
+    /// Read only these partitions.
+    #[arg(short, long, value_delimiter = ',', conflicts_with = "group")]
+    partition: Vec<i32>,
+    /// Join this consumer group: share the partitions with its members, and commit offsets.
+    #[arg(short, long, value_parser = name)]
+    group: Option<Str>,
+    /// How to print a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T epoch milliseconds, %d UTC time.
+    #[arg(short, long, default_value = r"%v\n", conflicts_with = "json")]
+    format: Format,
+    /// Skip the records of aborted transactions, and wait for open ones.
+    #[arg(long)]
+    read_committed: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+struct Consumer<'a> {
+    args: &'a Args,
+    isolation: Isolation,
+    client: Client,
+    member: Option<Member>,
+    /// The partitions that existed at startup. Later ones are read from their start.
+    initial: Vec<TopicPartition>,
+    /// The next offset to print, for each assigned partition.
+    positions: Offsets,
+    committed: Offsets,
+    /// With `--until`: the first offset not to print, for each initial partition.
+    limits: Option<Offsets>,
+    /// How many more records `--count` allows.
+    remaining: u64,
+    out: BufWriter<StdoutLock<'static>>,
+}
+
+/// Consumes until a limit or a signal.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut client = args.options.connect()?;
+    let isolation = if args.read_committed {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    };
+    let initial = client.partitions(&args.topics, &args.partition)?;
+    let until = args.until.or(args.exit.then_some(Position::End));
+    let mut consumer = Consumer {
+        args,
+        isolation,
+        limits: until
+            .map(|until| offsets::resolve(&mut client, &initial, until, isolation))
+            .transpose()?,
+        member: args
+            .group
+            .as_ref()
+            .map(|group| Member::new(client.duplicate(), group, args.topics.clone())),
+        client,
+        initial,
+        positions: Offsets::new(),
+        committed: Offsets::new(),
+        remaining: args.count.unwrap_or(u64::MAX),
+        out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+    };
+    if consumer.member.is_none() {
+        consumer.assign(consumer.initial.clone())?;
+    }
+    signals::on_stop(|| STOP.store(true, Ordering::Relaxed))?;
+    let result = consumer.consume().and_then(|()| consumer.commit());
+    if let Some(member) = consumer.member {
+        member.leave();
+    }
+    result
+}
+
+impl Consumer<'_> {
+    fn consume(&mut self) -> Result<(), Failure> {
+        let mut fetcher = Fetcher::new(self.isolation);
+        let (mut last_commit, mut last_metadata) = (Instant::now(), Instant::now());
+        while !self.is_stopping() {
+            self.rebalance_if_needed()?;
+            let mut unfinished = self.positions.clone();
+            unfinished.retain(|partition, position| *position < self.limit(partition));
+            if unfinished.is_empty() && self.limits.is_some() {
+                break;
+            }
+            let fetched = fetcher.poll(&mut self.client, &unfinished)?;
+            for batch in &fetched.batches {
+                self.print(batch)?;
+            }
+            self.out.flush().map_err(|error| exit::unwritten(&error))?;
+            for partition in fetched.out_of_range {
+                self.reset_out_of_range(partition)?;
+            }
+            if is_due(&mut last_commit, COMMIT_INTERVAL) {
+                self.commit()?;
+            }
+            if is_due(&mut last_metadata, METADATA_INTERVAL) {
+                self.discover_partitions()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.remaining == 0 || STOP.load(Ordering::Relaxed)
+    }
+
+    fn must_join(&self) -> bool {
+        self.member.as_ref().is_some_and(Member::must_join)
+    }
+
+    /// Once true, this stays true for the rest of a poll's batches, so no position skips a record.
+    fn is_interrupted(&self) -> bool {
+        self.is_stopping() || self.must_join()
+    }
+
+    fn limit(&self, partition: &TopicPartition) -> i64 {
+        self.limits.as_ref().map_or(i64::MAX, |limits| {
+            limits.get(partition).copied().unwrap_or(0)
+        })
+    }
+
+    /// Prints the records of a batch from the current position, and advances the position.
+    fn print(&mut self, batch: &FetchedBatch) -> Result<(), Failure> {
+        let FetchedBatch {
+            partition,
+            view,
+            is_visible,
+        } = batch;
+        let (position, limit) = (self.positions[partition], self.limit(partition));
+        if self.is_interrupted() || position >= limit {
+            return Ok(());
+        }
+        let corrupt = |cause: String| {
+            Failure::failed(plain(&format!(
+                "cannot read the batch at offset {} of {partition}: {cause}.",
+                view.header.base_offset.0
+            )))
+        };
+        // Compaction can remove the last records of a batch, so the header has the next offset.
+        let mut next = view.header.next_offset().0;
+        for record in Batch::open(view)
+            .map_err(corrupt)?
+            .records()
+            .take_while(|_| *is_visible)
+        {
+            let record = record.map_err(corrupt)?;
+            if record.offset >= limit || self.is_interrupted() {
+                next = record.offset;
+                break;
+            }
+            if record.offset >= position {
+                let written = match self.args.options.json {
+                    true => record_format::write_json(&mut self.out, partition, &record),
+                    false => self.args.format.write(&mut self.out, partition, &record),
+                };
+                written.map_err(|error| exit::unwritten(&error))?;
+                self.remaining -= 1;
+            }
+        }
+        self.positions.insert(partition.clone(), next.max(position));
+        Ok(())
+    }
+
+    /// Adds `partitions` to the assignment, at their committed offsets or else at `--offset`.
+    fn assign(&mut self, partitions: Vec<TopicPartition>) -> Result<(), Failure> {
+        let (mut initial, mut added) = (Vec::new(), Vec::new());
+        for partition in partitions {
+            if let Some(offset) = self.committed.get(&partition) {
+                self.positions.insert(partition, *offset);
+            } else if self.initial.binary_search(&partition).is_ok() {
+                initial.push(partition);
+            } else {
+                added.push(partition);
+            }
+        }
+        for (partitions, position) in [(initial, self.args.offset), (added, None)] {
+            let position = position.unwrap_or(Position::Start);
+            self.positions.extend(offsets::resolve(
+                &mut self.client,
+                &partitions,
+                position,
+                self.isolation,
+            )?);
+        }
+        Ok(())
+    }
+
+    fn rebalance_if_needed(&mut self) -> Result<(), Failure> {
+        if !self.must_join() {
+            return Ok(());
+        }
+        self.commit()?;
+        self.positions.clear();
+        let Some(member) = &mut self.member else {
+            return Ok(());
+        };
+        let partitions = member.join(&STOP)?;
+        if STOP.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let is_first_join = self.committed.is_empty();
+        self.committed = member.committed()?;
+        exit::say(format_args!(
+            "assigned partitions: {}",
+            plain(&joined(&partitions))
+        ));
+        if is_first_join
+            && self.args.offset.is_some()
+            && partitions
+                .iter()
+                .any(|partition| self.committed.contains_key(partition))
+        {
+            exit::say(
+                "the group's committed offsets override --offset. Change them with `trialog group reset`.",
+            );
+        }
+        self.assign(partitions)
+    }
+
+    /// Commits the positions that have changed. Stdout must have been flushed.
+    fn commit(&mut self) -> Result<(), Failure> {
+        let Some(member) = &mut self.member else {
+            return Ok(());
+        };
+        let mut changed = self.positions.clone();
+        changed.retain(|partition, position| self.committed.get(partition) != Some(position));
+        if changed.is_empty() || member.commit(&changed)? {
+            self.committed.extend(changed);
+        } else {
+            exit::say(
+                "the group rebalanced before the last records were committed, so they will be delivered again.",
+            );
+            self.positions.clear();
+        }
+        Ok(())
+    }
+
+    /// Moves to the nearest valid offset after retention or truncation has removed the position.
+    fn reset_out_of_range(&mut self, partition: TopicPartition) -> Result<(), Failure> {
+        let old = self.positions[&partition];
+        let nearest = offsets::resolve(
+            &mut self.client,
+            std::slice::from_ref(&partition),
+            Position::Offset(old),
+            self.isolation,
+        )?;
+        exit::say(plain(&format!(
+            "offset {old} of {partition} is out of range: continuing at {}.",
+            nearest[&partition]
+        )));
+        self.positions.extend(nearest);
+        Ok(())
+    }
+
+    /// Picks up new partitions and leaders. A failed lookup is repeated at the next interval.
+    fn discover_partitions(&mut self) -> Result<(), Failure> {
+        let mut partitions =
+            existing_partitions(&mut self.client, &self.args.topics).unwrap_or_default();
+        if let Some(member) = &mut self.member {
+            member.check_partitions();
+        } else if self.args.partition.is_empty() {
+            partitions.retain(|partition| !self.positions.contains_key(partition));
+            self.assign(partitions)?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether `interval` has passed since `last`. If so, restarts the interval.
+fn is_due(last: &mut Instant, interval: Duration) -> bool {
+    let is_due = last.elapsed() >= interval;
+    if is_due {
+        *last = Instant::now();
+    }
+    is_due
+}

@@ -1,0 +1,329 @@
+//! `trialog group`: lists, describes, resets and deletes consumer groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::json;
+use trialog_core::wire::{ErrorCode, Str};
+
+use super::options::{Options, name};
+use crate::client::groups::{self, Generation};
+use crate::client::offsets::{self, Isolation, LATEST, Position};
+use crate::client::{Client, Offsets, TopicPartition};
+use crate::exit::Failure;
+use crate::output::{counted, joined, or_dash, plain, table};
+
+/// The arguments of `trialog group`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List the groups, with their total lag.
+    List,
+    /// Show a group's members, and its lag in each partition.
+    Describe {
+        #[arg(value_parser = name)]
+        group: Str,
+    },
+    /// Set the committed offsets of a group that has no members.
+    Reset(Reset),
+    /// Delete a group that has no members, and its offsets.
+    Delete {
+        #[arg(value_parser = name)]
+        group: Str,
+    },
+}
+
+#[derive(clap::Args)]
+struct Reset {
+    #[arg(value_parser = name)]
+    group: Str,
+    /// The new position: start, end, an offset, -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and epoch milliseconds).
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+    to: Position,
+    /// Reset these topics. Default: all partitions for which the group has an offset.
+    #[arg(short, long, value_delimiter = ',', value_parser = name)]
+    topic: Vec<Str>,
+    /// Reset only these partitions of the topics.
+    #[arg(short, long, value_delimiter = ',', requires = "topic")]
+    partition: Vec<i32>,
+    /// Show the new offsets without committing them.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    group: String,
+    r#type: String,
+    state: String,
+    lag: Option<i64>,
+}
+
+#[derive(Serialize)]
+struct Description {
+    #[serde(flatten)]
+    summary: Summary,
+    assignor: String,
+    members: Vec<Member>,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Serialize)]
+struct Member {
+    id: String,
+    client_id: String,
+    host: String,
+    partitions: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    topic: String,
+    partition: i32,
+    committed_offset: Option<i64>,
+    end_offset: Option<i64>,
+    lag: Option<i64>,
+    member: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Change {
+    topic: String,
+    partition: i32,
+    old_offset: Option<i64>,
+    new_offset: i64,
+}
+
+/// Runs a `group` subcommand.
+pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
+    let client = &mut options.connect()?;
+    match command {
+        Command::List => options.print(&list(client)?, |groups| {
+            let rows = groups.iter().map(|row| {
+                [
+                    row.group.clone(),
+                    row.r#type.clone(),
+                    row.state.clone(),
+                    or_dash(row.lag),
+                ]
+            });
+            table(["group", "type", "state", "lag"], rows)
+        }),
+        Command::Describe { group } => options.print(&describe(client, group)?, Description::text),
+        Command::Reset(args) => options.print(&reset(client, args)?, |changes| {
+            let rows = changes.iter().map(|row| {
+                [
+                    row.topic.clone(),
+                    row.partition.to_string(),
+                    or_dash(row.old_offset),
+                    row.new_offset.to_string(),
+                ]
+            });
+            let outcome = if args.dry_run {
+                "Dry run: nothing was changed."
+            } else {
+                "Committed the new offsets."
+            };
+            format!(
+                "{}\n\n{outcome}",
+                table(["topic", "partition", "old", "new"], rows)
+            )
+        }),
+        Command::Delete { group } => {
+            existing(client, group)?;
+            groups::delete(client, group)?;
+            options.print(&json!({"group": group.as_str(), "deleted": true}), |_| {
+                format!("Deleted group {}.", plain(group))
+            })
+        }
+    }
+}
+
+fn existing(client: &mut Client, group: &Str) -> Result<groups::Description, Failure> {
+    groups::describe(client, group)?.ok_or_else(|| {
+        Failure::failed(format_args!(
+            "consumer group {} does not exist. See `trialog group list`.",
+            plain(group)
+        ))
+    })
+}
+
+fn list(client: &mut Client) -> Result<Vec<Summary>, Failure> {
+    let mut listed = Vec::new();
+    for group in groups::list(client)? {
+        let committed = match groups::committed(client, &group.group_id, false) {
+            // Share groups have no committed offsets.
+            Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Offsets::new(),
+            result => result?,
+        };
+        listed.push((group, committed));
+    }
+    let partitions = distinct(listed.iter().flat_map(|(_, committed)| committed.keys()));
+    let ends = offsets::list_available(client, &partitions, LATEST);
+    let summaries = listed.iter().map(|(group, committed)| Summary {
+        group: group.group_id.to_string(),
+        // Brokers that know only classic groups omit the type.
+        r#type: if group.group_type.is_empty() {
+            "classic".into()
+        } else {
+            group.group_type.to_lowercase()
+        },
+        state: group.group_state.to_string(),
+        lag: total_lag(committed, &ends),
+    });
+    Ok(summaries.collect())
+}
+
+fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
+    let group = existing(client, id)?;
+    let committed = groups::committed(client, id, false)?;
+    let owners: BTreeMap<&TopicPartition, &Str> = group
+        .members
+        .iter()
+        .flat_map(|member| {
+            member
+                .partitions
+                .iter()
+                .map(|partition| (partition, &member.id))
+        })
+        .collect();
+    let partitions = distinct(committed.keys().chain(owners.keys().copied()));
+    let ends = offsets::list_available(client, &partitions, LATEST);
+    let partitions = partitions.iter().map(|key| Partition {
+        topic: key.topic.to_string(),
+        partition: key.index,
+        committed_offset: committed.get(key).copied(),
+        end_offset: ends.get(key).copied(),
+        lag: lag(key, &committed, &ends),
+        member: owners.get(key).map(ToString::to_string),
+    });
+    let members = group.members.iter().map(|member| Member {
+        id: member.id.to_string(),
+        client_id: member.client_id.to_string(),
+        host: member.host.trim_start_matches('/').to_owned(),
+        partitions: member.partitions.iter().map(ToString::to_string).collect(),
+    });
+    Ok(Description {
+        summary: Summary {
+            group: id.to_string(),
+            r#type: group.group_type.to_owned(),
+            state: group.state.to_string(),
+            lag: total_lag(&committed, &ends),
+        },
+        assignor: group.assignor.to_string(),
+        members: members.collect(),
+        partitions: partitions.collect(),
+    })
+}
+
+fn reset(client: &mut Client, args: &Reset) -> Result<Vec<Change>, Failure> {
+    let group = &args.group;
+    let members = groups::describe(client, group)?.map_or(0, |group| group.members.len());
+    if members > 0 && !args.dry_run {
+        return Err(Failure::failed(format_args!(
+            "group {} has {}: stop its consumers first.",
+            plain(group),
+            counted(members, "member")
+        )));
+    }
+    let old = groups::committed(client, group, false)?;
+    let partitions = match args.topic.is_empty() {
+        true => distinct(old.keys()),
+        false => client.partitions(&args.topic, &args.partition)?,
+    };
+    if partitions.is_empty() {
+        return Err(Failure::failed(format_args!(
+            "group {} has no committed offsets. To create some, pass --topic.",
+            plain(group)
+        )));
+    }
+    let new = offsets::resolve(client, &partitions, args.to, Isolation::ReadUncommitted)?;
+    if !args.dry_run {
+        groups::commit(client, &Generation::none(group), &new)?;
+    }
+    let changes = new.iter().map(|(key, offset)| Change {
+        topic: key.topic.to_string(),
+        partition: key.index,
+        old_offset: old.get(key).copied(),
+        new_offset: *offset,
+    });
+    Ok(changes.collect())
+}
+
+fn distinct<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Vec<TopicPartition> {
+    BTreeSet::from_iter(partitions)
+        .into_iter()
+        .cloned()
+        .collect()
+}
+
+fn lag(partition: &TopicPartition, committed: &Offsets, ends: &Offsets) -> Option<i64> {
+    Some(
+        ends.get(partition)?
+            .saturating_sub(*committed.get(partition)?)
+            .max(0),
+    )
+}
+
+/// `None` if the group has no offsets, or the end of a partition is unknown.
+fn total_lag(committed: &Offsets, ends: &Offsets) -> Option<i64> {
+    committed
+        .keys()
+        .try_fold(0_i64, |total, partition| {
+            Some(total.saturating_add(lag(partition, committed, ends)?))
+        })
+        .filter(|_| !committed.is_empty())
+}
+
+impl Description {
+    fn text(&self) -> String {
+        let Summary {
+            group,
+            r#type,
+            state,
+            lag,
+        } = &self.summary;
+        let mut sections = vec![format!(
+            "Group: {}\nType: {}\nState: {}\nLag: {}",
+            plain(group),
+            r#type,
+            plain(state),
+            or_dash(*lag)
+        )];
+        if !self.partitions.is_empty() {
+            let rows = self.partitions.iter().map(|row| {
+                [
+                    row.topic.clone(),
+                    row.partition.to_string(),
+                    or_dash(row.committed_offset),
+                    or_dash(row.end_offset),
+                    or_dash(row.lag),
+                    or_dash(row.member.as_ref()),
+                ]
+            });
+            sections.push(table(
+                ["topic", "partition", "committed", "end", "lag", "member"],
+                rows,
+            ));
+        }
+        if !self.members.is_empty() {
+            let rows = self.members.iter().map(|row| {
+                [
+                    row.id.clone(),
+                    row.client_id.clone(),
+                    row.host.clone(),
+                    joined(&row.partitions),
+                ]
+            });
+            sections.push(table(["member", "client", "host", "partitions"], rows));
+        }
+        sections.join("\n\n")
+    }
+}

@@ -1,0 +1,207 @@
+//! `trialog produce`: writes each line of stdin as a record.
+
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::sync::mpsc::{self, Receiver};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use serde_json::json;
+use trialog_core::wire::Str;
+use trialog_core::wire::batch::{Compression, RecordToWrite};
+
+use super::options::{Options, name};
+use crate::client::producer::{Producer, size_estimate};
+use crate::client::{admin, offsets};
+use crate::exit::{self, Failure};
+use crate::output::{counted, plain};
+
+/// Fits in a request of the default `socket.request.max.bytes`.
+const LINE_BYTES_MAX: usize = 64 << 20;
+const CHUNK_BYTES: usize = 64 << 10;
+/// How many chunks are read ahead while a request is in flight.
+const CHUNKS_AHEAD: usize = 16;
+/// Records are sent when this much is buffered, or when the input pauses.
+const BUFFER_BYTES: usize = 2 << 20;
+
+/// The arguments of `trialog produce`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The topic. It is created if it is missing and the cluster has auto.create.topics.enable.
+    #[arg(value_parser = name)]
+    topic: Str,
+    /// Give every record this key.
+    #[arg(short, long, conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// Split each line into key and value at the first SEPARATOR. \t is a tab.
+    #[arg(short = 'K', long, value_name = "SEPARATOR", value_parser = separator)]
+    key_separator: Option<String>,
+    /// Add a header to every record. Repeatable.
+    #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<(String, Option<Bytes>)>,
+    /// Write to this partition. Default: by the key's hash, as in the Java producer.
+    #[arg(short, long)]
+    partition: Option<i32>,
+    /// Compress batches: none, gzip, snappy, lz4 or zstd.
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = compression)]
+    compression: Compression,
+    /// Send empty values as null, which deletes their keys from a compacted topic.
+    #[arg(short = 'Z', long)]
+    tombstones: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Produces until stdin ends. Succeeds only if every record was acknowledged.
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut client = args.options.connect()?;
+    admin::auto_create_topic(&mut client, &args.topic)?;
+    let partitions =
+        client.partitions(std::slice::from_ref(&args.topic), args.partition.as_slice())?;
+    let mut producer = Producer::new(client, partitions, args.compression)?;
+    if io::stdin().is_terminal() {
+        exit::say("type one record per line, and end with Ctrl-D.");
+    }
+    let result = produce(args, &mut producer, &read_stdin());
+    let partitions = producer.acknowledged();
+    let records = partitions.iter().map(|partition| partition.records).sum();
+    let count = counted(records, "record");
+    result.map_err(|failure| {
+        Failure::failed(format_args!(
+            "{} The cluster acknowledged {count}.",
+            failure.message
+        ))
+    })?;
+    let summary =
+        json!({"topic": args.topic.as_str(), "records": records, "partitions": partitions});
+    args.options.print(&summary, |_| {
+        format!("Produced {count} to {}.", plain(&args.topic))
+    })
+}
+
+fn produce(
+    args: &Args,
+    producer: &mut Producer,
+    chunks: &Receiver<io::Result<Bytes>>,
+) -> Result<(), Failure> {
+    let key = args.key.clone().map(Bytes::from);
+    let mut line_number = 0_u64;
+    while let Ok(first) = chunks.recv() {
+        let timestamp = offsets::epoch_ms(SystemTime::now());
+        let mut buffered = 0;
+        for chunk in std::iter::once(first).chain(chunks.try_iter().take(CHUNKS_AHEAD)) {
+            let chunk = chunk
+                .or_else(|error| reject_input(producer, format!("cannot read stdin: {error}.")))?;
+            for line in chunk
+                .strip_suffix(b"\n")
+                .unwrap_or(&chunk)
+                .split(|byte| *byte == b'\n')
+            {
+                line_number += 1;
+                let line = chunk.slice_ref(line);
+                let (key, value) = match args
+                    .key_separator
+                    .as_ref()
+                    .map(|separator| split(&line, separator))
+                {
+                    None => (key.clone(), line),
+                    Some(Some((key, value))) => (Some(key), value),
+                    Some(None) => {
+                        return reject_input(
+                            producer,
+                            format!("line {line_number} has no key separator."),
+                        );
+                    }
+                };
+                let value = Some(value).filter(|value| !(args.tombstones && value.is_empty()));
+                let record = RecordToWrite {
+                    timestamp,
+                    key,
+                    value,
+                    headers: args.header.clone(),
+                };
+                buffered += size_estimate(&record);
+                producer.push(record);
+                if buffered >= BUFFER_BYTES {
+                    producer.flush()?;
+                    buffered = 0;
+                }
+            }
+        }
+        producer.flush()?;
+    }
+    Ok(())
+}
+
+/// Fails after it has sent the records before the invalid input.
+fn reject_input<T>(producer: &mut Producer, message: String) -> Result<T, Failure> {
+    producer.flush()?;
+    Err(Failure::failed(message))
+}
+
+fn split(line: &Bytes, separator: &str) -> Option<(Bytes, Bytes)> {
+    let position = line
+        .windows(separator.len())
+        .position(|window| window == separator.as_bytes())?;
+    Some((
+        line.slice(..position),
+        line.slice(position + separator.len()..),
+    ))
+}
+
+/// Reads stdin on another thread, in chunks of complete lines.
+fn read_stdin() -> Receiver<io::Result<Bytes>> {
+    let (sender, chunks) = mpsc::sync_channel(CHUNKS_AHEAD);
+    std::thread::spawn(move || {
+        let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
+        while let Some(chunk) = read_chunk(&mut input).transpose() {
+            let failed = chunk.is_err();
+            if sender.send(chunk).is_err() || failed {
+                return;
+            }
+        }
+    });
+    chunks
+}
+
+/// Waits for one line, and adds the complete lines that arrived with it.
+fn read_chunk(input: &mut BufReader<impl Read>) -> io::Result<Option<Bytes>> {
+    let mut chunk = Vec::new();
+    if input
+        .take(LINE_BYTES_MAX as u64 + 1)
+        .read_until(b'\n', &mut chunk)?
+        > LINE_BYTES_MAX
+    {
+        return Err(io::Error::other(format!(
+            "a line is longer than {} MiB",
+            LINE_BYTES_MAX >> 20
+        )));
+    }
+    if let Some(last) = input.buffer().iter().rposition(|byte| *byte == b'\n') {
+        chunk.extend_from_slice(&input.buffer()[..=last]);
+        input.consume(last + 1);
+    }
+    Ok((!chunk.is_empty()).then(|| chunk.into()))
+}
+
+fn separator(text: &str) -> Result<String, &'static str> {
+    match text {
+        "" => Err("the separator must not be empty"),
+        _ => Ok(text.replace("\\t", "\t")),
+    }
+}
+
+fn header(text: &str) -> Result<(String, Option<Bytes>), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), Some(value.to_owned().into())))
+}
+
+fn compression(text: &str) -> Result<Compression, &'static str> {
+    match text {
+        "none" => Ok(Compression::None),
+        "gzip" => Ok(Compression::Gzip),
+        "snappy" => Ok(Compression::Snappy),
+        "lz4" => Ok(Compression::Lz4),
+        "zstd" => Ok(Compression::Zstd),
+        _ => Err("expected none, gzip, snappy, lz4 or zstd"),
+    }
+}

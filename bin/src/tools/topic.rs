@@ -1,0 +1,317 @@
+//! `trialog topic`: creates, lists, describes, alters and deletes topics.
+
+use serde::Serialize;
+use serde_json::json;
+use trialog_core::wire::Str;
+use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use trialog_core::wire::metadata_response::MetadataResponseTopic;
+
+use super::options::{Options, name};
+use crate::client::admin::{self, Configs};
+use crate::client::offsets::{self, EARLIEST, LATEST};
+use crate::client::{Client, partitions_of};
+use crate::exit::Failure;
+use crate::output::{counted, joined, or_dash, plain, table};
+use crate::properties::Override;
+
+/// The arguments of `trialog topic`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Create a topic.
+    Create(Create),
+    /// List the topics.
+    List {
+        /// Include internal topics, such as __consumer_offsets.
+        #[arg(long)]
+        internal: bool,
+    },
+    /// Show a topic's properties, and the replicas and offsets of its partitions.
+    Describe {
+        #[arg(value_parser = name)]
+        topic: Str,
+        /// Include the properties that the topic inherits from the broker.
+        #[arg(long)]
+        all_configs: bool,
+    },
+    /// Change a topic's properties, or add partitions.
+    Alter(Alter),
+    /// Delete a topic and all its records.
+    Delete {
+        #[arg(value_parser = name)]
+        topic: Str,
+        /// Succeed if the topic does not exist.
+        #[arg(long)]
+        if_exists: bool,
+    },
+}
+
+#[derive(clap::Args)]
+struct Create {
+    #[arg(value_parser = name)]
+    topic: Str,
+    /// Number of partitions. Default: the cluster's num.partitions.
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Replicas of each partition. Default: the cluster's default.replication.factor.
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Set a topic property, such as retention.ms=3600000. Repeatable.
+    #[arg(short = 'X', long, value_name = "NAME=VALUE")]
+    config: Vec<Override>,
+    /// Succeed, and change nothing, if the topic exists.
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+struct Alter {
+    #[arg(value_parser = name)]
+    topic: Str,
+    /// Raise the number of partitions to COUNT. Keys then map to different partitions.
+    #[arg(short, long, group = "change", value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Set a topic property. Repeatable.
+    #[arg(short = 'X', long, group = "change", value_name = "NAME=VALUE")]
+    config: Vec<Override>,
+    /// Return a property to its default. Repeatable.
+    #[arg(long, group = "change", value_name = "NAME")]
+    delete_config: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    name: String,
+    partitions: usize,
+    replication_factor: usize,
+}
+
+#[derive(Serialize)]
+struct Description {
+    name: String,
+    id: String,
+    configs: Configs,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    partition: i32,
+    leader: Option<i32>,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+}
+
+/// Runs a `topic` subcommand.
+pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
+    let client = &mut options.connect()?;
+    match command {
+        Command::Create(args) => {
+            let verb = if create(client, args)? {
+                "Created"
+            } else {
+                "Kept the existing"
+            };
+            options.print(&Summary::of(&client.topic(&args.topic)?), |topic| {
+                topic.sentence(verb)
+            })
+        }
+        Command::List { internal } => {
+            let topics = client.retry(|client| client.metadata(None, false))?.topics;
+            let topics: Vec<Summary> = topics
+                .iter()
+                .filter(|topic| *internal || !topic.is_internal)
+                .map(Summary::of)
+                .collect();
+            options.print(&topics, |topics| {
+                table(
+                    ["topic", "partitions", "replicas"],
+                    topics.iter().map(Summary::row),
+                )
+            })
+        }
+        Command::Describe { topic, all_configs } => {
+            options.print(&describe(client, topic, *all_configs)?, Description::text)
+        }
+        Command::Alter(args) => {
+            alter(client, args)?;
+            options.print(&Summary::of(&client.topic(&args.topic)?), |topic| {
+                topic.sentence("Altered")
+            })
+        }
+        Command::Delete { topic, if_exists } => {
+            let deleted = client.find_topic(topic)?.is_some();
+            if deleted {
+                admin::delete_topic(client, topic)?;
+            } else if !if_exists {
+                return Err(Failure::failed(format_args!(
+                    "topic {} does not exist. See `trialog topic list`.",
+                    plain(topic)
+                )));
+            }
+            options.print(
+                &json!({"name": topic.as_str(), "deleted": deleted}),
+                |_| match deleted {
+                    true => format!("Deleted topic {}.", plain(topic)),
+                    false => format!("Topic {} does not exist.", plain(topic)),
+                },
+            )
+        }
+    }
+}
+
+/// Returns whether the topic is new.
+fn create(client: &mut Client, args: &Create) -> Result<bool, Failure> {
+    let configs = args.config.iter().map(|config| CreatableTopicConfig {
+        name: config.name().to_owned().into(),
+        value: Some(config.value().to_owned().into()),
+        ..Default::default()
+    });
+    let topic = CreatableTopic {
+        name: args.topic.clone(),
+        num_partitions: args.partitions.unwrap_or(-1),
+        replication_factor: args.replication_factor.unwrap_or(-1),
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    match admin::create_topic(client, topic)? {
+        false if !args.if_not_exists => Err(Failure::failed(format_args!(
+            "topic {} already exists. Change it with `trialog topic alter`, or pass --if-not-exists.",
+            plain(&args.topic)
+        ))),
+        is_new => Ok(is_new),
+    }
+}
+
+fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
+    let topic = &args.topic;
+    let current = client.topic(topic)?.partitions.len() as i32;
+    let wanted = args.partitions.unwrap_or(current);
+    if wanted < current {
+        return Err(Failure::failed(format_args!(
+            "topic {} has {current} partitions, and partitions cannot be removed.",
+            plain(topic)
+        )));
+    }
+    let mut changes: Configs = args
+        .config
+        .iter()
+        .map(|config| (config.name().to_owned(), Some(config.value().to_owned())))
+        .collect();
+    for name in &args.delete_config {
+        // Brokers accept the deletion of a misspelled property.
+        if !admin::topic_configs(client, topic, true)?.contains_key(name) {
+            return Err(Failure::failed(format_args!(
+                "{} is not a topic property.",
+                plain(name)
+            )));
+        }
+        if let Some(Some(_)) = changes.insert(name.clone(), None) {
+            return Err(Failure::usage(format_args!(
+                "{} is both set and deleted.",
+                plain(name)
+            )));
+        }
+    }
+    // Properties first: they are the more likely to be rejected, and new partitions cannot be undone.
+    if !changes.is_empty() {
+        admin::alter_configs(client, topic, &changes)?;
+    }
+    if wanted > current {
+        admin::add_partitions(client, topic, wanted)?;
+    }
+    Ok(())
+}
+
+fn describe(client: &mut Client, name: &Str, all_configs: bool) -> Result<Description, Failure> {
+    let topic = client.topic(name)?;
+    let keys = partitions_of(&topic);
+    let starts = offsets::list_available(client, &keys, EARLIEST);
+    let ends = offsets::list_available(client, &keys, LATEST);
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .zip(&keys)
+        .map(|(partition, key)| Partition {
+            partition: key.index,
+            leader: (partition.leader_id >= 0).then_some(partition.leader_id),
+            replicas: partition.replica_nodes,
+            isr: partition.isr_nodes,
+            start_offset: starts.get(key).copied(),
+            end_offset: ends.get(key).copied(),
+        });
+    Ok(Description {
+        name: name.to_string(),
+        id: topic.topic_id.to_string(),
+        configs: admin::topic_configs(client, name, all_configs)?,
+        partitions: partitions.collect(),
+    })
+}
+
+impl Summary {
+    fn of(topic: &MetadataResponseTopic) -> Summary {
+        Summary {
+            name: topic.name.as_deref().unwrap_or_default().to_owned(),
+            partitions: topic.partitions.len(),
+            replication_factor: topic
+                .partitions
+                .first()
+                .map_or(0, |partition| partition.replica_nodes.len()),
+        }
+    }
+
+    fn row(&self) -> [String; 3] {
+        [
+            self.name.clone(),
+            self.partitions.to_string(),
+            self.replication_factor.to_string(),
+        ]
+    }
+
+    fn sentence(&self, verb: &str) -> String {
+        format!(
+            "{verb} topic {}: {}, replication factor {}.",
+            plain(&self.name),
+            counted(self.partitions, "partition"),
+            self.replication_factor
+        )
+    }
+}
+
+impl Description {
+    fn text(&self) -> String {
+        let mut text = format!("Topic: {}\nId: {}\n", plain(&self.name), self.id);
+        for (name, value) in &self.configs {
+            text += &format!(
+                "  {}={}\n",
+                plain(name),
+                plain(value.as_deref().unwrap_or_default())
+            );
+        }
+        let rows = self.partitions.iter().map(|row| {
+            [
+                row.partition.to_string(),
+                or_dash(row.leader),
+                joined(&row.replicas),
+                joined(&row.isr),
+                or_dash(row.start_offset),
+                or_dash(row.end_offset),
+            ]
+        });
+        text + "\n"
+            + &table(
+                ["partition", "leader", "replicas", "ISR", "start", "end"],
+                rows,
+            )
+    }
+}
