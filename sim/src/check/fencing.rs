@@ -296,7 +296,7 @@ fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
             {
                 let ours = own.assignment().leader_epoch;
                 let why = format!(
-                    "in leader epoch {ours} a follower's fetch of {}-{index} with epoch {theirs}",
+                    "a follower's fetch of {}-{index} with leader epoch {theirs}, although the current epoch is {ours}",
                     own.topic
                 );
                 outdated.insert((topic.topic_id, index), why);
@@ -319,14 +319,29 @@ fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {
             let known = image
                 .topics
                 .partition(topic.topic_id, asked.partition_index);
-            if known.is_some_and(|known| asked.partition_epoch < known.partition_epoch) {
-                let why = "an ISR change with a stale partition epoch".to_owned();
+            let name = || {
+                let name = image
+                    .topics
+                    .by_id(topic.topic_id)
+                    .map_or("unknown", |known| &known.name);
+                format!("{name}-{}", asked.partition_index)
+            };
+            if let Some(known) = known.filter(|known| asked.partition_epoch < known.partition_epoch)
+            {
+                let why = format!(
+                    "an ISR change of {} with partition epoch {}, although the current one is {}",
+                    name(),
+                    asked.partition_epoch,
+                    known.partition_epoch
+                );
                 outdated.insert((topic.topic_id, asked.partition_index), why);
             }
             if let Some(member) = asked.new_isr_with_epochs.iter().find(is_over) {
                 let why = format!(
-                    "an ISR with broker {}, which had restarted or was shutting down",
-                    member.broker_id
+                    "an ISR of {} with broker {} in broker epoch {}, although that broker had restarted or was shutting down",
+                    name(),
+                    member.broker_id,
+                    member.broker_epoch
                 );
                 outdated.insert((topic.topic_id, asked.partition_index), why);
             }

@@ -200,7 +200,7 @@ impl Checker {
             let same = model.assigned.insert((epoch, *tp), who);
             if let Some(other) = same.filter(|other| *other != who && counts_on) {
                 let message = format!(
-                    "group {group}: {tp} belongs to client {other} and to client {who} in generation {epoch}"
+                    "group-{group}: {tp} belongs to client-{other} and to client-{who} in generation {epoch}"
                 );
                 wrong = Some((*tp, message));
             }
@@ -211,7 +211,7 @@ impl Checker {
                 Some(before) if before.who == who => {}
                 Some(before) if before.until > now => {
                     let message = format!(
-                        "group {group}: client {who} was assigned {tp} in generation {epoch} before client {} revoked it",
+                        "group-{group}: client-{who} was assigned {tp} in generation {epoch} before client-{} revoked it",
                         before.who
                     );
                     wrong = wrong.or(Some((*tp, message)));
@@ -279,7 +279,7 @@ impl Checker {
         let is_sure = !model.unsure.contains(&(who, tp));
         if let Some(owner) = owner.filter(|own| is_sure && own.who != who && own.since < sent) {
             let message = format!(
-                "group {group}: client {who} committed offset {offset} for {tp}, which client {} owned by then",
+                "group-{group}: client-{who} committed offset {offset} for {tp}, which client-{} owned by then",
                 owner.who
             );
             let about = About::Group(group, Some(tp));
@@ -330,7 +330,7 @@ impl Checker {
                 self.violate_of(
                     About::Group(group, Some(tp)),
                     Invariant::CommittedOffset,
-                    format!("group {group}: OffsetFetch returned {told} for {tp}, but the last acknowledged commit is {last}"),
+                    format!("group-{group}: OffsetFetch returned {told} for {tp}, but the last acknowledged commit is {last}"),
                 );
             }
         }
@@ -343,7 +343,7 @@ impl Checker {
             self.violate_of(
                 About::Group(group, Some(tp)),
                 Invariant::GroupSkip,
-                format!("group {group} resumes {tp} at {offset}, but has read up to {read_to}"),
+                format!("group-{group} resumes {tp} at {offset}, but has read up to {read_to}"),
             );
         }
     }

@@ -199,5 +199,9 @@ fn apart(log: &str, image: &str) -> String {
         let part = of.chars().skip(same.saturating_sub(BEFORE));
         part.take(BEFORE + AFTER).collect::<String>()
     };
-    format!("the log says {}, the image {}", part(log), part(image))
+    format!(
+        "the log has {}, but the image has {}",
+        part(log),
+        part(image)
+    )
 }

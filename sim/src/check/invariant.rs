@@ -1,77 +1,44 @@
-//! The promises that a run is judged by, each with the name that reports give it.
+//! The invariants that the checkers verify, with their names and rules.
 
 use super::About;
 
-/// The promise that a run found broken.
+/// A property that every run must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "`rule` describes each variant")]
 pub enum Invariant {
-    /// An acknowledged write, or one that a consumer has read, survives what its promise survives.
     Lost,
-    /// What an answer said to be deleted is gone for ever.
     Undeleted,
-    /// One offset holds one record for ever.
     InconsistentOffset,
-    /// An idempotent producer causes no duplicate, a plain one none without a retry.
     Duplicate,
-    /// Records of one producer keep their order, and an idempotent producer leaves no gap.
     Order,
-    /// Offsets are dense: a poll skips nothing.
     PollSkip,
-    /// Nobody reads above the high watermark.
     AboveHighWatermark,
-    /// The high watermark of a reader never goes back.
     HighWatermarkRegressed,
-    /// Nobody reads what was refused (the aborted read, G1a).
     RefusedRead,
-    /// A record is as it was sent: its bytes, timestamp and partition.
     Altered,
-    /// What was promised stands on the disk in whole batches, unless it rotted there.
     Damaged,
-    /// What an answer says to be committed, or deleted, is so on the medium: no power cut can take it back.
     Unsynced,
-    /// A file that is derived from a log says what the log says.
     Derived,
-    /// Records that are past their retention are deleted.
     Retained,
-    /// Partitions go by the properties of their topic.
     Configured,
-    /// An answer holds no more than was asked for.
     Oversized,
-    /// A request is answered soon after what it waits for, and with what is there.
     Late,
-    /// A lookup by timestamp names the first record that is not older.
     TimestampLookup,
-    /// Leader epochs ascend along a log, and end where the next one begins.
     LeaderEpoch,
-    /// A node refuses what carries an outdated epoch, and a voter votes once an epoch.
     Fencing,
-    /// A broker is fenced exactly when its session ends, and unfenced only when it is ready.
     BrokerSession,
-    /// The ISR and ELR hold exactly the replicas that qualify, and `min.insync.replicas` is enforced.
     Isr,
-    /// The leader of a partition or of the quorum changes only for a cause, and to a valid candidate.
     Election,
-    /// Replicas are placed, moved and removed as the operator requested.
     Assignment,
-    /// A partition has one owner in a group and generation.
     GroupOwner,
-    /// The offsets that a group has committed do not go back.
     CommittedOffset,
-    /// The next owner of a partition goes on where the group has been.
     GroupSkip,
-    /// A static member is fenced only when another one has its instance id.
     GroupFenced,
-    /// Each response of a group coordinator, and each change of a group, is the one that the reference model predicts.
     GroupModel,
-    /// What clients see of the metadata, the image and the state of groups equal the replay of their logs.
     Replay,
-    /// Progress after the faults end.
     Progress,
-    /// An answer that the protocol does not allow.
     Protocol,
-    /// The node panicked, or a check of its own failed.
     NodeInvariant,
-    /// The node broke the contract of the boundary.
     Boundary,
 }
 
@@ -116,17 +83,92 @@ impl Invariant {
             Invariant::Boundary => "boundary",
         }
     }
+
+    /// What must hold, for the reader of a report.
+    #[must_use]
+    pub fn rule(self) -> &'static str {
+        match self {
+            Invariant::Lost => {
+                "An acknowledged or consumed record survives. Every replica that can be elected has synced all committed records."
+            }
+            Invariant::Undeleted => "Data stays deleted once its deletion is acknowledged.",
+            Invariant::InconsistentOffset => "An offset always holds the same record.",
+            Invariant::Duplicate => {
+                "An idempotent producer causes no duplicates, and a plain one none without a retry."
+            }
+            Invariant::Order => {
+                "A producer's records keep their order, and an idempotent producer leaves no gap."
+            }
+            Invariant::PollSkip => "A fetch skips no offset.",
+            Invariant::AboveHighWatermark => "No consumer reads above the high watermark.",
+            Invariant::HighWatermarkRegressed => {
+                "No replica truncates below its high watermark, and the one that a consumer sees never decreases within a leader epoch."
+            }
+            Invariant::RefusedRead => "No consumer reads a rejected record.",
+            Invariant::Altered => "A record keeps its bytes, timestamp and partition.",
+            Invariant::Damaged => {
+                "Committed batches are intact on disk, unless a fault corrupted them."
+            }
+            Invariant::Unsynced => {
+                "A commit, deletion or vote is synced before a response reports it."
+            }
+            Invariant::Derived => "Indexes, snapshots and checkpoints agree with their log.",
+            Invariant::Retained => "Records past their retention are deleted.",
+            Invariant::Configured => "Partitions follow their topic's configuration.",
+            Invariant::Oversized => "A response respects the requested size limits.",
+            Invariant::Late => {
+                "A request gets its response by its deadline, with the data that is available."
+            }
+            Invariant::TimestampLookup => {
+                "A lookup returns the first record at or after the timestamp."
+            }
+            Invariant::LeaderEpoch => {
+                "An epoch has one leader. Leader epochs increase along a log, and each ends where the next begins."
+            }
+            Invariant::Fencing => "Stale epochs are rejected, and a voter votes once per epoch.",
+            Invariant::BrokerSession => {
+                "A broker is fenced exactly when its session ends, and unfenced only when it has caught up. Heartbeats are timely and accurate."
+            }
+            Invariant::Isr => {
+                "The ISR and ELR (eligible leader replicas) hold exactly the replicas that qualify, and min.insync.replicas is enforced."
+            }
+            Invariant::Election => {
+                "A partition or quorum leader changes only for a cause, and to a valid candidate. No partition with an electable replica stays leaderless."
+            }
+            Invariant::Assignment => {
+                "Replicas are placed, spread over racks, moved and removed as requested."
+            }
+            Invariant::GroupOwner => "A partition has one owner per group and generation.",
+            Invariant::CommittedOffset => "Committed offsets do not go back.",
+            Invariant::GroupSkip => "A partition's next owner skips no record.",
+            Invariant::GroupFenced => {
+                "A static member is fenced only if another member has its instance id."
+            }
+            Invariant::GroupModel => {
+                "Every coordinator response and group change follows Kafka's group protocols, as a reference model predicts them."
+            }
+            Invariant::Replay => {
+                "Metadata responses, the metadata image and group state equal the replay of their logs."
+            }
+            Invariant::Progress => {
+                "The cluster fails over and recovers in time, and clients and replication finish."
+            }
+            Invariant::Protocol => "Every response is one that the protocol allows.",
+            Invariant::NodeInvariant => "The node does not panic or fail its own assertions.",
+            Invariant::Boundary => "The node keeps the contract of its I/O interface.",
+        }
+    }
 }
 
-/// A broken promise: which, when and the sentence about it.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which promise.
+    /// The invariant.
     pub invariant: Invariant,
     /// Simulated time in nanoseconds.
     pub at: u64,
-    /// What was promised and what happened.
+    /// What the checker expected and found.
     pub message: String,
-    /// Whose promise it was.
+    /// The affected partition, group or client.
     pub about: About,
 }

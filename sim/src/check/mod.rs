@@ -62,7 +62,16 @@ pub struct Tp {
 
 impl std::fmt::Display for Tp {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "t{}-{}", self.topic, self.index)
+        write!(
+            f,
+            "{}-{}",
+            crate::client::topic_name(self.topic),
+            self.index
+        )?;
+        match name_of(self.topic) == self.topic {
+            true => Ok(()),
+            false => f.write_str(" (recreated)"),
+        }
     }
 }
 

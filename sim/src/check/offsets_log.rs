@@ -105,8 +105,8 @@ fn compare(
     let differs = keys.find(|key| replayed.get(*key) != state.get(*key));
     differs.map_or(Ok(()), |key| {
         let told = |who: &str, side: &BTreeMap<Bytes, Option<Bytes>>| match side.get(key) {
-            Some(Some(value)) => format!("{who} says {}", value_in_words(key, value)),
-            Some(None) | None => format!("{who} says nothing"),
+            Some(Some(value)) => format!("{who} has {}", value_in_words(key, value)),
+            Some(None) | None => format!("{who} has nothing"),
         };
         // What is short stands first.
         let mut sides = [told("the log", replayed), told("the state", state)];

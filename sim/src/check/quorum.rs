@@ -263,7 +263,8 @@ impl Quorum {
             }
             Some((at, before)) if (*at, *before) != (base, stamp) => {
                 let message = format!(
-                    "the committed metadata at offset {base} has changed: it was {before:?} from {at} on, and is {stamp:?} on node {node}"
+                    "the committed metadata at offset {base} has changed: it was a batch of epoch {} at offset {at}, and node {node} now has a different one of epoch {}",
+                    before.epoch, stamp.epoch
                 );
                 checker.violate(Invariant::InconsistentOffset, message);
             }

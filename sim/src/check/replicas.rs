@@ -107,7 +107,12 @@ impl History {
                 && (view.durable < end || !self.agrees(node, replica, end))
             {
                 let what = format!(
-                    "node {id} is in the ISR or ELR and lacks records that are committed up to {end}; it has synced up to {}",
+                    "the offsets below {end} are committed, but node {id}, which is in the ISR or ELR, {} {}",
+                    if view.durable < end {
+                        "has synced only those below"
+                    } else {
+                        "has different records in its log, which is synced up to"
+                    },
                     view.durable
                 );
                 violate(checker, replica, end, Invariant::Lost, &what);

@@ -542,7 +542,7 @@ impl Checker {
             self.violate_of(
                 self.about_dir(&dir, Some(end - 1)),
                 Invariant::Unsynced,
-                format!("{what} says that {dir} is committed up to {end}, but {why}"),
+                format!("{what} implies that {dir} is committed up to {end}, but {why}"),
             );
         }
     }

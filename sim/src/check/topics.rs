@@ -281,17 +281,23 @@ impl Checker {
                 None if *there && now == Some(TopicState::Exists) => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed all topics without t{topic}, which was created"),
+                    format!(
+                        "{who} listed all topics without {}, which was created",
+                        topic_name(*topic)
+                    ),
                 ),
                 Some(count) if *there && count < *partitions => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed t{topic} with {count} partitions, it had {partitions}"),
+                    format!(
+                        "{who} listed {} with {count} partitions, it had {partitions}",
+                        topic_name(*topic)
+                    ),
                 ),
                 Some(_) if !there => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed t{topic}, which was deleted"),
+                    format!("{who} listed {}, which was deleted", topic_name(*topic)),
                 ),
                 Some(_) | None => {}
             }
@@ -305,13 +311,17 @@ impl Checker {
                 None => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed t{topic}, which no client created"),
+                    format!(
+                        "{who} listed {}, which no client created",
+                        topic_name(*topic)
+                    ),
                 ),
                 Some(false) => self.violate_of(
                     About::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed t{topic} with {count} partitions, more than any client requested"
+                        "{who} listed {} with {count} partitions, more than any client requested",
+                        topic_name(*topic)
                     ),
                 ),
                 Some(true) => self.created(*topic, *count),

@@ -10,6 +10,7 @@ use trialog_core::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, OffsetCommitR
 
 use super::assignment::{self, Subscriber};
 use super::context::{Context, require};
+use super::difference;
 use super::embedded::Protocols;
 use super::outcome::{Description, MemberDescription, Outcome, Partition, Partitions, flatten};
 use super::racks::Racks;
@@ -460,9 +461,17 @@ impl Consumer {
         if let Err(reason) =
             assignment::validate(assignor, &subscribers, &self.partition_counts(cx))
         {
+            let moves = subscribers.iter().map(|member| {
+                format!(
+                    "{} → {}",
+                    difference::partitions(member.before),
+                    difference::partitions(&member.target)
+                )
+            });
             cx.invalid_choice = Some(format!(
-                "the {assignor} assignment for epoch {} {reason}: {subscribers:?}",
-                self.epoch
+                "the {assignor} assignment for epoch {} {reason}; the members' targets are {}",
+                self.epoch,
+                moves.collect::<Vec<_>>().join(", ")
             ));
         }
         for (id, member) in &mut self.members {

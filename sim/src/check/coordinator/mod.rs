@@ -9,6 +9,7 @@ mod assignment;
 mod classic;
 mod consumer;
 mod context;
+mod difference;
 mod embedded;
 mod group;
 mod history;
@@ -35,6 +36,7 @@ use super::{About, Checker, Invariant};
 use crate::client::group_in;
 use crate::net::MachineId;
 use context::{Context, Decision};
+pub use difference::{assigned_partitions, short_id};
 use history::History;
 use outcome::Outcome;
 use requests::{OpenRequest, Stage};
@@ -122,9 +124,12 @@ impl Coordinators {
         if let Err(Failure {
             invariant,
             group,
-            message,
+            mut message,
         }) = result
         {
+            for topic in model.image.topics.iter() {
+                message = message.replace(&topic.id.to_string(), &topic.name);
+            }
             let about = group
                 .as_deref()
                 .and_then(group_in)
@@ -430,8 +435,8 @@ impl NodeModel {
                 continue;
             };
             let difference = match decision.responses.iter().find(|(to, _)| *to == waiter) {
-                Some((_, response)) => outcome.clone().difference(Outcome::of(response)),
-                None => Some(format!("expected {outcome:?}, found none")),
+                Some((_, response)) => outcome.difference(&Outcome::of(response)),
+                None => Some(format!("expected {outcome} at once, but the request waits")),
             };
             if let Some(difference) = difference {
                 return Err(fail(

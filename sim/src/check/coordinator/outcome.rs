@@ -217,24 +217,6 @@ impl Outcome {
             _ => false,
         }
     }
-
-    /// Says how `actual` differs from this expected outcome, and leaves out the members and offsets that are equal.
-    pub(super) fn difference(mut self, mut actual: Outcome) -> Option<String> {
-        if self == actual {
-            return None;
-        }
-        match (&mut self, &mut actual) {
-            (Outcome::Described(expected), Outcome::Described(actual)) => {
-                drop_equal(&mut expected.members, &mut actual.members)
-            }
-            (Outcome::Joined(expected), Outcome::Joined(actual)) => {
-                drop_equal(&mut expected.members, &mut actual.members)
-            }
-            (Outcome::Offsets(expected), Outcome::Offsets(actual)) => drop_equal(expected, actual),
-            _ => {}
-        }
-        Some(format!("expected {self:?}, found {actual:?}"))
-    }
 }
 
 pub(super) fn flatten<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> Partitions {
@@ -250,10 +232,6 @@ pub(super) fn described_partitions(assignment: &Assignment) -> Partitions {
             .iter()
             .map(|topic| (topic.topic_id, &topic.partitions)),
     )
-}
-
-fn drop_equal<K: Ord, V: PartialEq>(left: &mut BTreeMap<K, V>, right: &mut BTreeMap<K, V>) {
-    left.retain(|key, value| right.get(key) != Some(value) || right.remove(key).is_none());
 }
 
 fn classic(group: &DescribedGroup) -> Description {

@@ -65,7 +65,7 @@ impl OpenRequest {
         };
         let expected = match &self.stage {
             Stage::Undecided => {
-                return Err(format!("expected the request to wait, found {actual:?}"));
+                return Err(format!("expected the request to wait, found {actual}"));
             }
             Stage::Ready(outcome) => outcome.clone(),
             Stage::Rejected(error) if actual.failed_with(*error) => return Ok(()),
@@ -78,13 +78,13 @@ impl OpenRequest {
             Stage::Held { outcome, end, .. } | Stage::Aborted(Some((outcome, end))) => {
                 if high_watermark.is_some_and(|committed| committed < *end) {
                     return Err(format!(
-                        "{actual:?} was sent before the state behind it was committed"
+                        "the response {actual} was sent before the records that it depends on were committed"
                     ));
                 }
                 outcome.clone()
             }
         };
-        expected.difference(actual).map_or(Ok(()), Err)
+        expected.difference(&actual).map_or(Ok(()), Err)
     }
 
     /// Checks that the request may keep waiting while the node sleeps until `wakeup`.

@@ -175,12 +175,12 @@ impl Shard {
             cx.group = name.clone();
             let group = &self.groups[name];
             let expected = group.describe(cx).map_or_else(absent, Outcome::Described);
-            let difference = expected.difference(cx.description().map_or_else(absent, Outcome::of)).or_else(|| {
+            let difference = expected.difference(&cx.description().map_or_else(absent, Outcome::of)).or_else(|| {
                 let offsets = state.iter().find(|response| matches!(response, Response::OffsetFetch(group) if group.group_id == *name))?;
-                Outcome::Offsets(group.visible_offsets(cx)).difference(Outcome::of(offsets))
+                Outcome::Offsets(group.visible_offsets(cx)).difference(&Outcome::of(offsets))
             });
             if let Some(difference) = difference {
-                return Err(format!("wrong state: {difference}"));
+                return Err(difference);
             }
         }
         Ok(())
