@@ -1,12 +1,19 @@
 //! Sets up a node's log on stderr.
 
 use std::io::{self, IsTerminal};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use trialog_net::background_writer::BackgroundWriter;
 
 use crate::exit;
 
+/// Lines beyond this backlog are dropped.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+
+static WRITER: OnceLock<Arc<BackgroundWriter>> = OnceLock::new();
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// The format of log lines.
@@ -23,10 +30,14 @@ pub fn init(format: LogFormat) {
         Ok(Err(error)) => (EnvFilter::new("info"), Some(error)),
         Err(_) => (EnvFilter::new("info"), None),
     };
+    let writer = match BackgroundWriter::start("log", QUEUED_BYTES_MAX, io::stderr()) {
+        Ok(writer) => BoxMakeWriter::new(Arc::clone(WRITER.get_or_init(|| writer))),
+        Err(_) => BoxMakeWriter::new(io::stderr),
+    };
     let logger = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_target(false)
-        .with_writer(io::stderr)
+        .with_writer(writer)
         // Reporting a failed write to stderr on stderr would panic.
         .log_internal_errors(false);
     match FORMAT.get_or_init(|| format) {
@@ -40,10 +51,18 @@ pub fn init(format: LogFormat) {
     }
 }
 
+/// Gives the queued lines time to be written before the process ends.
+pub fn flush() {
+    if let Some(writer) = WRITER.get() {
+        writer.drain(Duration::from_secs(2));
+    }
+}
+
 /// Reports the error that ends the process, as JSON if the log is JSON.
 pub fn fatal(message: &str) {
     if FORMAT.get() == Some(&LogFormat::Json) && tracing::enabled!(tracing::Level::ERROR) {
         tracing::error!("{message}");
+        flush();
     } else {
         exit::say(message);
     }

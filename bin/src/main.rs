@@ -12,6 +12,7 @@ mod listeners;
 mod logging;
 mod output;
 mod properties;
+mod runtime;
 mod serve;
 mod signals;
 mod sim;
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
         Command::Completions { shell } => print_completions(shell),
         Command::Sim(command) => sim::run(command),
     };
+    logging::flush();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, message }) => {

@@ -13,14 +13,16 @@ use trialog_core::ids::DirId;
 use trialog_core::io::{Boot, Halt, ListenerBoot};
 use trialog_core::node::Node;
 use trialog_net::admission::ConnectionLimits;
+use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
-use trialog_net::driver::{self, Ended, Stop, Witness, World};
+use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::listen;
 use trialog_net::machine;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
 
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
+use crate::runtime::{self, IoDriver};
 use crate::{format, listeners, signals};
 
 /// Frames that have begun to arrive may take so many bytes together, and more where the largest one asks for it.
@@ -40,6 +42,14 @@ pub struct Options {
         env = "TRIALOG_LOG_FORMAT"
     )]
     pub log_format: LogFormat,
+    /// The driver for disk I/O.
+    #[arg(
+        long,
+        value_name = "DRIVER",
+        default_value = "auto",
+        env = "TRIALOG_IO"
+    )]
+    io: IoDriver,
     #[command(flatten)]
     recording: Recording,
 }
@@ -48,6 +58,7 @@ impl Options {
     /// The same flags for node `id` of a development cluster.
     pub fn of_node(&self, id: u16) -> Vec<OsString> {
         let mut arguments = self.recording.of_node(id);
+        arguments.push(self.io.flag().into());
         arguments.push(match self.log_format {
             LogFormat::Text => "--log-format=text".into(),
             LogFormat::Json => "--log-format=json".into(),
@@ -120,6 +131,7 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
                 "cannot start the I/O runtime: {error}. Check `ulimit -n`."
             ))
         })?;
+    let _cache = ThreadCache::enable();
     let result = runtime.block_on(node(serve));
     // Dropping the runtime would wait for DNS lookups in flight.
     runtime.shutdown_background();
@@ -147,8 +159,10 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         }
         roots.push((DirId(n), root));
     }
-    let descriptors = machine::descriptors(roots.len(), config.listeners().len());
-    let disk = FileDisk::open(&roots, descriptors.files).map_err(Failure::failed)?;
+    let tuning = runtime::tune(&config, serve.options.io)?;
+    let for_log_dirs = roots.len() * tuning.disk.descriptors_per_dir();
+    let descriptors = machine::descriptors(for_log_dirs, config.listeners().len());
+    let disk = FileDisk::open(&roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
     let listens = listeners::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
     listeners::warn_if_unreachable(&config, &bound);
@@ -179,8 +193,13 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             listeners: ListenerRole::all(&config),
         },
         frame_memory_bytes,
-        witness,
-        ready: Some(ready),
+        sockets: tuning.sockets,
+        threads: runtime::start_threads(&tuning)?,
+        hooks: Hooks {
+            witness,
+            ready: Some(ready),
+            ..Hooks::default()
+        },
     };
     let node = Node::new(config, seed, boot);
     let announce = async {
@@ -240,7 +259,8 @@ fn record(
         seed,
         boot: boot.clone(),
     };
-    let recorder = Recorder::create(dir, &origin).map_err(|error| {
+    let recorder = Recorder::create(dir, &origin).and_then(Recorder::in_background);
+    let recorder = recorder.map_err(|error| {
         Failure::failed(format_args!(
             "cannot record in {}: {error}. Pass a writable directory to --record.",
             dir.display()

@@ -8,6 +8,8 @@ use std::collections::{BTreeSet, HashMap};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::ids::{ConnId, ListenerId};
 
+/// A listener accepts at most this many connections that the driver has not counted yet, so a flood cannot take the descriptors of files.
+pub(crate) const ACCEPTED_MAX: usize = 16;
 /// The number of reserves.
 pub(crate) const RESERVES: usize = 3;
 

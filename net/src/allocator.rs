@@ -5,12 +5,16 @@
 //! while, and copies a block that grows: for the frames of strangers both would count twice. The system maps a large block by itself, grows
 //! it without a copy and takes it back at once.
 
+mod thread_cache;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 
-use mimalloc::MiMalloc;
+use self::thread_cache::CachedMiMalloc;
+pub use self::thread_cache::ThreadCache;
 
-/// From this size on, in bytes, a block is the system's.
-const LARGE: usize = 1 << 20;
+/// From this size on, in bytes, a block is the system's. Requests and read blocks of about 1 MiB are common, and must not fault in
+/// fresh pages each time.
+const LARGE: usize = 2 << 20;
 
 /// See the file's header. A binary makes it its own with `#[global_allocator]`.
 pub struct Allocator;
@@ -34,7 +38,7 @@ unsafe impl GlobalAlloc for Allocator {
             if is_large(layout) {
                 System.alloc(layout)
             } else {
-                MiMalloc.alloc(layout)
+                CachedMiMalloc.alloc(layout)
             }
         }
     }
@@ -45,7 +49,7 @@ unsafe impl GlobalAlloc for Allocator {
             if is_large(layout) {
                 System.alloc_zeroed(layout)
             } else {
-                MiMalloc.alloc_zeroed(layout)
+                CachedMiMalloc.alloc_zeroed(layout)
             }
         }
     }
@@ -56,7 +60,7 @@ unsafe impl GlobalAlloc for Allocator {
             if is_large(layout) {
                 System.dealloc(block, layout);
             } else {
-                MiMalloc.dealloc(block, layout);
+                CachedMiMalloc.dealloc(block, layout);
             }
         }
     }
@@ -69,7 +73,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             match (is_large(layout), is_large(wanted)) {
                 (true, true) => System.realloc(block, layout, size),
-                (false, false) => MiMalloc.realloc(block, layout, size),
+                (false, false) => CachedMiMalloc.realloc(block, layout, size),
                 _ => {
                     let new = self.alloc(wanted);
                     if !new.is_null() {

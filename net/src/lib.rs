@@ -1,11 +1,12 @@
 //! The drivers of Trialog: effects to system calls, and what came of them to inputs.
 //!
-//! Owns connections, files and clocks, on tokio's current-thread runtime (under `--cfg madsim` the same code runs on a
+//! Owns connections, files and clocks, on tokio and io_uring (under `--cfg madsim` the same code runs on a
 //! simulated network). It holds no rule of Kafka: it never interprets a frame, never retries, and drops no effect. The
 //! contract that it keeps is [`trialog_core::io`].
 
 pub mod admission;
 pub mod allocator;
+pub mod background_writer;
 pub mod clock;
 pub mod conn;
 mod connect;
@@ -15,5 +16,8 @@ pub mod events;
 pub mod frame_memory;
 pub mod listen;
 pub mod machine;
+mod pool;
 pub mod recorder;
+pub mod socket;
+pub mod tuning;
 pub mod work;

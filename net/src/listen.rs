@@ -62,7 +62,7 @@ pub async fn bind(
         if listen.host.is_empty() {
             listen.host = LOOPBACK.into();
             tracing::info!(
-                "Listener {} has no host, so it binds to {LOOPBACK} only: this release has no authentication. To accept remote connections, set a host in `listeners`.",
+                "Listener {} has no host, so it binds to {LOOPBACK} only: this release has no authentication. To accept remote connections, pass --bind-all or set a host in `listeners`.",
                 listen.name
             );
         }

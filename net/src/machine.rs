@@ -1,7 +1,59 @@
-//! What the machine says of itself.
+//! Properties and limits of the machine and the process.
 
-use crate::admission::RESERVES;
-use crate::driver::ACCEPTED_MAX;
+use std::path::Path;
+
+use crate::admission::{ACCEPTED_MAX, RESERVES};
+
+/// The cores that the process may use, given its affinity and its cgroup's CPU quota.
+#[must_use]
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The memory that the process may use: the machine's, or its cgroup's limit if that is lower.
+#[must_use]
+pub fn memory_bytes() -> Option<u64> {
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let limit = cgroup_memory_limit(Path::new("/sys/fs/cgroup"), &cgroups);
+    limit
+        .into_iter()
+        .chain(meminfo_kib("MemTotal").map(|kib| kib << 10))
+        .min()
+}
+
+/// The lowest limit of the process's cgroup and its ancestors, in version 1 or 2.
+fn cgroup_memory_limit(mount: &Path, cgroups: &str) -> Option<u64> {
+    let limits = cgroups.lines().filter_map(|line| {
+        let (controller, path) = line.split_once(':')?.1.split_once(":/")?;
+        let file = match controller {
+            "" => "memory.max",
+            "memory" => "memory.limit_in_bytes",
+            _ => return None,
+        };
+        let files = Path::new(path)
+            .ancestors()
+            .map(|group| mount.join(controller).join(group).join(file));
+        files
+            .filter_map(|file| {
+                std::fs::read_to_string(file)
+                    .ok()?
+                    .trim()
+                    .parse::<u64>()
+                    .ok()
+            })
+            .min()
+    });
+    limits.min()
+}
+
+/// A field of `/proc/meminfo`.
+pub(crate) fn meminfo_kib(field: &str) -> Option<u64> {
+    let mut buffer = [0; 2048];
+    let len = rustix::io::read(std::fs::File::open("/proc/meminfo").ok()?, &mut buffer).ok()?;
+    let mut lines = std::str::from_utf8(&buffer[..len]).ok()?.lines();
+    let value = lines.find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
+    value.strip_suffix("kB")?.trim().parse().ok()
+}
 
 /// The kernel's boot id: it changes when the machine, and with it the page cache, was lost. Zero if it is unknown.
 #[must_use]
@@ -36,9 +88,8 @@ pub struct Descriptors {
 /// Raises the limit of open files as far as the process may, and gives files and connections half of it each. The reserves take a quarter
 /// of the files' half: a smaller cache only costs time.
 #[must_use]
-pub fn descriptors(log_dirs: usize, listeners: usize) -> Descriptors {
-    // A log directory has its own descriptor and that of its lock.
-    let fixed = DESCRIPTORS_SPARE + 2 * log_dirs + (1 + ACCEPTED_MAX) * listeners;
+pub fn descriptors(for_log_dirs: usize, listeners: usize) -> Descriptors {
+    let fixed = DESCRIPTORS_SPARE + for_log_dirs + (1 + ACCEPTED_MAX) * listeners;
     let half = (raise_open_files().saturating_sub(fixed) / 2).max(8);
     let reserve = (half / 4).div_ceil(RESERVES);
     Descriptors {
@@ -75,6 +126,22 @@ fn ignored_signals(status: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_cgroup_limit_applies() -> std::io::Result<()> {
+        let mount = tempfile::tempdir()?;
+        let mount = mount.path();
+        std::fs::create_dir_all(mount.join("pod/app"))?;
+        std::fs::write(mount.join("pod/app/memory.max"), "max\n")?;
+        assert_eq!(cgroup_memory_limit(mount, "0::/pod/app\n"), None);
+        std::fs::write(mount.join("pod/memory.max"), "4096\n")?;
+        assert_eq!(
+            cgroup_memory_limit(mount, "1:cpu:/\n0::/pod/app\n"),
+            Some(4096)
+        );
+        assert!(memory_bytes() > Some(1 << 20));
+        Ok(())
+    }
 
     #[test]
     fn the_boot_id_is_128_bits() {

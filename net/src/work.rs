@@ -1,107 +1,151 @@
-//! Runs [`Job`]s: small ones where they stand, large ones on a thread of their own. What clients send has another thread than what the log
-//! reads: a few kilobytes of theirs may take a second to unpack.
+//! Runs [`Job`]s: checksums, validation and decompression.
 //!
-//! Under madsim, where threads do not exist, every job runs where it stands.
+//! A hand-off to another core costs more than a small job, so each submission runs inline up to a budget and the rest goes to worker threads.
+//! Submissions grow with the load, so a busy node hands off most of its jobs. Clients' batches have their own threads: a few kilobytes of
+//! them can take a second to decompress, which must not delay replication or recovery.
 
+use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::io::Token;
+use trialog_core::wire::batch::{BatchHeader, Compression};
 use trialog_core::work::{self, Facts, Job};
 
-/// A hand-off to another core and back takes about 100 us: longer than a checksum of 128 KiB, and as long as
-/// the decompression of some 64 KiB.
-const INLINE_BYTES: usize = 128 * 1024;
-/// What a job may unpack where it stands: more than honest batches of that size do, and no more than some milliseconds of work for
-/// one that is made to cost as much as it can.
+use crate::pool::{Pool, Queue, Worker};
+
+/// The [`cost`] that is worth a hand-off.
+const HANDOFF_COST: usize = 256 * 1024;
+/// Without spare cores a hand-off gains no throughput, so only latency limits the inline [`cost`].
+const INLINE_COST_MAX: usize = 4 << 20;
+/// An inline job that decompresses more than this restarts on a worker.
 const INLINE_UNPACKED_BYTES: u64 = 1024 * 1024;
 
-/// The jobs in flight.
-pub struct Work {
-    /// To the thread of what clients send.
-    sent: Option<Jobs>,
-    /// To the thread of what the log reads.
-    read: Option<Jobs>,
-    facts_in: UnboundedSender<(Token, Facts)>,
-    facts: UnboundedReceiver<(Token, Facts)>,
+/// A finished job.
+pub type JobResult = (Token, Facts);
+type Chunk = Vec<(Token, Job)>;
+
+/// Runs jobs. The default has no threads and runs every job inline.
+#[derive(Default)]
+pub struct Work(Option<Workers>);
+
+struct Workers {
+    inline_budget: usize,
+    /// Dropped before the pools, so that the workers skip their remaining jobs.
+    results: UnboundedReceiver<Vec<JobResult>>,
+    /// For the log's jobs and for clients' batches.
+    pools: [Pool<Chunk>; 2],
 }
 
-type Jobs = std::sync::mpsc::Sender<(Token, Job)>;
-
-impl Default for Work {
-    fn default() -> Work {
-        let (facts_in, facts) = unbounded_channel();
-        Work {
-            sent: None,
-            read: None,
-            facts_in,
-            facts,
-        }
-    }
-}
+#[derive(Clone)]
+struct JobWorker(UnboundedSender<Vec<JobResult>>);
 
 impl Work {
-    /// Runs `job` at once if it is small and returns its facts; else they come by [`Work::poll`].
-    pub fn submit(&mut self, token: Token, job: Job) -> Option<Facts> {
-        if cfg!(madsim) {
-            return Some(work::run(job));
-        }
-        let mut job = job;
-        if weight(&job) <= INLINE_BYTES {
-            job = match work::run_within(job, INLINE_UNPACKED_BYTES) {
-                Ok(facts) => return Some(facts),
-                Err(job) => job,
-            };
-        }
-        let jobs = match &job {
-            Job::Validate { .. } => &mut self.sent,
-            Job::Scan { .. } | Job::FindTimestamp { .. } | Job::Unpack { .. } => &mut self.read,
+    /// Uses up to `threads` threads for each of the two kinds of jobs.
+    ///
+    /// # Errors
+    /// If a thread cannot start.
+    pub fn start(threads: usize, has_spare_cores: bool) -> io::Result<Work> {
+        let (sender, results) = unbounded_channel();
+        let pool = |name| {
+            let worker = JobWorker(sender.clone());
+            Pool::start(name, threads, move || worker.clone())
         };
-        let jobs = jobs.get_or_insert_with(|| worker(&self.facts_in));
-        match jobs.send((token, job)) {
-            Ok(()) => None,
-            // The worker is gone (it could not start): the loop does the work itself.
-            Err(std::sync::mpsc::SendError((_, job))) => Some(work::run(job)),
-        }
+        Ok(Work(Some(Workers {
+            inline_budget: if has_spare_cores {
+                HANDOFF_COST
+            } else {
+                INLINE_COST_MAX
+            },
+            pools: [pool("trialog-scan")?, pool("trialog-check")?],
+            results,
+        })))
     }
 
-    /// Takes what came from the thread.
-    pub fn poll(&mut self, cx: &mut Context<'_>, out: &mut Vec<(Token, Facts)>) -> Poll<()> {
-        match self.facts.poll_recv_many(cx, out, 64) {
-            Poll::Ready(n) if n > 0 => Poll::Ready(()),
-            _ => Poll::Pending,
-        }
-    }
-}
-
-fn worker(facts: &UnboundedSender<(Token, Facts)>) -> Jobs {
-    let (jobs, inbox) = std::sync::mpsc::channel::<(Token, Job)>();
-    let facts = facts.clone();
-    let body = move || {
-        while let Ok((token, job)) = inbox.recv() {
-            if facts.send((token, work::run(job))).is_err() {
-                return;
+    /// Takes all of `jobs`. Appends the results of inline jobs to `done`; [`Work::poll`] returns the others.
+    pub(crate) fn submit(&mut self, jobs: &mut Chunk, done: &mut Vec<JobResult>) {
+        let Some(workers) = &self.0 else {
+            return done.extend(jobs.drain(..).map(run));
+        };
+        let mut budget = workers.inline_budget;
+        let mut chunks: [(Chunk, usize); 2] = Default::default();
+        for (token, mut job) in jobs.drain(..) {
+            let mut cost = cost(&job);
+            if cost <= budget {
+                budget -= cost;
+                match work::run_within(job, INLINE_UNPACKED_BYTES) {
+                    Ok(facts) => {
+                        done.push((token, facts));
+                        continue;
+                    }
+                    Err(large) => (job, cost) = (large, HANDOFF_COST),
+                }
+                budget = 0;
+            }
+            let kind = usize::from(matches!(job, Job::Validate { .. }));
+            let (chunk, chunk_cost) = &mut chunks[kind];
+            chunk.push((token, job));
+            *chunk_cost += cost;
+            if *chunk_cost >= HANDOFF_COST {
+                workers.pools[kind]
+                    .queue
+                    .push([std::mem::take(&mut chunks[kind]).0]);
             }
         }
-    };
-    if let Err(error) = std::thread::Builder::new()
-        .name("trialog-work".into())
-        .spawn(body)
-    {
-        tracing::warn!(
-            "Cannot start the worker thread: {error}. Large batches will delay other requests. Raise the thread limit (`ulimit -u`) and restart the node."
-        );
+        for (pool, (chunk, _)) in workers.pools.iter().zip(chunks) {
+            if !chunk.is_empty() {
+                pool.queue.push([chunk]);
+            }
+        }
     }
-    jobs
+
+    /// Appends the results of the workers to `done`, or wakes `cx` when there are some.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<JobResult>) -> Poll<()> {
+        let Some(workers) = &mut self.0 else {
+            return Poll::Pending;
+        };
+        let mut chunks = Vec::new();
+        let polled = workers.results.poll_recv_many(cx, &mut chunks, 64);
+        polled.map(|_| done.extend(chunks.into_iter().flatten()))
+    }
 }
 
-/// How heavy a job is: the payload bytes that it goes through, as they come.
-fn weight(job: &Job) -> usize {
+impl Worker<Chunk> for JobWorker {
+    fn batch_size(&self, _queued: usize) -> usize {
+        1
+    }
+
+    fn run(&mut self, chunks: Vec<Chunk>, _queue: &Arc<Queue<Chunk>>) {
+        let jobs = chunks
+            .into_iter()
+            .flatten()
+            .take_while(|_| !self.0.is_closed());
+        // The driver may have ended.
+        let _ = self.0.send(jobs.map(run).collect());
+    }
+}
+
+fn run((token, job): (Token, Job)) -> JobResult {
+    (token, work::run(job))
+}
+
+/// Estimates the CPU time of a job, in bytes of uncompressed records to validate.
+fn cost(job: &Job) -> usize {
     match job {
-        Job::Validate { records, .. } => records.len(),
-        Job::Scan { block } | Job::FindTimestamp { block, .. } | Job::Unpack { block } => {
-            block.len()
+        Job::Validate { records, rules } => {
+            let source = BatchHeader::decode(records)
+                .ok()
+                .and_then(|header| header.compression());
+            let uses_codec = [source, rules.compression]
+                .into_iter()
+                .flatten()
+                .any(|codec| codec != Compression::None);
+            records.len() * if uses_codec { 32 } else { 1 }
         }
+        // Only checksums. The block of a cold read fits the budget, so it crosses threads once.
+        Job::Scan { block } => block.len() / 4,
+        Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
     }
 }
 
@@ -132,40 +176,56 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_small_job_that_unpacks_to_much_does_not_hold_up_the_loop() {
-        let token = Token {
-            room: trialog_core::io::Room::Log,
-            slot: 1,
-            generation: 0,
-        };
-        let mut work = Work::default();
-        assert!(work.submit(token, zeros(100_000)).is_some());
-        let bomb = zeros(10_000_000);
-        assert!(weight(&bomb) < 10_000);
-        assert!(work.submit(token, bomb).is_none(), "it ran on the loop");
-        let told = work.facts.blocking_recv();
-        assert!(
-            matches!(told, Some((_, Facts::Validated(Ok(_))))),
-            "{told:?}"
-        );
-    }
-
-    #[test]
-    fn what_the_log_reads_does_not_wait_for_what_clients_send() {
+    /// Returns the indexes of the jobs that ran inline.
+    fn submit(work: &mut Work, jobs: Vec<Job>) -> Vec<u32> {
         let token = |slot| Token {
             room: trialog_core::io::Room::Log,
             slot,
             generation: 0,
         };
-        let mut work = Work::default();
-        let bomb = zeros(200_000_000);
-        for n in 0..5 {
-            assert!(work.submit(token(n), bomb.clone()).is_none());
+        let mut done = Vec::new();
+        work.submit(&mut (0..).map(token).zip(jobs).collect(), &mut done);
+        done.iter().map(|(token, _)| token.slot).collect()
+    }
+
+    fn receive(work: &mut Work) -> Vec<JobResult> {
+        work.0.as_mut().unwrap().results.blocking_recv().unwrap()
+    }
+
+    fn scan(cost: usize) -> Job {
+        Job::Scan {
+            block: vec![0; 4 * cost].into(),
         }
-        let block = vec![0; 2 * INLINE_BYTES].into();
-        assert!(work.submit(token(9), Job::Scan { block }).is_none());
-        let told = work.facts.blocking_recv().map(|(token, _)| token.slot);
-        assert_eq!(told, Some(9));
+    }
+
+    #[test]
+    fn a_decompression_bomb_moves_to_a_worker() {
+        let mut work = Work::start(1, true).unwrap();
+        let bomb = zeros(10_000_000);
+        assert!(cost(&bomb) < HANDOFF_COST / 2);
+        assert_eq!(submit(&mut work, vec![zeros(100_000), bomb]), [0]);
+        assert!(matches!(
+            receive(&mut work)[..],
+            [(_, Facts::Validated(Ok(_)))]
+        ));
+    }
+
+    #[test]
+    fn jobs_beyond_the_budget_go_to_workers_in_chunks() {
+        let mut work = Work::start(2, true).unwrap();
+        assert_eq!(submit(&mut work, vec![scan(HANDOFF_COST / 2); 7]), [0, 1]);
+        let mut sizes = [(); 3].map(|()| receive(&mut work).len());
+        sizes.sort_unstable();
+        assert_eq!(sizes, [1, 2, 2]);
+    }
+
+    #[test]
+    fn a_scan_does_not_wait_for_client_batches() {
+        let mut work = Work::start(1, true).unwrap();
+        let mut jobs = vec![zeros(200_000_000); 50];
+        jobs.push(scan(2 * HANDOFF_COST));
+        assert!(submit(&mut work, jobs).is_empty());
+        let mut results = std::iter::repeat_with(|| receive(&mut work)).flatten();
+        assert!(results.position(|(token, _)| token.slot == 50) < Some(50));
     }
 }

@@ -165,6 +165,7 @@ pub struct Setup {
     controller_port: u16,
     properties: BTreeMap<String, String>,
     arguments: Vec<String>,
+    environment: Vec<(String, String)>,
     features: Vec<String>,
     core: Option<usize>,
     open_files: Option<u32>,
@@ -219,6 +220,7 @@ impl Setup {
             controller_port,
             properties,
             arguments: Vec::new(),
+            environment: Vec::new(),
             features: Vec::new(),
             core: None,
             open_files: None,
@@ -269,6 +271,18 @@ impl Setup {
     pub fn with_arguments(mut self, arguments: &[&str]) -> Setup {
         self.arguments = arguments.iter().map(|&text| text.to_owned()).collect();
         self
+    }
+
+    /// Sets an environment variable of the process.
+    pub fn with_variable(mut self, name: &str, value: &str) -> Setup {
+        self.environment.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// The runtime that a small machine does not pick by default: the tokio driver, and network threads.
+    pub fn with_second_driver(self) -> Setup {
+        self.with_variable("TRIALOG_IO", "tokio")
+            .with("num.network.threads", "3")
     }
 
     /// Formats with a feature at this level, as in metadata.version=25.
@@ -379,7 +393,7 @@ impl Setup {
         }
         words.push(program.into());
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]);
+        command.args(&words[1..]).envs(self.environment.clone());
         match self.kind {
             Kind::Kafka => {
                 command.args(match self.measured {

@@ -47,10 +47,19 @@ impl Cluster {
 
     /// Nodes whose speed is measured.
     pub fn start_measured(kind: Kind, properties: &[(&str, &str)]) -> Cluster {
+        Cluster::start_with(kind, properties, Setup::measured)
+    }
+
+    /// Applies `adjust` to each node's setup.
+    pub fn start_with(
+        kind: Kind,
+        properties: &[(&str, &str)],
+        adjust: impl Fn(Setup) -> Setup,
+    ) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
         let data = home.path().join("data");
         let setups = setups(kind, home.path(), &data, properties).into_iter();
-        let setups = setups.map(Setup::measured);
+        let setups = setups.map(adjust);
         Cluster::linked(setups.collect(), home)
     }
 

@@ -338,8 +338,12 @@ const KEPT: &[Kept] = &[
     Kept {
         word: "unsafe",
         within: TOP_LEVEL_SOURCES,
-        files: &["net/src/allocator.rs"],
-        why: "unsafe code belongs to the allocator",
+        files: &[
+            "net/src/allocator.rs",
+            "net/src/allocator/thread_cache.rs",
+            "net/src/disk/ring.rs",
+        ],
+        why: "unsafe code belongs to the allocator and the io_uring",
     },
     Kept {
         word: "with_mutants",

@@ -418,8 +418,9 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
             ..ConnectionLimits::default()
         },
         frame_memory_bytes: FRAME_MEMORY,
-        witness: None,
-        ready: None,
+        sockets: Default::default(),
+        threads: Default::default(),
+        hooks: Default::default(),
     };
     let (ended, _disk) = driver::run(Script::new(Arc::clone(&shared)), world).await;
     assert_eq!(ended, Ended::Halted(Halt::Clean));

@@ -8,28 +8,30 @@
 //! - Linux reports a failed writeback once. So after any sync of a file has failed, every later one in that log directory fails.
 //! - A handle follows renames. The cache never closes the descriptor of a file that was unlinked or replaced.
 //!
-//! Opening and syncing may wait for a device, so only the disk's threads do them. The driver's loop uses [`Handle::cached`].
+//! Opening and syncing may wait for a device, so only the disk's threads do them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, Weak};
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::Name;
+
+use crate::pool::lock;
 
 pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
 pub(super) const FILE: OFlags = OFlags::RDWR.union(OFlags::CLOEXEC);
 pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
 pub(super) const NEW: OFlags = OFlags::CREATE.union(OFlags::EXCL);
 
-/// The open descriptors of all log directories. Descriptors that are in use may exceed `capacity`: a few for each thread.
-pub(super) struct Cache {
+/// The open descriptors of one log directory. Descriptors that are in use may exceed `capacity`: a few for each thread.
+struct Cache {
     capacity: usize,
     next_key: AtomicU64,
-    /// The driver's loop takes this lock, so nobody holds it during a system call.
+    /// Never held during a system call.
     table: Mutex<Table>,
 }
 
@@ -46,8 +48,12 @@ pub(super) struct Handle {
     children: Mutex<HashMap<Name, Weak<Handle>>>,
     /// The descriptor of a file or directory that cannot be opened again.
     pinned: OnceLock<Arc<OwnedFd>>,
-    /// The file was changed after its last sync began.
-    dirty: AtomicBool,
+    /// The file system that it is on.
+    device: u64,
+    /// Counts the completed writes and truncations.
+    version: AtomicU64,
+    /// The greatest `version` at the start of a sync that has ended. The file is dirty while this is lower.
+    synced_version: AtomicU64,
     /// Held from a sync until its failure is noted: of two concurrent syncs only one would see the error.
     syncing: Mutex<()>,
 }
@@ -55,7 +61,8 @@ pub(super) struct Handle {
 /// What the handles of one log directory share.
 struct LogDir {
     descriptor: Arc<OwnedFd>,
-    cache: Arc<Cache>,
+    index: usize,
+    cache: Cache,
     /// Held for reading while a handle opens its path, and for writing while a path changes.
     paths: RwLock<()>,
     sync_failed: AtomicBool,
@@ -77,16 +84,8 @@ struct Slot {
 }
 
 impl Cache {
-    pub(super) fn new(capacity: usize) -> Arc<Cache> {
-        Arc::new(Cache {
-            capacity,
-            next_key: AtomicU64::new(0),
-            table: Mutex::default(),
-        })
-    }
-
-    /// Makes room for one descriptor and calls `open`. If the system has none left all the same, closes further ones and tries again.
-    fn with_room<T>(&self, open: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
+    /// Frees a slot for one descriptor and calls `open`. If the system has none left all the same, closes further ones and tries again.
+    fn with_slot<T>(&self, open: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
         let is_full = || lock(&self.table).by_key.len() >= self.capacity;
         while is_full() && self.evict() {}
         loop {
@@ -104,7 +103,7 @@ impl Cache {
         let Some((handle, descriptor)) = table.oldest_idle() else {
             return false;
         };
-        let dirty = handle.dirty.load(Ordering::SeqCst);
+        let dirty = handle.synced_version.load(Ordering::SeqCst) < handle.version();
         if !dirty {
             table.remove(handle.key);
         }
@@ -118,21 +117,31 @@ impl Cache {
 
 impl Handle {
     /// The handle of a log directory.
-    pub(super) fn root(cache: &Arc<Cache>, descriptor: OwnedFd) -> Arc<Handle> {
+    pub(super) fn root(
+        index: usize,
+        descriptor: OwnedFd,
+        device: u64,
+        cache_size: usize,
+    ) -> Arc<Handle> {
         let descriptor = Arc::new(descriptor);
         let log_dir = Arc::new(LogDir {
             descriptor: Arc::clone(&descriptor),
-            cache: Arc::clone(cache),
+            index,
+            cache: Cache {
+                capacity: cache_size,
+                next_key: AtomicU64::new(0),
+                table: Mutex::default(),
+            },
             paths: RwLock::default(),
             sync_failed: AtomicBool::new(false),
         });
-        let root = Handle::new(log_dir, None, DIRECTORY);
+        let root = Handle::new(log_dir, None, DIRECTORY, device);
         root.pinned.get_or_init(|| descriptor);
         root
     }
 
     /// The descriptor, if it is open. Never waits for a device.
-    pub(super) fn cached(&self) -> Option<Arc<OwnedFd>> {
+    fn cached(&self) -> Option<Arc<OwnedFd>> {
         let pinned = self.pinned.get().cloned();
         pinned.or_else(|| lock(&self.log_dir.cache.table).touch(self.key))
     }
@@ -141,24 +150,55 @@ impl Handle {
     pub(super) fn descriptor(self: &Arc<Handle>) -> Result<Arc<OwnedFd>, Errno> {
         match self.cached() {
             Some(descriptor) => Ok(descriptor),
-            None => self.log_dir.cache.with_room(|| self.reopen()),
+            None => self.log_dir.cache.with_slot(|| self.reopen()),
         }
     }
 
-    /// Writes or truncates the file through its `descriptor`, and notes that it needs a sync.
-    pub(super) fn change<T>(&self, descriptor: &OwnedFd, change: impl FnOnce(&OwnedFd) -> T) -> T {
-        let result = change(descriptor);
-        // Only now: a sync that began during the change may not cover it.
-        self.dirty.store(true, Ordering::SeqCst);
-        result
+    /// Unique within its log directory.
+    pub(super) fn key(&self) -> u64 {
+        self.key
     }
 
-    /// Syncs the file. Fails if any sync of a file in its log directory ever has.
-    pub(super) fn sync(self: &Arc<Handle>) -> Result<(), Errno> {
-        self.sync_through(&*self.descriptor()?);
-        match self.log_dir.sync_failed.load(Ordering::SeqCst) {
-            true => Err(Errno::IO),
-            false => Ok(()),
+    pub(super) fn log_dir_index(&self) -> usize {
+        self.log_dir.index
+    }
+
+    pub(super) fn device(&self) -> u64 {
+        self.device
+    }
+
+    pub(super) fn is_directory(&self) -> bool {
+        self.flags.contains(OFlags::DIRECTORY)
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
+
+    /// Call this after a write or truncation, while still holding the descriptor: a sync that began during the change may not cover it.
+    pub(super) fn mark_changed(&self) {
+        self.version.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Hold this from a sync of the descriptor until [`Handle::mark_synced`].
+    pub(super) fn lock_for_sync(&self) -> MutexGuard<'_, ()> {
+        lock(&self.syncing)
+    }
+
+    /// Records the result of a sync that began at `version`. For a file, fails if any sync of a file in its log directory ever has.
+    pub(super) fn mark_synced(&self, version: u64, result: Result<(), Errno>) -> Result<(), Errno> {
+        if self.is_directory() {
+            return result;
+        }
+        let failed_before = self
+            .log_dir
+            .sync_failed
+            .fetch_or(result.is_err(), Ordering::SeqCst);
+        self.synced_version.fetch_max(version, Ordering::SeqCst);
+        if failed_before {
+            Err(Errno::IO)
+        } else {
+            result
         }
     }
 
@@ -170,12 +210,13 @@ impl Handle {
     ) -> Result<Arc<Handle>, Errno> {
         let dir = self.descriptor()?;
         let open = || rustix::fs::openat(&dir, name.as_str(), flags, FILE_MODE);
-        let descriptor = self.log_dir.cache.with_room(|| retry_on_intr(open))?;
+        let descriptor = self.log_dir.cache.with_slot(|| retry_on_intr(open))?;
+        let device = rustix::fs::fstat(&descriptor)?.st_dev;
         let known = self.child(&name).filter(|_| !flags.contains(NEW));
         let child = known.unwrap_or_else(|| {
             self.forget(&name);
             let parent = Some(Arc::clone(self));
-            let child = Handle::new(Arc::clone(&self.log_dir), parent, flags - NEW);
+            let child = Handle::new(Arc::clone(&self.log_dir), parent, flags - NEW, device);
             self.adopt(name, &child);
             child
         });
@@ -208,7 +249,12 @@ impl Handle {
         Ok(())
     }
 
-    fn new(log_dir: Arc<LogDir>, parent: Option<Arc<Handle>>, flags: OFlags) -> Arc<Handle> {
+    fn new(
+        log_dir: Arc<LogDir>,
+        parent: Option<Arc<Handle>>,
+        flags: OFlags,
+        device: u64,
+    ) -> Arc<Handle> {
         Arc::new(Handle {
             key: log_dir.cache.next_key.fetch_add(1, Ordering::Relaxed),
             log_dir,
@@ -217,7 +263,9 @@ impl Handle {
             flags,
             children: Mutex::default(),
             pinned: OnceLock::new(),
-            dirty: AtomicBool::new(false),
+            device,
+            version: AtomicU64::new(0),
+            synced_version: AtomicU64::new(0),
             syncing: Mutex::default(),
         })
     }
@@ -255,11 +303,9 @@ impl Handle {
     }
 
     fn sync_through(&self, descriptor: &OwnedFd) {
-        let _syncing = lock(&self.syncing);
-        self.dirty.store(false, Ordering::SeqCst);
-        if retry_on_intr(|| rustix::fs::fdatasync(descriptor)).is_err() {
-            self.log_dir.sync_failed.store(true, Ordering::SeqCst);
-        }
+        let (_lock, version) = (self.lock_for_sync(), self.version());
+        // The next sync in the log directory reports a failure.
+        let _ = self.mark_synced(version, retry_on_intr(|| rustix::fs::fdatasync(descriptor)));
     }
 
     fn child(&self, name: &Name) -> Option<Arc<Handle>> {
@@ -339,14 +385,9 @@ impl Table {
     fn oldest_idle(&mut self) -> Option<(Arc<Handle>, Arc<OwnedFd>)> {
         self.by_use.values().find_map(|key| {
             let slot = self.by_key.get_mut(key)?;
-            // Unlike a look at the count, this makes what the last user did visible: it may have set `dirty`.
+            // Unlike a look at the count, this makes what the last user did visible: it may have raised `version`.
             Arc::get_mut(&mut slot.descriptor)?;
             Some((slot.handle.upgrade()?, Arc::clone(&slot.descriptor)))
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic ends the process.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,16 +7,27 @@ use std::task::{Context, Poll};
 
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Token};
 
+pub use engine::Backend;
+pub use log_dir::DiskOptions;
+
 mod descriptors;
+mod engine;
+mod entries;
+mod file_system;
 pub mod files;
 pub mod fingerprint;
-mod lane;
+mod log_dir;
 pub mod memory;
+mod outcome;
+mod reads;
+mod ring;
 mod symlinks;
+mod syncs;
 #[cfg(test)]
 mod tests;
+mod writes;
 
-/// The answer to one operation.
+/// The result of one operation.
 pub type Completion = (Token, Result<DiskDone, DiskError>);
 
 /// Something that carries out operations: each one exactly once, with exactly one completion.

@@ -11,11 +11,49 @@ use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Name, Parts, Room, Token};
 
 use super::files::{FileDisk, OpenError};
-use super::{Completion, Disk};
+use super::{Backend, Completion, Disk, DiskOptions};
 
 const ROOT: DirId = DirId(0);
 /// The size of the cache of descriptors.
 const CACHED: usize = 2;
+
+macro_rules! with_both_backends {
+    ($($case:ident,)*) => {$(
+        mod $case {
+            #[tokio::test]
+            async fn threads() {
+                super::$case(super::Backend::Threads).await;
+            }
+
+            #[tokio::test]
+            async fn uring() {
+                super::$case(super::Backend::Uring { batch_min: 1 }).await;
+            }
+        }
+    )*};
+}
+
+with_both_backends! {
+    writes_of_one_batch_land_where_they_belong,
+    entries_of_a_directory_change_in_the_order_of_issue,
+    what_is_not_open_fails,
+    a_directory_that_cannot_be_opened_fails_alone,
+    many_open_files_share_a_few_descriptors,
+    an_id_without_a_descriptor_keeps_its_file_when_names_change,
+    a_write_error_outlives_the_descriptor,
+    a_listing_tells_when_a_file_was_written,
+    a_batch_may_exceed_the_limits_of_the_kernel,
+    a_wide_sync_reaches_a_file_on_another_file_system,
+    dropping_the_disk_ends_its_operations_and_closes_its_files,
+}
+
+fn options(backend: Backend) -> DiskOptions {
+    DiskOptions {
+        backend,
+        io_threads: 4,
+        write_threads: 2,
+    }
+}
 
 /// A disk and the tokens of what it has in flight.
 struct Bench {
@@ -24,8 +62,8 @@ struct Bench {
 }
 
 impl Bench {
-    fn over(roots: &[(DirId, PathBuf)]) -> Bench {
-        let disk = FileDisk::open(roots, CACHED).expect("a directory opens");
+    fn over(backend: Backend, roots: &[(DirId, PathBuf)]) -> Bench {
+        let disk = FileDisk::open(roots, CACHED, options(backend)).expect("a directory opens");
         Bench { disk, tokens: 0 }
     }
 
@@ -126,10 +164,9 @@ fn bytes(content: &[u8]) -> Result<DiskDone, DiskError> {
     Ok(DiskDone::Read(Bytes::copy_from_slice(content)))
 }
 
-#[tokio::test]
-async fn writes_of_one_batch_land_where_they_belong() {
+async fn writes_of_one_batch_land_where_they_belong(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let a = bench.create(ROOT, "a", 1).await;
     let b = bench.create(ROOT, "b", 2).await;
     let results = bench
@@ -150,10 +187,9 @@ async fn writes_of_one_batch_land_where_they_belong() {
     assert_eq!(bench.one(read(b, 0, 9)).await, bytes(b"\0\0\0\0late"));
 }
 
-#[tokio::test]
-async fn entries_of_a_directory_change_in_the_order_of_issue() {
+async fn entries_of_a_directory_change_in_the_order_of_issue(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let create = |n: &str, file| DiskOp::Create {
         dir: ROOT,
         name: name(n),
@@ -196,10 +232,9 @@ async fn entries_of_a_directory_change_in_the_order_of_issue() {
     assert_eq!(bench.names(ROOT).await, ["a"]);
 }
 
-#[tokio::test]
-async fn what_is_not_open_fails() {
+async fn what_is_not_open_fails(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let a = bench.create(ROOT, "a", 1).await;
     let sync = DiskOp::Sync {
         root: ROOT,
@@ -211,15 +246,18 @@ async fn what_is_not_open_fails() {
     assert_eq!(bench.one(read(a, 0, 1)).await, Err(DiskError::Failed));
 }
 
-#[tokio::test]
-async fn a_directory_that_cannot_be_opened_fails_alone() {
+async fn a_directory_that_cannot_be_opened_fails_alone(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("file");
     std::fs::write(&file, "").expect("written");
     let (good, bad) = ((ROOT, home.path().into()), (DirId(1), file));
-    let none = FileDisk::open(std::slice::from_ref(&bad), CACHED);
+    let none = FileDisk::open(
+        std::slice::from_ref(&bad),
+        CACHED,
+        options(Backend::Threads),
+    );
     assert!(matches!(none, Err(OpenError::Directory(..))));
-    let mut bench = Bench::over(&[good, bad]);
+    let mut bench = Bench::over(backend, &[good, bad]);
     let list = |dir| DiskOp::List {
         dir,
         after: None,
@@ -234,12 +272,17 @@ async fn a_directory_that_cannot_be_opened_fails_alone() {
 fn a_directory_that_is_in_use_is_refused() {
     const DIRECTORY: &str = "TRIALOG_TEST_LOCKED_DIRECTORY";
     if let Some(path) = std::env::var_os(DIRECTORY) {
-        let refused = FileDisk::open(&[(ROOT, path.into())], CACHED);
+        let refused = FileDisk::open(&[(ROOT, path.into())], CACHED, options(Backend::Threads));
         assert!(matches!(refused, Err(OpenError::Locked(_))));
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let _held = FileDisk::open(&[(ROOT, dir.path().into())], CACHED).expect("free");
+    let _held = FileDisk::open(
+        &[(ROOT, dir.path().into())],
+        CACHED,
+        options(Backend::Threads),
+    )
+    .expect("free");
     let me = std::env::current_exe().expect("the test itself");
     let status = std::process::Command::new(me)
         .args([
@@ -260,10 +303,9 @@ fn descriptors_below(dir: &std::path::Path) -> usize {
     targets.filter(|target| target.starts_with(&dir)).count()
 }
 
-#[tokio::test]
-async fn many_open_files_share_a_few_descriptors() {
+async fn many_open_files_share_a_few_descriptors(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let mut files = Vec::new();
     for id in 0..60 {
         files.push(bench.create(ROOT, &id.to_string(), id).await);
@@ -298,10 +340,9 @@ async fn many_open_files_share_a_few_descriptors() {
     assert!((CACHED..=16).contains(&open), "{open} descriptors");
 }
 
-#[tokio::test]
-async fn an_id_without_a_descriptor_keeps_its_file_when_names_change() {
+async fn an_id_without_a_descriptor_keeps_its_file_when_names_change(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let dir = DirId(1);
     bench
         .must(DiskOp::MakeDir {
@@ -344,14 +385,13 @@ async fn an_id_without_a_descriptor_keeps_its_file_when_names_change() {
     assert_eq!(descriptors_below(&home.path().join("t-0-delete")), 0);
 }
 
-#[tokio::test]
-async fn a_write_error_outlives_the_descriptor() {
+async fn a_write_error_outlives_the_descriptor(backend: Backend) {
     for (written, synced) in [
         (false, Ok(DiskDone::Synced)),
         (true, Err(DiskError::Failed)),
     ] {
         let home = tempfile::tempdir().expect("a temporary directory");
-        let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+        let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
         // The null device takes writes, and fails every sync.
         let (path, file) = (home.path().join("a"), FileId(1));
         std::os::unix::fs::symlink("/dev/null", &path).expect("linked");
@@ -377,13 +417,12 @@ async fn a_write_error_outlives_the_descriptor() {
     }
 }
 
-#[tokio::test]
-async fn a_listing_tells_when_a_file_was_written() {
+async fn a_listing_tells_when_a_file_was_written(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = std::fs::File::create(home.path().join("a")).expect("created");
     let then = std::time::UNIX_EPOCH + Duration::from_millis(1_500_000_000_123);
     file.set_modified(then).expect("ours");
-    let mut bench = Bench::over(&[(ROOT, home.path().into())]);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
     let list = DiskOp::List {
         dir: ROOT,
         after: Some(name(".lock")),
@@ -393,4 +432,88 @@ async fn a_listing_tells_when_a_file_was_written() {
         panic!("a listing");
     };
     assert_eq!(entries[0].modified.map(|at| at.0), Some(1_500_000_000_123));
+}
+
+/// More writes than the ring has entries, more slices than one write takes, and enough syncs for `syncfs`.
+async fn a_batch_may_exceed_the_limits_of_the_kernel(backend: Backend) {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let disk = FileDisk::open(&[(ROOT, home.path().into())], 10_000, options(backend));
+    let mut bench = Bench {
+        disk: disk.expect("it opens"),
+        tokens: 0,
+    };
+    let mut files = Vec::new();
+    for id in 0..20 {
+        files.push(bench.create(ROOT, &id.to_string(), id).await);
+    }
+    let content: Vec<u8> = (0..=250).cycle().take(4000).collect();
+    let slices: Vec<&[u8]> = content.chunks(1).collect();
+    // Descending positions are not merged.
+    let mut writes: Vec<_> = (0..1000)
+        .rev()
+        .map(|at| write(files[0], at as u64, &slices[at..=at]))
+        .collect();
+    writes.push(write(files[0], 1000, &slices[1000..]));
+    assert_eq!(bench.all(writes).await, vec![Ok(DiskDone::Written); 1001]);
+    let syncs = vec![DiskOp::Sync { root: ROOT, files }; 3];
+    assert_eq!(bench.all(syncs).await, vec![Ok(DiskDone::Synced); 3]);
+    assert_eq!(
+        bench.all(vec![read(FileId(0), 0, 5000); 40]).await,
+        vec![bytes(&content); 40]
+    );
+}
+
+async fn a_wide_sync_reaches_a_file_on_another_file_system(backend: Backend) {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    // Only its own sync fails.
+    std::os::unix::fs::symlink("/dev/null", home.path().join("link")).expect("linked");
+    let mut files = vec![FileId(99)];
+    bench
+        .must(DiskOp::Open {
+            dir: ROOT,
+            name: name("link"),
+            file: files[0],
+        })
+        .await;
+    for id in 0..20 {
+        files.push(bench.create(ROOT, &id.to_string(), id).await);
+    }
+    assert_eq!(
+        bench.one(DiskOp::Sync { root: ROOT, files }).await,
+        Err(DiskError::Failed)
+    );
+}
+
+async fn dropping_the_disk_ends_its_operations_and_closes_its_files(backend: Backend) {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    let file = bench.create(ROOT, "a", 1).await;
+    let payload = Bytes::from(vec![7; 1 << 20]);
+    let ops = (0..50).map(|slot| {
+        let data = Parts::from(payload.clone());
+        (
+            Token {
+                room: Room::Log,
+                slot,
+                generation: 1,
+            },
+            DiskOp::Write { file, at: 0, data },
+        )
+    });
+    bench.disk.submit(&mut ops.collect(), &mut Vec::new());
+    while std::fs::metadata(home.path().join("a"))
+        .expect("it exists")
+        .len()
+        == 0
+    {
+        std::thread::yield_now();
+    }
+    drop(bench);
+    assert!(payload.is_unique());
+    assert_eq!(descriptors_below(home.path()), 0);
+    assert_eq!(
+        std::fs::read(home.path().join("a")).expect("it exists"),
+        payload
+    );
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 use trialog_core::io::{Boot, Effect, Input};
 use trialog_core::time::{Instant, Now};
 
+use crate::background_writer::BackgroundWriter;
 use crate::driver::Witness;
 use codec::{Item, Writer};
 use fragments::Fragments;
@@ -72,6 +73,8 @@ pub struct Recorder {
 /// The file, and what is not in it yet.
 struct Pages {
     file: File,
+    /// Writes to `file`, if set.
+    background: Option<Arc<BackgroundWriter>>,
     path: PathBuf,
     chunk: Writer,
     fragments: Fragments,
@@ -99,6 +102,7 @@ impl Recorder {
         file.write_all(MAGIC)?;
         let mut pages = Pages {
             file,
+            background: None,
             path: path.clone(),
             chunk: Writer::default(),
             fragments: Fragments::default(),
@@ -121,6 +125,17 @@ impl Recorder {
         })
     }
 
+    /// Moves the writes to a thread. The recording ends if its disk falls too far behind.
+    ///
+    /// # Errors
+    /// If the thread cannot start.
+    pub fn in_background(self) -> io::Result<Recorder> {
+        let file = Pages::of(&self.pages).file.try_clone()?;
+        Pages::of(&self.pages).background =
+            Some(BackgroundWriter::start("recording", 512 << 20, file)?);
+        Ok(self)
+    }
+
     /// Where it records.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -140,7 +155,7 @@ impl LastPage {
         // Not for ever: the thread that panicked may be the one that records.
         for _ in 0..20 {
             if let Ok(mut pages) = self.0.try_lock() {
-                pages.flush();
+                pages.finish();
                 pages.ended = true;
                 return;
             }
@@ -155,13 +170,25 @@ impl Pages {
         shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn finish(&mut self) {
+        self.flush();
+        if let Some(writer) = &self.background {
+            writer.drain(Duration::from_secs(10));
+        }
+    }
+
     fn flush(&mut self) {
         self.since = None;
         self.fragments.release(&mut self.chunk);
         if self.ended || self.chunk.is_empty() {
             return;
         }
-        if let Err(error) = self.file.write_all(&self.chunk.take_chunk()) {
+        let chunk = self.chunk.take_chunk();
+        let written = match self.background.as_deref() {
+            Some(mut writer) => writer.write_all(&chunk),
+            None => self.file.write_all(&chunk),
+        };
+        if let Err(error) = written {
             self.ended = true;
             tracing::error!(
                 "Cannot write the recording {}: {error}. The node keeps running without it. Fix the disk and restart the node to record again.",
@@ -214,7 +241,7 @@ impl Witness for Recorder {
     }
 
     fn end(&mut self) {
-        Pages::of(&self.pages).flush();
+        Pages::of(&self.pages).finish();
     }
 }
 

@@ -153,6 +153,12 @@ impl CrashFs {
         state.hold_at = Some(state.disk.operations() + more);
     }
 
+    /// Ends a hold: the waiting operations continue.
+    pub fn release(&self) {
+        self.state().hold_at = None;
+        self.shared.changed.notify_all();
+    }
+
     /// Waits until the hold took effect; false after `patience`.
     pub fn held(&self, patience: Duration) -> bool {
         let due = |state: &mut State| state.hold_at.is_none_or(|at| state.disk.operations() < at);
@@ -255,7 +261,7 @@ impl Shared {
         }
         self.changed.notify_all();
         self.changed
-            .wait_while(state, |state| !state.off)
+            .wait_while(state, |state| !state.off && !state.answers())
             .expect("no thread of the file system panics with the lock")
     }
 

@@ -7,13 +7,23 @@ use trialog_tests::load::Loads;
 
 #[test]
 fn acknowledged_records_survive_kill_9() {
+    kill_repeatedly(|setup| setup, broker::full_or_smoke(50, 3));
+}
+
+#[test]
+fn acknowledged_records_survive_kill_9_with_the_second_driver() {
+    kill_repeatedly(Setup::with_second_driver, 1);
+}
+
+fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(broker::target(), home.path(), &home.path().join("data"))
         .with("log.segment.bytes", "1048576");
+    let setup = with_driver(setup);
     setup.format();
     let mut running = setup.start();
     let mut loads = Loads::new("kill", 4, &[]);
-    for round in 0..broker::full_or_smoke(50, 3) {
+    for round in 0..rounds {
         let load = loads.next(&mut running.client()).expect("a topic");
         let before = load.acknowledged();
         load.run(&setup.bootstrap(), || {

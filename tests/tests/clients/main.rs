@@ -11,7 +11,9 @@ mod kcat;
 mod kill;
 mod offsets_timeout;
 mod power;
+mod power_ext4;
 mod python;
 #[cfg(feature = "librdkafka")]
 mod rdkafka;
 mod replication;
+mod stalled_directory;

@@ -181,6 +181,16 @@ fn acknowledged_records_survive_power_cuts() {
     );
 }
 
+#[test]
+fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
+    let mut ground = ground(Kind::Trialog);
+    ground.setup = ground.setup.with_second_driver();
+    let running = ground.setup.start();
+    let mut loads = Loads::new("power", 4, &[]);
+    let verdict = rounds(&mut ground, running, &mut loads, 0..2, Plan::drawn).unwrap();
+    assert!(verdict.complaints.is_empty(), "{verdict:#?}");
+}
+
 /// The proof that the file system bites: Apache Kafka at its defaults acknowledges what only the page cache has.
 #[test]
 fn apache_kafka_at_its_defaults_loses_what_it_acknowledged() {

@@ -77,8 +77,9 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
             ..ConnectionLimits::default()
         },
         frame_memory_bytes: 64 << 20,
-        witness: None,
-        ready: None,
+        sockets: Default::default(),
+        threads: Default::default(),
+        hooks: Default::default(),
     };
     let (ended, _disk) = driver::run(Node::new(config, [seed as u8; 32], boot), world).await;
     panic!("nobody asked it to stop: {ended:?}");

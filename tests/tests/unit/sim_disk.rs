@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use trialog_core::ids::DirId;
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Room, Token};
-use trialog_net::disk::Disk;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::memory::{MemoryDisk, Volume};
+use trialog_net::disk::{Backend, Disk, DiskOptions};
 use trialog_sim::disk::conformance::{BoundedDevice, CASES, Device, ROOM_CASES};
 use trialog_tests::crashfs::CrashFs;
 
 const ROOT: DirId = DirId(0);
+/// The suite issues one operation at a time, so the ring must take single ones.
+const BACKENDS: [Backend; 2] = [Backend::Threads, Backend::Uring { batch_min: 1 }];
 
 /// A disk of the driver, one operation at a time.
 struct Driven {
@@ -61,8 +63,15 @@ impl Driven {
         }
     }
 
-    fn files(home: &Path, descriptors_max: usize) -> Driven {
-        Driven::new(FileDisk::open(&[(ROOT, home.to_owned())], descriptors_max).expect("it opens"))
+    fn files(home: &Path, descriptors_max: usize, backend: Backend) -> Driven {
+        let options = DiskOptions {
+            backend,
+            io_threads: 2,
+            write_threads: 2,
+        };
+        Driven::new(
+            FileDisk::open(&[(ROOT, home.to_owned())], descriptors_max, options).expect("it opens"),
+        )
     }
 }
 
@@ -88,9 +97,15 @@ impl BoundedDevice for Bounded {
 fn real_files_pass_the_suite_of_the_simulated_disk() {
     for (name, case) in CASES {
         println!("{name}");
-        for descriptors_max in [1, 100] {
+        for (backend, descriptors_max) in BACKENDS
+            .into_iter()
+            .flat_map(|backend| [(backend, 1), (backend, 100)])
+        {
             let home = tempfile::tempdir().expect("a directory");
-            case(&mut Driven::files(home.path(), descriptors_max), ROOT);
+            case(
+                &mut Driven::files(home.path(), descriptors_max, backend),
+                ROOT,
+            );
         }
     }
 }
@@ -111,8 +126,11 @@ fn files_in_memory_pass_it_too() {
 fn real_files_pass_the_suite_of_a_full_disk() {
     for (name, case) in ROOM_CASES {
         println!("{name}");
-        let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
-        let files = Driven::files(&fs.path(), 100);
-        case(&mut Bounded { files, fs }, ROOT);
+        for backend in BACKENDS {
+            let fs =
+                CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
+            let files = Driven::files(&fs.path(), 100, backend);
+            case(&mut Bounded { files, fs }, ROOT);
+        }
     }
 }

@@ -1,0 +1,78 @@
+//! What the driver and the socket tasks exchange.
+
+use bytes::Bytes;
+use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
+use trialog_core::ids::{ConnId, ListenerId};
+use trialog_core::io::{CloseReason, ConnectError, Token};
+
+use crate::events::Nuisance;
+
+/// What the core decided about a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Control {
+    /// Frames may be this long.
+    pub limit: u32,
+    /// Read nothing for now.
+    pub paused: bool,
+    /// Flush, then end.
+    pub closing: bool,
+}
+
+/// A message from a socket task to the driver.
+#[derive(Debug)]
+pub enum Message {
+    /// A listener accepted a connection.
+    Accepted {
+        /// Which listener.
+        listener: ListenerId,
+        /// The socket.
+        stream: TcpStream,
+        /// The peer's address and port.
+        peer: String,
+        /// The listener may accept another connection when the driver drops this.
+        permit: OwnedSemaphorePermit,
+    },
+    /// An outgoing connection is open, or could not be opened.
+    Connected {
+        /// The token of the `Connect` effect.
+        token: Token,
+        /// The socket.
+        result: Result<TcpStream, ConnectError>,
+    },
+    /// A connection on probation has had its time to send a request.
+    ProbationExpired {
+        /// Which connection.
+        conn: ConnId,
+    },
+    /// Complete frames arrived.
+    Frames {
+        /// On which connection.
+        conn: ConnId,
+        /// At least one, in order.
+        frames: Vec<Bytes>,
+        /// The connection may read further ahead when the driver drops this.
+        permit: OwnedSemaphorePermit,
+    },
+    /// Bytes reached the operating system.
+    Sent {
+        /// On which connection.
+        conn: ConnId,
+        /// How many.
+        bytes: u64,
+    },
+    /// A rate-limited warning.
+    Nuisance {
+        /// Of which kind.
+        kind: Nuisance,
+        /// The sentence.
+        line: String,
+    },
+    /// The connection has ended. This is the last message of its task.
+    Ended {
+        /// Which connection.
+        conn: ConnId,
+        /// Why.
+        reason: CloseReason,
+    },
+}

@@ -1,0 +1,119 @@
+
+use super::*;
+use crate::frame_memory::FREE;
+use bytes::Bytes;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{self, Receiver, UnboundedSender};
+
+const FRAME: usize = 1_000_000;
+/// Far more than a reservation is kept from others.
+const SOON: Duration = Duration::from_secs(5);
+
+struct Served {
+    peer: TcpStream,
+    control: watch::Sender<Control>,
+    inbox: Receiver<Message>,
+    memory: FrameMemory,
+    out: UnboundedSender<Parts>,
+}
+
+/// A connection that is paused in the middle of a frame, which fills the memory.
+async fn paused_in_a_frame() -> Served {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peer = TcpStream::connect(listener.local_addr().unwrap());
+    let (peer, accepted) = tokio::join!(peer, listener.accept());
+    let (mut peer, (stream, _)) = (peer.unwrap(), accepted.unwrap());
+    let (control, controlled) = watch::channel(Control {
+        limit: u32::try_from(FRAME).unwrap(),
+        paused: false,
+        closing: false,
+    });
+    let (out, sending) = mpsc::unbounded_channel();
+    let (sender, inbox) = mpsc::channel(8);
+    let memory = FrameMemory::new(FRAME as u64);
+    let serving = serve(
+        ConnId(1),
+        stream,
+        controlled,
+        sending,
+        sender,
+        memory.clone(),
+    );
+    drop(tokio::spawn(serving));
+    peer.write_u32(u32::try_from(FRAME).unwrap()).await.unwrap();
+    peer.write_all(&[0; 2 * FREE]).await.unwrap();
+    // Wait until it has its reservation.
+    while timeout(Duration::from_millis(5), memory.reserve(FRAME))
+        .await
+        .is_ok()
+    {}
+    control.send_modify(|control| control.paused = true);
+    Served {
+        peer,
+        control,
+        inbox,
+        memory,
+        out,
+    }
+}
+
+#[tokio::test]
+async fn a_paused_peer_does_not_keep_its_reservation_from_others() {
+    let mut served = paused_in_a_frame().await;
+    let reservation = timeout(SOON, served.memory.reserve(FRAME)).await;
+    assert!(reservation.is_ok(), "nothing comes of its frame");
+    let message = served.inbox.recv().await;
+    assert!(
+        matches!(message, Some(Message::Nuisance { .. })),
+        "{message:?}"
+    );
+    let message = served.inbox.recv().await;
+    assert!(
+        matches!(message, Some(Message::Ended { .. })),
+        "{message:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_frame_that_has_its_reservation_is_read_while_paused_and_nothing_behind_it() {
+    let mut served = paused_in_a_frame().await;
+    let rest = [0; FRAME - 2 * FREE];
+    served.peer.write_all(&rest).await.unwrap();
+    served.peer.write_all(&[0, 0, 0, 1, 7]).await.unwrap();
+    let message = timeout(SOON, served.inbox.recv()).await;
+    let Ok(Some(Message::Frames { frames, .. })) = message else {
+        panic!("{message:?}");
+    };
+    assert_eq!((frames.len(), frames[0].len()), (1, FRAME));
+    let reservation = timeout(SOON, served.memory.reserve(FRAME)).await;
+    assert!(reservation.is_ok(), "it is not given back");
+    let next = timeout(Duration::from_millis(50), served.inbox.recv()).await;
+    assert!(next.is_err(), "it is paused: {next:?}");
+    served.control.send_modify(|control| control.paused = false);
+    let next = timeout(SOON, served.inbox.recv()).await;
+    assert!(matches!(next, Ok(Some(Message::Frames { .. }))), "{next:?}");
+}
+
+#[tokio::test]
+async fn a_reset_is_seen_while_paused() {
+    let mut served = paused_in_a_frame().await;
+    let rest = [0; FRAME - 2 * FREE];
+    served.peer.write_all(&rest).await.unwrap();
+    let message = served.inbox.recv().await;
+    assert!(
+        matches!(message, Some(Message::Frames { .. })),
+        "{message:?}"
+    );
+    // A peer that ends without having read what came is reset.
+    let parts = Parts::from(Bytes::from_static(b"unread"));
+    served.out.send(parts).unwrap();
+    let message = served.inbox.recv().await;
+    assert!(matches!(message, Some(Message::Sent { .. })), "{message:?}");
+    served.peer.readable().await.unwrap();
+    drop(served.peer);
+    let message = timeout(SOON, served.inbox.recv()).await;
+    assert!(
+        matches!(message, Ok(Some(Message::Ended { .. }))),
+        "{message:?}"
+    );
+}

@@ -1,0 +1,103 @@
+//! How a disk thread performs reads, writes and syncs: through its io_uring, or with one system call each.
+
+use std::io;
+
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, retry_on_intr};
+
+use super::ring::{self, Operation, Ring};
+
+/// The kernel interface for file I/O.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backend {
+    /// Blocking system calls on thread pools.
+    Threads,
+    /// io_uring.
+    Uring {
+        /// Smaller batches use plain system calls.
+        batch_min: usize,
+    },
+}
+
+impl Backend {
+    /// io_uring for every batch of several operations. A lone operation gains nothing from it, and would pay for a kernel worker's wakeup.
+    ///
+    /// # Errors
+    /// If the kernel is too old, or a sysctl or seccomp filter forbids io_uring.
+    pub fn uring() -> io::Result<Backend> {
+        Ring::new(1).map(|_| Backend::Uring { batch_min: 2 })
+    }
+}
+
+/// What a thread needs to create its [`Engine`].
+#[derive(Clone, Copy)]
+pub(super) struct EngineConfig {
+    pub(super) backend: Backend,
+    /// Operations of a batch that may block at the same time.
+    pub(super) concurrency: usize,
+    /// Descriptors that a batch may keep open.
+    pub(super) descriptors_max: usize,
+}
+
+pub(super) struct Engine {
+    /// With its `batch_min`.
+    ring: Option<(Ring, usize)>,
+    descriptors_max: usize,
+}
+
+impl Engine {
+    pub(super) fn new(config: EngineConfig) -> Engine {
+        let ring = match config.backend {
+            Backend::Threads => None,
+            Backend::Uring { batch_min } => Ring::new(config.concurrency)
+                .inspect_err(|error| tracing::warn!("Cannot create an io_uring: {error}. One disk thread uses plain system calls instead. Check `ulimit -l` and `ulimit -n`."))
+                .map(|ring| (ring, batch_min))
+                .ok(),
+        };
+        Engine {
+            ring,
+            descriptors_max: config.descriptors_max,
+        }
+    }
+
+    /// How many operations are worth passing to [`Engine::run`] together.
+    pub(super) fn batch_size(&self) -> usize {
+        match self.ring {
+            Some(_) => self.descriptors_max.clamp(1, 4 * ring::ENTRIES),
+            None => 1,
+        }
+    }
+
+    /// Runs `operations` in any order. Returns the bytes that each transferred, which may be fewer than requested.
+    pub(super) fn run(&mut self, operations: &mut [Operation<'_>]) -> Vec<Result<usize, Errno>> {
+        let mut results = match &mut self.ring {
+            Some((ring, batch_min)) if operations.len() >= *batch_min => ring.run(operations),
+            _ => return operations.iter_mut().map(system_call).collect(),
+        };
+        for (operation, result) in operations.iter_mut().zip(&mut results) {
+            // The operation did not run, for example because the kernel could not start a worker.
+            if matches!(*result, Err(Errno::INTR | Errno::AGAIN | Errno::CANCELED)) {
+                *result = system_call(operation);
+            }
+        }
+        results
+    }
+}
+
+/// Runs `operation` without a ring.
+pub(super) fn system_call(operation: &mut Operation<'_>) -> Result<usize, Errno> {
+    retry_on_intr(|| match operation {
+        Operation::Write { file, at, slices } => rustix::io::pwritev(*file, slices, *at),
+        Operation::Read { file, at, buffer } => {
+            rustix::io::pread(*file, spare_capacity(buffer), *at)
+        }
+        Operation::Sync {
+            file,
+            data_only: true,
+        } => rustix::fs::fdatasync(*file).map(|()| 0),
+        Operation::Sync {
+            file,
+            data_only: false,
+        } => rustix::fs::fsync(*file).map(|()| 0),
+    })
+}

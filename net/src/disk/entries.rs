@@ -1,0 +1,186 @@
+//! The thread that opens, closes, lists, renames, removes and resizes the files of a log directory, in the order of issue.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{AtFlags, FallocateFlags, Mode};
+use rustix::io::{Errno, retry_on_intr};
+use trialog_core::ids::{DirId, FileId};
+use trialog_core::io::{DiskDone, Entry, Name, Token};
+use trialog_core::time::WallMs;
+
+use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
+use super::outcome::{Opened, Outcome, Outcomes};
+use super::symlinks;
+use super::syncs::SyncTask;
+use crate::pool::{Queue, Worker};
+
+const DIR_MODE: Mode = Mode::from_raw_mode(0o755);
+/// Results are passed on in batches: when the tasks run out, or after this time.
+const BATCH_TIME: Duration = Duration::from_millis(1);
+
+pub(super) struct EntryTask {
+    pub(super) token: Token,
+    pub(super) handle: Arc<Handle>,
+    pub(super) action: Action,
+}
+
+/// What to do with the handle of an [`EntryTask`].
+pub(super) enum Action {
+    MakeDir(Name, DirId),
+    OpenDir(Name, DirId),
+    RemoveDir(Name),
+    List(Option<Name>, u32),
+    Create(Name, FileId),
+    Open(Name, FileId),
+    /// Closing can block: it frees the blocks of an unlinked file, and flushes on a network file system.
+    Close,
+    Rename(Name, Name),
+    Unlink(Name),
+    SyncDir,
+    Truncate(u64),
+    Allocate(u64),
+}
+
+pub(super) struct EntryWorker {
+    pub(super) syncs: Arc<Queue<SyncTask>>,
+    pub(super) outcomes: Outcomes,
+}
+
+impl Worker<EntryTask> for EntryWorker {
+    fn batch_size(&self, queued: usize) -> usize {
+        queued
+    }
+
+    fn run(&mut self, tasks: Vec<EntryTask>, _queue: &Arc<Queue<EntryTask>>) {
+        let mut tasks = tasks.into_iter();
+        while tasks.len() > 0 {
+            let (mut done, mut syncs) = (Vec::new(), Vec::new());
+            let started = Instant::now();
+            for EntryTask {
+                token,
+                handle,
+                action,
+            } in tasks.by_ref()
+            {
+                if let Action::SyncDir = action {
+                    // All earlier changes of the directory are done, so a sync covers them.
+                    syncs.extend(SyncTask::for_each(token, vec![handle]));
+                    continue;
+                }
+                let mut opened = None;
+                let outcome = Outcome::new(token, perform(&handle, action, &mut opened));
+                done.push(Outcome { opened, ..outcome });
+                if started.elapsed() > BATCH_TIME {
+                    break;
+                }
+            }
+            self.syncs.push(syncs);
+            self.outcomes.send(done);
+        }
+    }
+}
+
+fn perform(
+    handle: &Arc<Handle>,
+    action: Action,
+    opened: &mut Option<Opened>,
+) -> Result<DiskDone, Errno> {
+    match action {
+        Action::MakeDir(name, id) => {
+            let parent = handle.descriptor()?;
+            rustix::fs::mkdirat(&parent, name.as_str(), DIR_MODE)?;
+            let dir = handle.open(name.clone(), DIRECTORY).inspect_err(|_| {
+                // A failed operation must leave nothing behind, so that it can be retried.
+                _ = rustix::fs::unlinkat(&parent, name.as_str(), AtFlags::REMOVEDIR);
+            });
+            *opened = Some(Opened::Dir(id, dir?));
+        }
+        Action::OpenDir(name, id) => {
+            *opened = Some(Opened::Dir(id, symlinks::open(handle, &name, DIRECTORY)?))
+        }
+        Action::RemoveDir(name) => symlinks::remove_dir(handle, &name)?,
+        Action::List(after, limit) => return list(handle, after.as_ref(), limit),
+        Action::Create(name, id) => {
+            *opened = Some(Opened::File(id, handle.open(name, FILE | NEW)?))
+        }
+        Action::Open(name, id) => {
+            let file = symlinks::open(handle, &name, FILE)?;
+            let len = rustix::fs::fstat(file.descriptor()?)?.st_size;
+            let len = u64::try_from(len).map_err(|_| Errno::IO)?;
+            *opened = Some(Opened::File(id, file));
+            return Ok(DiskDone::Opened { len });
+        }
+        // The caller drops the handle.
+        Action::Close => {}
+        Action::Rename(from, to) => handle.rename(&from, to)?,
+        Action::Unlink(name) => handle.unlink(&name, AtFlags::empty())?,
+        Action::SyncDir => unreachable!("the sync threads handle it"),
+        Action::Truncate(len) => {
+            let file = handle.descriptor()?;
+            let result = retry_on_intr(|| rustix::fs::ftruncate(&file, len));
+            handle.mark_changed();
+            result?;
+        }
+        Action::Allocate(len) => {
+            let result =
+                rustix::fs::fallocate(handle.descriptor()?, FallocateFlags::KEEP_SIZE, 0, len);
+            // Other errors mean that the file system cannot preallocate, which is allowed.
+            if let Err(errno @ (Errno::NOSPC | Errno::DQUOT)) = result {
+                return Err(errno);
+            }
+        }
+    }
+    Ok(DiskDone::Done)
+}
+
+/// One page of a directory, in byte order of the names.
+fn list(handle: &Arc<Handle>, after: Option<&Name>, limit: u32) -> Result<DiskDone, Errno> {
+    let dir = &*handle.descriptor()?;
+    let mut names = Vec::new();
+    for entry in rustix::fs::Dir::read_from(dir)? {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().to_str() else {
+            continue;
+        };
+        match Name::new(name) {
+            Some(name) if after.is_none_or(|after| name > *after) => names.push(name),
+            _ => {}
+        }
+    }
+    names.sort_unstable();
+    let more = names.len() > limit as usize;
+    names.truncate(limit as usize);
+    let mut entries = Vec::with_capacity(names.len());
+    for name in names {
+        let stat = match rustix::fs::statat(dir, name.as_str(), AtFlags::empty()) {
+            Ok(stat) => stat,
+            Err(cause) if symlinks::is_link(dir, &name) => {
+                entries.push(Entry {
+                    dir: symlinks::list_broken(handle, &name, cause)?,
+                    name,
+                    len: 0,
+                    modified: None,
+                });
+                continue;
+            }
+            // Removed since: only someone else does that while the core lists.
+            Err(Errno::NOENT) => continue,
+            Err(errno) => return Err(errno),
+        };
+        let is_dir = rustix::fs::FileType::from_raw_mode(stat.st_mode).is_dir();
+        let len = if is_dir {
+            0
+        } else {
+            u64::try_from(stat.st_size).unwrap_or(0)
+        };
+        let ms = i128::from(stat.st_mtime) * 1000 + i128::from(stat.st_mtime_nsec) / 1_000_000;
+        entries.push(Entry {
+            name,
+            dir: is_dir,
+            len,
+            modified: i64::try_from(ms).ok().filter(|_| !is_dir).map(WallMs),
+        });
+    }
+    Ok(DiskDone::Listed { entries, more })
+}

@@ -1,0 +1,92 @@
+//! Syncs many files at once with `syncfs`, where that is both safe and fast.
+//!
+//! It is safe on ext4 and XFS since Linux 5.17, which reports every writeback error. FUSE and network file systems may ignore it. It is fast
+//! while the machine has little dirty data, because it also writes the files of other programs.
+
+use std::os::fd::OwnedFd;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use rustix::fs::FsWord;
+use rustix::io::{Errno, retry_on_intr};
+
+use crate::pool::lock;
+
+const EXT4: FsWord = 0xEF53;
+const XFS: FsWord = 0x5846_5342;
+const KERNEL_MIN: (u32, u32) = (5, 17);
+/// With more dirty data on the machine, files are synced one by one for [`DIRTY_PAUSE`].
+const DIRTY_KIB_MAX: u64 = 128 << 10;
+const DIRTY_PAUSE: Duration = Duration::from_millis(200);
+/// After a slower `syncfs`, files are synced one by one for ten times as long as it took.
+const SLOW: Duration = Duration::from_millis(500);
+const NEVER: u64 = u64::MAX;
+
+/// The file system of a log directory.
+pub(super) struct FileSystem {
+    /// The directory's `.lock`, which stays locked while it is open. The mutex serializes `syncfs`, since only one caller sees an error.
+    lock_file: Mutex<OwnedFd>,
+    device: u64,
+    opened: Instant,
+    /// Milliseconds after `opened` from which `syncfs` may be used.
+    usable_from_ms: AtomicU64,
+}
+
+impl FileSystem {
+    pub(super) fn new(lock_file: OwnedFd) -> Result<FileSystem, Errno> {
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let safe = kernel_version(&release) >= Some(KERNEL_MIN)
+            && rustix::fs::fstatfs(&lock_file).is_ok_and(|stat| [EXT4, XFS].contains(&stat.f_type));
+        Ok(FileSystem {
+            device: rustix::fs::fstat(&lock_file)?.st_dev,
+            lock_file: Mutex::new(lock_file),
+            opened: Instant::now(),
+            usable_from_ms: AtomicU64::new(if safe { 0 } else { NEVER }),
+        })
+    }
+
+    pub(super) fn device(&self) -> u64 {
+        self.device
+    }
+
+    /// Whether [`FileSystem::sync`] is worth trying. Never blocks.
+    pub(super) fn may_sync(&self) -> bool {
+        self.opened.elapsed().as_millis() >= u128::from(self.usable_from_ms.load(Ordering::Relaxed))
+    }
+
+    /// Makes all earlier changes on the file system durable. If it returns false, the caller must sync each file.
+    pub(super) fn sync(&self) -> bool {
+        let file = lock(&self.lock_file);
+        if !self.may_sync() {
+            return false;
+        }
+        if crate::machine::meminfo_kib("Dirty").is_none_or(|dirty| dirty > DIRTY_KIB_MAX) {
+            self.pause(DIRTY_PAUSE);
+            return false;
+        }
+        let started = Instant::now();
+        // Without a journal, ext4 writes some metadata after the cache flush of `syncfs`. The `fdatasync` flushes the device again.
+        let result = retry_on_intr(|| {
+            rustix::fs::syncfs(&*file).and_then(|()| rustix::fs::fdatasync(&*file))
+        });
+        if result.is_err() {
+            // The error may belong to another program's file. As after background writeback, each file's own sync still reports its errors.
+            self.usable_from_ms.store(NEVER, Ordering::Relaxed);
+        } else if started.elapsed() > SLOW {
+            self.pause(10 * started.elapsed());
+        }
+        result.is_ok()
+    }
+
+    fn pause(&self, duration: Duration) {
+        let until = (self.opened.elapsed() + duration).as_millis();
+        self.usable_from_ms
+            .store(u64::try_from(until).unwrap_or(NEVER), Ordering::Relaxed);
+    }
+}
+
+fn kernel_version(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}

@@ -1,0 +1,55 @@
+//! What the disk threads send back to the stepping thread.
+
+use std::sync::Arc;
+
+use rustix::io::Errno;
+use tokio::sync::mpsc::UnboundedSender;
+use trialog_core::ids::{DirId, FileId};
+use trialog_core::io::{DiskDone, DiskError, Token};
+
+use super::descriptors::Handle;
+
+/// A finished operation.
+pub(super) struct Outcome {
+    pub(super) token: Token,
+    pub(super) result: Result<DiskDone, DiskError>,
+    pub(super) opened: Option<Opened>,
+}
+
+/// A handle to register under its id.
+pub(super) enum Opened {
+    File(FileId, Arc<Handle>),
+    Dir(DirId, Arc<Handle>),
+}
+
+#[derive(Clone)]
+pub(super) struct Outcomes(pub(super) UnboundedSender<Vec<Outcome>>);
+
+impl Outcome {
+    pub(super) fn new(token: Token, result: Result<DiskDone, Errno>) -> Outcome {
+        let result = result.map_err(|errno| match errno {
+            Errno::NOENT => DiskError::NotFound,
+            Errno::EXIST => DiskError::Exists,
+            Errno::NOSPC | Errno::DQUOT => DiskError::Full,
+            Errno::NOTEMPTY => DiskError::NotEmpty,
+            Errno::MFILE | Errno::NFILE => DiskError::TooManyOpen,
+            Errno::ACCESS | Errno::PERM => DiskError::Denied,
+            _ => DiskError::Failed,
+        });
+        Outcome {
+            token,
+            result,
+            opened: None,
+        }
+    }
+}
+
+impl Outcomes {
+    /// Sends `batch` with one wakeup.
+    pub(super) fn send(&self, batch: Vec<Outcome>) {
+        if !batch.is_empty() {
+            // This fails only while the disk is being dropped.
+            let _ = self.0.send(batch);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The sync threads. They sync files concurrently, so that the file system can merge their journal commits and cache flushes. When many
+//! files wait, one [`FileSystem::sync`] replaces their syncs.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use rustix::io::Errno;
+use trialog_core::io::{DiskDone, Token};
+
+use super::descriptors::Handle;
+use super::engine::Engine;
+use super::file_system::FileSystem;
+use super::outcome::{Outcome, Outcomes};
+use super::ring::Operation;
+use crate::pool::{Queue, Worker};
+
+/// From this many files on, syncing the whole file system is cheaper.
+const FILE_SYSTEM_SYNC_MIN: usize = 12;
+
+/// One file or directory to sync.
+pub(super) struct SyncTask {
+    handle: Arc<Handle>,
+    request: Arc<Request>,
+}
+
+/// A `Sync` or `SyncDir` operation. Its last task completes it.
+struct Request {
+    token: Token,
+    pending: AtomicUsize,
+    error: OnceLock<Errno>,
+}
+
+pub(super) struct Syncer {
+    pub(super) engine: Engine,
+    pub(super) file_system: Arc<FileSystem>,
+    pub(super) outcomes: Outcomes,
+}
+
+impl SyncTask {
+    /// The tasks of one operation. `handles` is not empty.
+    pub(super) fn for_each(
+        token: Token,
+        handles: Vec<Arc<Handle>>,
+    ) -> impl Iterator<Item = SyncTask> {
+        let request = Arc::new(Request {
+            token,
+            pending: AtomicUsize::new(handles.len()),
+            error: OnceLock::new(),
+        });
+        handles.into_iter().map(move |handle| SyncTask {
+            handle,
+            request: Arc::clone(&request),
+        })
+    }
+
+    fn finish(&self, result: Result<(), Errno>) -> Option<Outcome> {
+        let request = &self.request;
+        if let Err(errno) = result {
+            // Whatever the cause, a file's content is in doubt.
+            request.error.get_or_init(|| {
+                if self.handle.is_directory() {
+                    errno
+                } else {
+                    Errno::IO
+                }
+            });
+        }
+        (request.pending.fetch_sub(1, Ordering::AcqRel) == 1).then(|| {
+            let error = request.error.get().copied();
+            Outcome::new(request.token, error.map_or(Ok(DiskDone::Synced), Err))
+        })
+    }
+}
+
+impl Worker<SyncTask> for Syncer {
+    fn batch_size(&self, queued: usize) -> usize {
+        match self.prefers_file_system(queued) {
+            true => queued,
+            false => self.engine.batch_size(),
+        }
+    }
+
+    fn run(&mut self, mut tasks: Vec<SyncTask>, queue: &Arc<Queue<SyncTask>>) {
+        let mut done = Vec::new();
+        if self.prefers_file_system(tasks.len()) {
+            self.sync_file_system(&mut tasks, &mut done);
+        }
+        if tasks.len() > self.engine.batch_size() {
+            queue.push(tasks.drain(self.engine.batch_size()..));
+        }
+        self.sync_each(tasks, &mut done);
+        self.outcomes.send(done);
+    }
+}
+
+impl Syncer {
+    fn prefers_file_system(&self, tasks: usize) -> bool {
+        tasks >= FILE_SYSTEM_SYNC_MIN && self.file_system.may_sync()
+    }
+
+    /// Leaves the tasks that it did not cover. A symbolic link may lead to another file system.
+    fn sync_file_system(&self, tasks: &mut Vec<SyncTask>, done: &mut Vec<Outcome>) {
+        let covered = |task: &SyncTask| task.handle.device() == self.file_system.device();
+        let versions = tasks
+            .iter()
+            .filter(|task| covered(task))
+            .map(|task| task.handle.version());
+        let versions: Vec<u64> = versions.collect();
+        if versions.len() >= FILE_SYSTEM_SYNC_MIN && self.file_system.sync() {
+            for (task, version) in tasks.extract_if(.., |task| covered(task)).zip(versions) {
+                done.extend(task.finish(task.handle.mark_synced(version, Ok(()))));
+            }
+        }
+    }
+
+    fn sync_each(&mut self, mut tasks: Vec<SyncTask>, done: &mut Vec<Outcome>) {
+        tasks.sort_unstable_by_key(|task| task.handle.key());
+        let mut files = Vec::with_capacity(tasks.len());
+        for tasks in tasks.chunk_by(|a, b| Arc::ptr_eq(&a.handle, &b.handle)) {
+            match tasks[0].handle.descriptor() {
+                Ok(descriptor) => files.push((&tasks[0].handle, descriptor, tasks)),
+                Err(errno) => done.extend(tasks.iter().filter_map(|task| task.finish(Err(errno)))),
+            }
+        }
+        // Lock in key order, and only after opening: an eviction from the descriptor cache takes such a lock too.
+        let locks: Vec<_> = files
+            .iter()
+            .map(|(handle, ..)| (handle.lock_for_sync(), handle.version()))
+            .collect();
+        let operations = files.iter().map(|(handle, file, _)| Operation::Sync {
+            file,
+            data_only: !handle.is_directory(),
+        });
+        let results = self.engine.run(&mut operations.collect::<Vec<_>>());
+        for (((handle, _, tasks), (_lock, version)), result) in files.iter().zip(locks).zip(results)
+        {
+            let result = handle.mark_synced(version, result.map(drop));
+            done.extend(tasks.iter().filter_map(|task| task.finish(result)));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The driver's side of the open connections: their channels, and the frames that the core has not taken yet.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use trialog_core::ids::ConnId;
+use trialog_core::io::{FRAME_LIMIT_UNTRUSTED, Parts};
+
+use crate::conn::Control;
+
+/// Calls that name a closed connection do nothing.
+#[derive(Default)]
+pub(super) struct Connections {
+    open: HashMap<ConnId, Connection>,
+    last_id: u64,
+}
+
+struct Connection {
+    /// `None` once the core has closed the connection. The task ends when it has sent the rest.
+    out: Option<UnboundedSender<Parts>>,
+    control: watch::Sender<Control>,
+    frames: VecDeque<Bytes>,
+    /// The remote address, for the log.
+    peer: String,
+    /// The task that owns the socket, once it runs.
+    task: Option<JoinHandle<()>>,
+}
+
+impl Connections {
+    /// Registers a connection. Returns its id and the channels for its task.
+    pub(super) fn add(
+        &mut self,
+        peer: String,
+    ) -> (ConnId, watch::Receiver<Control>, UnboundedReceiver<Parts>) {
+        self.last_id += 1;
+        let conn = ConnId(self.last_id);
+        let (out, out_receiver) = mpsc::unbounded_channel();
+        let (control, control_receiver) = watch::channel(Control {
+            limit: FRAME_LIMIT_UNTRUSTED,
+            paused: false,
+            closing: false,
+        });
+        let connection = Connection {
+            out: Some(out),
+            control,
+            frames: VecDeque::new(),
+            peer,
+            task: None,
+        };
+        self.open.insert(conn, connection);
+        (conn, control_receiver, out_receiver)
+    }
+
+    pub(super) fn set_task(&mut self, conn: ConnId, task: JoinHandle<()>) {
+        self.open
+            .entry(conn)
+            .and_modify(|open| open.task = Some(task));
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn peer(&self, conn: ConnId) -> Option<&str> {
+        self.open.get(&conn).map(|open| open.peer.as_str())
+    }
+
+    pub(super) fn send(&self, conn: ConnId, parts: Parts) {
+        if let Some(out) = self.open.get(&conn).and_then(|open| open.out.as_ref()) {
+            // If the task has ended, its last message is in the inbox.
+            let _ = out.send(parts);
+        }
+    }
+
+    pub(super) fn control(&self, conn: ConnId, change: impl FnOnce(&mut Control)) {
+        if let Some(open) = self.open.get(&conn) {
+            open.control.send_modify(change);
+        }
+    }
+
+    pub(super) fn queue_frames(&mut self, conn: ConnId, frames: Vec<Bytes>) {
+        if let Some(open) = self.open.get_mut(&conn).filter(|open| open.out.is_some()) {
+            open.frames.extend(frames);
+        }
+    }
+
+    /// The next queued frame, unless the connection is paused.
+    pub(super) fn next_frame(&mut self, conn: ConnId) -> Option<Bytes> {
+        let open = self.open.get_mut(&conn)?;
+        open.frames.pop_front_if(|_| !open.control.borrow().paused)
+    }
+
+    pub(super) fn next_frame_even_if_paused(&mut self, conn: ConnId) -> Option<Bytes> {
+        self.open.get_mut(&conn)?.frames.pop_front()
+    }
+
+    /// Closes a connection after its pending bytes are sent.
+    pub(super) fn close(&mut self, conn: ConnId) {
+        self.open.entry(conn).and_modify(Connection::close);
+    }
+
+    pub(super) fn close_all(&mut self) {
+        // The madsim test needs a deterministic order.
+        let mut conns: Vec<ConnId> = self.open.keys().copied().collect();
+        conns.sort_unstable();
+        conns.into_iter().for_each(|conn| self.close(conn));
+    }
+
+    /// Forgets a connection and aborts its task. Returns its remote address.
+    pub(super) fn remove(&mut self, conn: ConnId) -> Option<String> {
+        let open = self.open.remove(&conn)?;
+        if let Some(task) = open.task {
+            task.abort();
+        }
+        Some(open.peer)
+    }
+}
+
+impl Connection {
+    fn close(&mut self) {
+        self.control.send_modify(|control| control.closing = true);
+        self.out = None;
+        self.frames.clear();
+    }
+}

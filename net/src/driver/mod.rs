@@ -1,0 +1,438 @@
+//! The event loop: passes inputs to [`Machine::step`], and its effects to sockets, files and worker threads.
+//!
+//! One task owns the machine. Each iteration takes a batch from every source of inputs, so none starves another, and then submits the
+//! resulting jobs and disk operations together. The task never blocks.
+
+mod alarm;
+mod connections;
+mod hooks;
+mod network;
+mod step_time;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{OptionFuture, join_all};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{self, Receiver};
+use tokio::sync::watch;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout};
+use trialog_core::api::connection_quotas::is_from_replica_fetcher;
+use trialog_core::ids::{ConnId, ListenerId};
+use trialog_core::io::{CloseReason, DiskOp, Effect, Effects, Halt, Input, Token};
+use trialog_core::work::Job;
+
+use self::alarm::Alarm;
+use self::connections::Connections;
+use self::hooks::SyncStarts;
+pub use self::hooks::{Hooks, Inspection, Machine, Observer, Witness};
+use self::network::Network;
+use self::step_time::StepTime;
+use crate::admission::{Admission, Class, ConnectionLimits, Decision};
+use crate::clock::Clock;
+use crate::conn::{self, Message};
+use crate::disk::{Completion, Disk};
+use crate::events::{Nuisance, Teller};
+use crate::frame_memory::FrameMemory;
+use crate::socket::SocketOptions;
+use crate::work::{JobResult, Work};
+
+/// The capacity of the inbox. Socket tasks wait while it is full.
+const INBOX_MAX: usize = 1024;
+/// Messages that one iteration takes from the inbox.
+const BATCH_MAX: usize = 256;
+/// After a halt, connections have this long to send their pending bytes.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The witness is notified after this long without an input.
+const IDLE: Duration = Duration::from_millis(200);
+/// A busy loop yields to the socket tasks of its thread at this interval.
+const YIELD_INTERVAL: Duration = Duration::from_millis(1);
+
+/// An operator's request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// Finish the requests in flight. A second one ends the loop at once.
+    Gracefully,
+}
+
+/// How the loop ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// The machine halted.
+    Halted(Halt),
+    /// A second [`Stop`] interrupted the shutdown.
+    Forced,
+}
+
+/// What the loop works with.
+pub struct World<M> {
+    /// The listeners, in the order of the node's `Boot`.
+    pub listeners: Vec<TcpListener>,
+    /// The log directories.
+    pub disk: Box<dyn Disk>,
+    /// The operator's requests.
+    pub stop: Receiver<Stop>,
+    /// New connections beyond these limits are closed.
+    pub connection_limits: ConnectionLimits,
+    /// The memory budget for incomplete frames.
+    pub frame_memory_bytes: u64,
+    /// Buffer sizes and the listen backlog.
+    pub sockets: SocketOptions,
+    /// Where sockets and jobs run.
+    pub threads: Threads,
+    /// The watchers of the machine.
+    pub hooks: Hooks<M>,
+}
+
+/// The threads besides the disk's. By default, everything runs on the stepping thread.
+#[derive(Default)]
+pub struct Threads {
+    /// The runtime of the network threads.
+    pub network: Option<Handle>,
+    /// Runs the jobs.
+    pub work: Work,
+}
+
+/// Steps `machine` from [`Input::Start`] until it halts. Returns the disk too, because dropping it blocks while a device is stalled.
+pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Disk>) {
+    let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
+    let network = Network {
+        runtime: world.threads.network.unwrap_or_else(Handle::current),
+        inbox: sender,
+        frame_memory: FrameMemory::new(world.frame_memory_bytes),
+        sockets: world.sockets,
+    };
+    let listening = watch::Sender::new(());
+    let listen = |(socket, index)| network.listen(socket, ListenerId(index), listening.subscribe());
+    let acceptors = join_all(world.listeners.into_iter().zip(0..).map(listen));
+    let mut driver = Driver {
+        machine,
+        clock: Clock::start(),
+        effects: Effects::default(),
+        queues: Queues::default(),
+        network,
+        connections: Connections::default(),
+        admission: Admission::new(world.connection_limits),
+        disk: world.disk,
+        work: world.threads.work,
+        teller: Teller::default(),
+        hooks: world.hooks,
+        sync_starts: SyncStarts::new(),
+        step_time: StepTime::new(),
+        halt: None,
+    };
+    driver.step(Input::Start);
+    let ended = driver.run(&mut inbox, world.stop).await;
+    drop(listening);
+    acceptors.await;
+    if ended != Ended::Forced {
+        drain(&mut driver.connections, &mut inbox).await;
+    }
+    if let Some(witness) = &mut driver.hooks.witness {
+        witness.end();
+    }
+    (ended, driver.disk)
+}
+
+struct Driver<M> {
+    machine: M,
+    clock: Clock,
+    effects: Effects,
+    queues: Queues,
+    network: Network,
+    connections: Connections,
+    admission: Admission,
+    disk: Box<dyn Disk>,
+    work: Work,
+    teller: Teller,
+    hooks: Hooks<M>,
+    sync_starts: SyncStarts,
+    step_time: StepTime,
+    halt: Option<Halt>,
+}
+
+/// The work of one iteration. All queues are empty while the loop waits.
+#[derive(Default)]
+struct Queues {
+    /// Connections whose queued frames may be delivered again.
+    resumed: VecDeque<ConnId>,
+    jobs: Vec<(Token, Job)>,
+    job_results: Vec<JobResult>,
+    disk_ops: Vec<(Token, DiskOp)>,
+    disk_results: Vec<Completion>,
+}
+
+impl<M: Machine> Driver<M> {
+    async fn run(&mut self, inbox: &mut Receiver<Message>, mut stop: Receiver<Stop>) -> Ended {
+        let mut messages = Vec::with_capacity(BATCH_MAX);
+        let mut alarm = Alarm::default();
+        let mut stopping = false;
+        let mut yielded = Instant::now();
+        loop {
+            self.flush();
+            if let Some(halt) = self.halt.take() {
+                return Ended::Halted(halt);
+            }
+            let (now, wakeup) = (Instant::now(), self.wakeup());
+            if wakeup.is_some_and(|at| at <= now) || now >= yielded + YIELD_INTERVAL {
+                yield_now().await;
+                yielded = Instant::now();
+            }
+            let mut inspection = None;
+            let idle = OptionFuture::from(
+                self.hooks
+                    .witness
+                    .as_mut()
+                    .map(|witness| sleep(IDLE).map(|()| witness.idle())),
+            );
+            // Unlike `select!`, this takes from every source that is ready.
+            let inputs = poll_fn(|cx| {
+                let disk = self.disk.poll(cx, &mut self.queues.disk_results);
+                let work = self.work.poll(cx, &mut self.queues.job_results);
+                let network = inbox.poll_recv_many(cx, &mut messages, BATCH_MAX).map(drop);
+                if let Some(inspections) = &mut self.hooks.inspections
+                    && let Poll::Ready(Some(next)) = inspections.poll_recv(cx)
+                {
+                    inspection = Some(next);
+                    return Poll::Ready(());
+                }
+                // `Ready` sorts before `Pending`.
+                disk.min(work).min(network)
+            });
+            tokio::select! {
+                biased;
+                Some(Stop::Gracefully) = stop.recv() => {
+                    if std::mem::replace(&mut stopping, true) {
+                        return Ended::Forced;
+                    }
+                    self.step(Input::Shutdown);
+                }
+                () = inputs => {}
+                () = alarm.wait(wakeup) => {}
+                Some(()) = idle => {}
+            }
+            if let Some(inspect) = inspection {
+                inspect(&self.machine);
+            }
+            self.step_results();
+            messages.drain(..).for_each(|message| self.receive(message));
+            if self.wakeup().is_some_and(|at| at <= Instant::now()) {
+                self.step(Input::Wakeup);
+            }
+        }
+    }
+
+    fn wakeup(&self) -> Option<Instant> {
+        let (at, _) = self.machine.next_wakeup()?;
+        Some(self.clock.moment(at))
+    }
+
+    /// Empties the queues. Disk operations go last, so that as many as possible share a submission.
+    fn flush(&mut self) {
+        while self.halt.is_none() {
+            let queues = &mut self.queues;
+            if let Some(conn) = queues.resumed.pop_front() {
+                self.deliver(conn);
+            } else if !queues.jobs.is_empty() {
+                self.work.submit(&mut queues.jobs, &mut queues.job_results);
+            } else if !queues.disk_ops.is_empty() {
+                self.disk
+                    .submit(&mut queues.disk_ops, &mut queues.disk_results);
+            } else {
+                return;
+            }
+            self.step_results();
+        }
+    }
+
+    fn step_results(&mut self) {
+        let mut results = std::mem::take(&mut self.queues.disk_results);
+        for (token, result) in results.drain(..) {
+            self.step(Input::Disk { token, result });
+        }
+        self.queues.disk_results = results;
+        let mut results = std::mem::take(&mut self.queues.job_results);
+        for (token, facts) in results.drain(..) {
+            self.step(Input::Worked { token, facts });
+        }
+        self.queues.job_results = results;
+    }
+
+    fn step(&mut self, input: Input) {
+        if self.halt.is_some() {
+            return;
+        }
+        let now = self.clock.now();
+        self.hooks.before_step(now, &input, &mut self.sync_starts);
+        self.step_time.measure(now.mono, || {
+            self.machine.step(now, input, &mut self.effects)
+        });
+        for event in &self.effects.events {
+            self.teller.tell(event, |conn| self.connections.peer(conn));
+        }
+        self.hooks
+            .after_step(now, &self.effects, &mut self.sync_starts);
+        self.effects.events.clear();
+        let connections = &mut self.connections;
+        for effect in self.effects.effects.drain(..) {
+            match effect {
+                Effect::Connect {
+                    token,
+                    host,
+                    port,
+                    patience: timeout,
+                } => self.network.connect(token, host, port, timeout),
+                Effect::Send { conn, parts } => connections.send(conn, parts),
+                Effect::Pause { conn } => {
+                    connections.control(conn, |control| control.paused = true)
+                }
+                Effect::Resume { conn } => {
+                    connections.control(conn, |control| control.paused = false);
+                    self.queues.resumed.push_back(conn);
+                }
+                Effect::Close { conn, why: _ } => connections.close(conn),
+                Effect::FrameLimit { conn, limit } => {
+                    connections.control(conn, |control| control.limit = limit)
+                }
+                Effect::Disk { token, op } => self.queues.disk_ops.push((token, op)),
+                Effect::Work { token, job } => self.queues.jobs.push((token, job)),
+                Effect::Halt { halt } => self.halt = Some(halt),
+            }
+        }
+    }
+
+    fn receive(&mut self, message: Message) {
+        match message {
+            Message::Accepted {
+                listener,
+                stream,
+                peer,
+                ..
+            } => self.admit(listener, stream, &peer),
+            Message::ProbationExpired { conn } => {
+                if self.admission.end_probation(conn) {
+                    self.evict(conn);
+                }
+            }
+            Message::Connected { token, result } => match result {
+                Ok(stream) => {
+                    _ = self.open(stream, Class::Outgoing, |conn| Input::Connected {
+                        token,
+                        conn,
+                    })
+                }
+                Err(reason) => self.step(Input::ConnectFailed { token, reason }),
+            },
+            Message::Frames { conn, frames, .. } => {
+                if self.admission.end_probation(conn)
+                    && !frames.first().is_some_and(is_from_replica_fetcher)
+                {
+                    return self.evict(conn);
+                }
+                self.connections.queue_frames(conn, frames);
+                self.deliver(conn);
+            }
+            Message::Sent { conn, bytes } => {
+                if self.connections.peer(conn).is_some() {
+                    self.step(Input::Sent { conn, bytes });
+                }
+            }
+            Message::Nuisance { kind, line } => self.teller.nuisance(kind, format_args!("{line}")),
+            Message::Ended { conn, reason } => {
+                // These frames arrived before the end, and a produce with acks=0 needs no response.
+                while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
+                    self.step(Input::Frame { conn, frame });
+                }
+                self.remove(conn, reason);
+            }
+        }
+    }
+
+    fn admit(&mut self, listener: ListenerId, stream: TcpStream, peer: &str) {
+        let opened = |conn| Input::Opened {
+            conn,
+            listener,
+            peer: peer.to_owned(),
+        };
+        match self.admission.decide(listener) {
+            Decision::Admit(class) => _ = self.open(stream, class, opened),
+            Decision::Probation { evict } => {
+                if let Some(oldest) = evict {
+                    self.evict(oldest);
+                }
+                let conn = self.open(stream, Class::InterBroker, opened);
+                self.admission.start_probation(conn);
+                self.network.start_probation_timer(conn);
+            }
+            Decision::Reject => self.log_rejection(peer),
+        }
+    }
+
+    /// Reports a new connection to the core first, so that its task starts with the core's frame limit.
+    fn open(
+        &mut self,
+        stream: TcpStream,
+        class: Class,
+        input: impl FnOnce(ConnId) -> Input,
+    ) -> ConnId {
+        let (conn, control, out) = self.connections.add(conn::peer_name(&stream));
+        self.admission.opened(conn, class);
+        self.step(input(conn));
+        let task = self.network.serve(conn, stream, control, out);
+        self.connections.set_task(conn, task);
+        conn
+    }
+
+    fn deliver(&mut self, conn: ConnId) {
+        while let Some(frame) = self.connections.next_frame(conn) {
+            self.step(Input::Frame { conn, frame });
+        }
+    }
+
+    /// Closes a connection that failed its probation. It does not linger, since its descriptor is needed.
+    fn evict(&mut self, conn: ConnId) {
+        if let Some(peer) = self.remove(conn, CloseReason::Failed) {
+            self.log_rejection(&peer);
+        }
+    }
+
+    /// Returns the remote address, if the connection was open.
+    fn remove(&mut self, conn: ConnId, reason: CloseReason) -> Option<String> {
+        let peer = self.connections.remove(conn)?;
+        self.admission.closed(conn);
+        self.step(Input::Closed { conn, reason });
+        Some(peer)
+    }
+
+    fn log_rejection(&mut self, peer: &str) {
+        let open = self.connections.count();
+        self.teller.nuisance(Nuisance::Refused, format_args!("Rejected a connection from {peer}: {open} connections are open, and the file descriptor limit allows no more on this listener. Raise `ulimit -n` and restart the node, or close idle clients."));
+    }
+}
+
+/// Closes every connection after its pending bytes are sent, or the time is up.
+async fn drain(connections: &mut Connections, inbox: &mut Receiver<Message>) {
+    connections.close_all();
+    let all_ended = async {
+        while connections.count() > 0
+            && let Some(message) = inbox.recv().await
+        {
+            if let Message::Ended { conn, .. } = message {
+                connections.remove(conn);
+            }
+        }
+    };
+    if timeout(DRAIN_TIMEOUT, all_ended).await.is_err() {
+        tracing::debug!(
+            "Dropped {} connections that were still open at shutdown.",
+            connections.count()
+        );
+    }
+}

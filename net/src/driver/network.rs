@@ -1,0 +1,113 @@
+//! Starts the socket tasks, on the network threads if there are any. The tasks report to the driver's inbox.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{Sender, UnboundedReceiver};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use trialog_core::ids::{ConnId, ListenerId};
+use trialog_core::io::{Parts, Token};
+
+use crate::admission::ACCEPTED_MAX;
+use crate::conn::{self, Control, Message};
+use crate::events::Nuisance;
+use crate::frame_memory::FrameMemory;
+use crate::socket::SocketOptions;
+
+/// The pause after a failed accept, whose likely cause is a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// A connection on probation must send its first request within this time.
+const PROBATION: Duration = Duration::from_secs(2);
+
+/// Sending to `inbox` fails only after the driver has ended, so the tasks ignore that error.
+pub(super) struct Network {
+    pub(super) runtime: Handle,
+    pub(super) inbox: Sender<Message>,
+    pub(super) frame_memory: FrameMemory,
+    pub(super) sockets: SocketOptions,
+}
+
+impl Network {
+    /// Accepts connections until the sender of `listening` is dropped.
+    pub(super) fn listen(
+        &self,
+        socket: TcpListener,
+        listener: ListenerId,
+        mut listening: watch::Receiver<()>,
+    ) -> JoinHandle<()> {
+        self.sockets.apply_to_listener(&socket);
+        let accepting = accept(socket, listener, self.inbox.clone());
+        self.runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                _ = listening.changed() => {}
+                () = accepting => {}
+            }
+        })
+    }
+
+    pub(super) fn connect(&self, token: Token, host: String, port: u16, timeout: Duration) {
+        let (inbox, sockets) = (self.inbox.clone(), self.sockets);
+        drop(self.runtime.spawn(async move {
+            let warn = |line| {
+                let kind = Nuisance::Unreachable;
+                // A busy driver may miss a warning: the next attempt repeats it.
+                let _ = inbox.try_send(Message::Nuisance { kind, line });
+            };
+            let result = crate::connect::connect(&host, port, timeout, warn).await;
+            let result = result.inspect(|stream| sockets.apply_to_outgoing(stream));
+            let _ = inbox.send(Message::Connected { token, result }).await;
+        }));
+    }
+
+    pub(super) fn serve(
+        &self,
+        conn: ConnId,
+        stream: TcpStream,
+        control: watch::Receiver<Control>,
+        out: UnboundedReceiver<Parts>,
+    ) -> JoinHandle<()> {
+        let (inbox, memory) = (self.inbox.clone(), self.frame_memory.clone());
+        self.runtime
+            .spawn(conn::serve(conn, stream, control, out, inbox, memory))
+    }
+
+    pub(super) fn start_probation_timer(&self, conn: ConnId) {
+        let inbox = self.inbox.clone();
+        drop(self.runtime.spawn(async move {
+            sleep(PROBATION).await;
+            let _ = inbox.send(Message::ProbationExpired { conn }).await;
+        }));
+    }
+}
+
+pub(super) async fn accept(socket: TcpListener, listener: ListenerId, inbox: Sender<Message>) {
+    let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        match socket.accept().await {
+            Ok((stream, peer)) => {
+                let peer = peer.to_string();
+                let _ = inbox
+                    .send(Message::Accepted {
+                        listener,
+                        stream,
+                        peer,
+                        permit,
+                    })
+                    .await;
+            }
+            Err(error) => {
+                let kind = Nuisance::NotAccepted;
+                let line = format!(
+                    "Cannot accept a connection: {error}. If file descriptors ran out, raise `ulimit -n` and restart the node."
+                );
+                let _ = inbox.send(Message::Nuisance { kind, line }).await;
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Socket buffer sizes and the listen backlog.
+
+use tokio::net::{TcpListener, TcpStream};
+
+/// `None` leaves a value to the kernel, which tunes buffers to each connection and allows a backlog of `net.core.somaxconn`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SocketOptions {
+    /// `socket.send.buffer.bytes`.
+    pub send_buffer: Option<usize>,
+    /// `socket.receive.buffer.bytes`.
+    pub receive_buffer: Option<usize>,
+    /// `replica.socket.receive.buffer.bytes`.
+    pub outgoing_receive_buffer: Option<usize>,
+    /// `socket.listen.backlog.size`.
+    pub backlog: Option<usize>,
+}
+
+#[cfg(not(madsim))]
+impl SocketOptions {
+    /// Accepted connections inherit the buffer sizes.
+    pub(crate) fn apply_to_listener(&self, socket: &TcpListener) {
+        let backlog = self.backlog.and_then(|backlog| i32::try_from(backlog).ok());
+        let result = set_buffers(socket, self.send_buffer, self.receive_buffer)
+            .and_then(|()| rustix::net::listen(socket, backlog.unwrap_or(i32::MAX)));
+        if let Err(error) = result {
+            tracing::warn!("Cannot set the buffer sizes and backlog of a listener: {error}.");
+        }
+    }
+
+    pub(crate) fn apply_to_outgoing(&self, stream: &TcpStream) {
+        if let Err(error) = set_buffers(stream, None, self.outgoing_receive_buffer) {
+            tracing::warn!("Cannot apply replica.socket.receive.buffer.bytes: {error}.");
+        }
+    }
+}
+
+/// Simulated sockets have no options.
+#[cfg(madsim)]
+impl SocketOptions {
+    pub(crate) fn apply_to_listener(&self, _socket: &TcpListener) {}
+    pub(crate) fn apply_to_outgoing(&self, _stream: &TcpStream) {}
+}
+
+#[cfg(not(madsim))]
+fn set_buffers(
+    socket: &impl std::os::fd::AsFd,
+    send: Option<usize>,
+    receive: Option<usize>,
+) -> rustix::io::Result<()> {
+    use rustix::net::sockopt;
+    send.map_or(Ok(()), |bytes| {
+        sockopt::set_socket_send_buffer_size(socket, bytes)
+    })?;
+    receive.map_or(Ok(()), |bytes| {
+        sockopt::set_socket_recv_buffer_size(socket, bytes)
+    })
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
+
+    #[tokio::test]
+    async fn connections_get_the_configured_buffers() {
+        let options = SocketOptions {
+            send_buffer: Some(20_000),
+            receive_buffer: Some(30_000),
+            outgoing_receive_buffer: Some(40_000),
+            backlog: Some(5),
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        options.apply_to_listener(&listener);
+        let outgoing = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        options.apply_to_outgoing(&outgoing);
+        let (accepted, _) = listener.accept().await.unwrap();
+        // Linux doubles each value for its bookkeeping.
+        assert_eq!(socket_send_buffer_size(&accepted), Ok(40_000));
+        assert_eq!(socket_recv_buffer_size(&accepted), Ok(60_000));
+        assert_eq!(socket_recv_buffer_size(&outgoing), Ok(80_000));
+    }
+}
