@@ -5,6 +5,8 @@
 #[cfg(not(madsim))]
 pub mod broker;
 #[cfg(not(madsim))]
+pub mod cli;
+#[cfg(not(madsim))]
 pub mod client;
 #[cfg(not(madsim))]
 pub mod cluster;
@@ -23,5 +25,7 @@ pub mod golden;
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;
+#[cfg(not(madsim))]
+pub mod metrics;
 pub mod reference;
 pub mod tidy;

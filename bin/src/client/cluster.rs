@@ -101,7 +101,7 @@ impl Client {
 
     /// Leaves time to retry on another broker after one has hung.
     fn request_timeout(&self) -> Duration {
-        (self.timeout / 3).max(Duration::from_secs(1))
+        Duration::from_secs((self.timeout.as_secs() / 3).max(1))
     }
 
     /// The `timeout_ms` of requests. It expires first, so that the broker can report the cause.

@@ -1,4 +1,3 @@
-
 use super::*;
 use crate::frame_memory::FREE;
 use bytes::Bytes;

@@ -1,4 +1,3 @@
-
 use super::network::accept;
 use super::*;
 use crate::admission::ACCEPTED_MAX;

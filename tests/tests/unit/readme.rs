@@ -114,7 +114,7 @@ fn every_block_of_the_readme_has_a_test() {
         starts,
         [
             "cargo install --locked --path bin",
-            "seq 1000 | sed 's/.*/&:hello &/' | kcat -b 127.0.0.1:9092 -P -K : -t greetings",
+            "trialog topic create greetings --partitions 4",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
             "trialog dev -n 3",
@@ -196,11 +196,20 @@ fn the_quick_start_works() {
     let address = line.trim_end().strip_prefix("bootstrap.servers=");
     let address = address.expect("the address first");
     round_trip(address, 0);
-    // `-e`: a reader that ends where the topic does.
-    let share = block(README, "seq 1000").replace("127.0.0.1:9092", address);
-    let read = run(home.path(), &share.replace(" -G ", " -q -e -G "));
-    let greetings = read.lines().filter(|line| line.starts_with("hello "));
-    assert_eq!(greetings.count(), 1000, "{read}");
+    let run_against_node = |text: &str| {
+        run(
+            home.path(),
+            &format!("export TRIALOG_BOOTSTRAP_SERVER={address}\n{text}"),
+        )
+    };
+    let printed = run_against_node(&block(README, "trialog topic create"));
+    assert_eq!(printed.matches("hello ").count(), 10, "{printed}");
+    assert!(printed.contains("Lag: 990\n"), "{printed}");
+    let printed = run_against_node(&blocks("docs/commands.md").concat());
+    assert!(
+        printed.contains(r#""key":"alice","value":"3 apples""#),
+        "{printed}"
+    );
     node.ends_at(Signal::INT);
     let mut rest = String::new();
     out.read_to_string(&mut rest).expect("text");
