@@ -161,6 +161,11 @@ impl Cluster {
         kill_process(pid, signal).expect("it runs");
     }
 
+    /// The processes of all running nodes.
+    pub fn all_running(&self) -> Vec<&Broker> {
+        self.brokers.iter().flatten().collect()
+    }
+
     /// The node's process.
     pub fn running(&mut self, at: usize) -> &mut Broker {
         self.brokers[at].as_mut().expect("it runs")

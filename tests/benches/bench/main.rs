@@ -3,12 +3,15 @@
 //! Each part measures and returns its lines. Nothing here passes or fails: a person reads the figures.
 #![cfg(not(madsim))]
 
+mod datapath;
 mod disk;
 mod driven;
+mod generator;
 mod groups;
 mod lives;
 mod replicas;
 mod requests;
+mod simulation;
 mod steps;
 mod traffic;
 mod wire;
@@ -47,13 +50,14 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 8] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 9] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("lives", lives::measure),
     ("groups", groups::measure),
     ("requests", requests::measure),
+    ("simulation", simulation::measure),
     ("steps", steps::measure),
     ("wire", wire::measure),
 ];
@@ -63,14 +67,28 @@ fn selects(argument: &str, name: &str) -> bool {
     name == argument || name.split('-').next() == Some(argument)
 }
 
+#[derive(clap::Parser)]
+#[command(bin_name = "tests/bench")]
+struct Arguments {
+    /// The parts to run (default: all). The script tests/bench lists them.
+    parts: Vec<String>,
+    /// Cargo passes this flag.
+    #[arg(long = "bench", hide = true)]
+    _bench: bool,
+    #[command(flatten)]
+    datapath: datapath::Settings,
+}
+
 fn main() {
     allocator::refuse_huge_pages();
-    // cargo adds a flag of its own.
-    let chosen: Vec<String> = std::env::args()
-        .skip(1)
-        .filter(|argument| !argument.starts_with("--"))
-        .collect();
-    let names = PARTS.map(|(name, _)| name);
+    let Arguments {
+        parts: chosen,
+        datapath,
+        ..
+    } = clap::Parser::parse();
+    let mut names = vec!["datapath"];
+    names.extend(PARTS.map(|(name, _)| name));
+    let is_chosen = |name| chosen.is_empty() || chosen.iter().any(|part| selects(part, name));
     if let Some(unknown) = chosen
         .iter()
         .find(|part| !names.iter().any(|name| selects(part, name)))
@@ -83,11 +101,20 @@ fn main() {
     }
     let mut lines = Vec::new();
     for (name, measure) in PARTS {
-        if chosen.is_empty() || chosen.iter().any(|part| selects(part, name)) {
+        if is_chosen(name) {
             eprintln!("Measuring {name}");
             lines.extend(measure());
         }
     }
+    if !lines.is_empty() {
+        print(lines);
+    }
+    if is_chosen("datapath") && !datapath::run(&datapath) {
+        std::process::exit(1);
+    }
+}
+
+fn print(lines: Vec<Line>) {
     println!("{:60} {:>10} {:>12}", "", "Trialog", "Apache Kafka");
     for line in lines {
         let what = format!("{}, {}", line.what, line.unit);

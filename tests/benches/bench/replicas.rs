@@ -18,7 +18,7 @@ use trialog_tests::client::{Client, PLAIN, batch, text};
 use trialog_tests::cluster::{Cluster, NODES, until};
 
 use crate::Line;
-use crate::traffic::{GIB, Load, Work, run, warm_memory};
+use crate::generator::{GIB, Load, Route, Workload, run, warm_memory};
 
 /// Runs before the measurement, so that the JVMs have compiled their hot paths.
 const WARM_UP: Load = Load {
@@ -36,18 +36,18 @@ const ROUNDS: usize = 3;
 /// Deaths of each kind; the figure is the median.
 const DEATHS: usize = 3;
 /// Apache Kafka's defaults, which its own setup of the tests shortens.
-const DEFAULTS: [(&str, &str); 2] = [
+pub const DEFAULTS: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "9000"),
     ("broker.heartbeat.interval.ms", "2000"),
 ];
 
 /// Produce throughput and CPU time. Nothing is pinned: the brokers and the load generator share all cores.
 pub fn measure_produce() -> Vec<Line> {
-    warm_memory().expect("write a large file");
+    warm_memory(6 * GIB);
     let ours = produce(&mut warmed(Kind::Trialog), "t");
     let mut cluster = warmed(Kind::Kafka);
     let kafka = produce(&mut cluster, "t");
-    create(&cluster, "synced", &[("flush.messages", "1")]);
+    create(&cluster, "synced", NODES, &[("flush.messages", "1")]);
     load(&cluster, "synced", ROUND);
     let kafka_synced = produce(&mut cluster, "synced");
     let mut lines = Vec::new();
@@ -79,15 +79,15 @@ pub fn measure_failover() -> Vec<Line> {
 fn warmed(kind: Kind) -> Cluster {
     eprintln!("Warming up {kind:?}");
     let cluster = Cluster::start_measured(kind, &DEFAULTS);
-    create(&cluster, "t", &[]);
+    create(&cluster, "t", NODES, &[]);
     load(&cluster, "t", WARM_UP);
     cluster
 }
 
 /// Produces to every partition, and returns the gigabytes that were acknowledged.
 fn load(cluster: &Cluster, topic: &str, load: Load) -> f64 {
-    let result = run(&cluster.bootstraps(), Work::ProduceDurable, topic, load);
-    result.expect("every batch is acknowledged").0 as f64 / 1e9
+    let routes = Route::deal(&cluster.bootstraps(), NODES as i32);
+    run(&routes, Workload::PRODUCE_ALL, topic, load).0 as f64 / 1e9
 }
 
 /// The medians of MB/s, and of the CPU seconds of all brokers per gigabyte.
@@ -116,7 +116,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 /// Seconds without writes after the death of a leader, and of the active controller.
 fn outages(kind: Kind) -> [f64; 2] {
     let mut cluster = Cluster::start_measured(kind, &DEFAULTS);
-    create(&cluster, "t", &[]);
+    create(&cluster, "t", NODES, &[]);
     [false, true].map(|of_controller| {
         let all: Vec<f64> = (0..DEATHS)
             .map(|_| outage(&mut cluster, of_controller))
@@ -185,9 +185,9 @@ fn active_controller(cluster: &Cluster) -> usize {
     usize::try_from(leader - 1).expect("a controller is active")
 }
 
-/// Creates a topic with a replica of each partition on each node; each leads one.
-fn create(cluster: &Cluster, name: &str, configs: &[(&str, &str)]) {
-    let assignments = (0..NODES).map(|first| {
+/// Creates a topic with a replica of each partition on each node. The nodes lead the partitions in turn.
+pub fn create(cluster: &Cluster, name: &str, partitions: usize, configs: &[(&str, &str)]) {
+    let assignments = (0..partitions).map(|first| {
         let replicas = (0..NODES).map(|nth| ((first + nth) % NODES + 1) as i32);
         CreatableReplicaAssignment::default()
             .with_partition_index(first as i32)
@@ -211,7 +211,7 @@ fn create(cluster: &Cluster, name: &str, configs: &[(&str, &str)]) {
     let created = Client::connect(&nodes[0]).and_then(|mut node| node.call(7, &request));
     assert_eq!(created.expect("an answer").topics[0].error_code, 0);
     until("every partition takes writes", || {
-        let mut each = (0..).zip(&nodes);
+        let mut each = (0..partitions).zip(nodes.iter().cycle());
         is_balanced(&nodes[0], name).unwrap_or(false)
             && each.all(|(partition, node)| write(node, name, partition).is_ok())
     });

@@ -1,0 +1,102 @@
+//! Measures the CPU time and memory that brokers use during one round.
+
+use std::time::Instant;
+
+use trialog_tests::broker::Broker;
+
+use crate::generator::{self, Load, Route, Workload};
+
+/// The named figures of one round.
+pub type Sample = Vec<(&'static str, f64)>;
+
+pub struct Meter<'a> {
+    brokers: Vec<&'a Broker>,
+    broker_seconds: f64,
+    machine_seconds: f64,
+    step_time: [f64; 2],
+}
+
+/// Measures one run of the generator.
+pub fn round(
+    brokers: &[&Broker],
+    routes: &[Route],
+    workload: Workload,
+    topic: &str,
+    load: Load,
+) -> Sample {
+    let (meter, started) = (Meter::start(brokers), Instant::now());
+    let (bytes, _) = generator::run(routes, workload, topic, load);
+    let mut sample = vec![("MB/s", bytes as f64 / 1e6 / started.elapsed().as_secs_f64())];
+    sample.extend(meter.finish(bytes));
+    sample
+}
+
+impl<'a> Meter<'a> {
+    pub fn start(brokers: &[&'a Broker]) -> Meter<'a> {
+        // The writeback of earlier rounds must not compete with this one.
+        rustix::fs::sync();
+        for broker in brokers {
+            std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5")
+                .expect("the peak RSS is reset");
+        }
+        Meter::read(brokers)
+    }
+
+    pub fn finish(self, bytes: u64) -> Sample {
+        let (end, gigabytes) = (Meter::read(&self.brokers), bytes as f64 / 1e9);
+        let peak = self
+            .brokers
+            .iter()
+            .map(|broker| broker.peak_resident_bytes())
+            .max();
+        let [step, process] = [0, 1].map(|index| end.step_time[index] - self.step_time[index]);
+        vec![
+            (
+                "broker CPU s/GB",
+                (end.broker_seconds - self.broker_seconds) / gigabytes,
+            ),
+            (
+                "machine CPU s/GB",
+                (end.machine_seconds - self.machine_seconds) / gigabytes,
+            ),
+            ("% of broker CPU in step", 100.0 * step / process),
+            ("peak RSS MB", peak.unwrap_or(0) as f64 / 1e6),
+        ]
+    }
+
+    fn read(brokers: &[&'a Broker]) -> Meter<'a> {
+        Meter {
+            brokers: brokers.to_vec(),
+            broker_seconds: brokers.iter().map(|broker| broker.cpu_seconds()).sum(),
+            machine_seconds: machine_seconds(),
+            step_time: step_time(brokers[0]),
+        }
+    }
+}
+
+/// The busy time of all cores. It includes the generator and the kernel's writeback threads.
+fn machine_seconds() -> f64 {
+    let stat = std::fs::read_to_string("/proc/stat").expect("/proc/stat");
+    let ticks: Vec<f64> = stat
+        .split_whitespace()
+        .skip(1)
+        .map_while(|field| field.parse().ok())
+        .collect();
+    // User, nice, system, irq and softirq.
+    let busy: f64 = [0, 1, 2, 5, 6].map(|index| ticks[index]).iter().sum();
+    busy / rustix::param::clock_ticks_per_second() as f64
+}
+
+/// The CPU time of the steps and of the process, as Trialog last logged them.
+fn step_time(broker: &Broker) -> [f64; 2] {
+    let log = broker.log_tail();
+    let last = |field| {
+        log.rsplit_once(field)?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
+    };
+    ["step_us=", "process_us="].map(|field| last(field).unwrap_or(f64::NAN))
+}
