@@ -160,11 +160,11 @@ fn dev_suggests_commands_that_work() {
     let seen: Vec<String> = suggested
         .take(2)
         // A consumer would go on for ever.
-        .map(|line| line.trim().replace("kcat ", "kcat -c 1 "))
+        .map(|line| line.trim().replace(" consume ", " consume -n 1 "))
         .map(|line| run(Command::new("sh").args(["-c", &line]), PATIENCE))
         .collect();
     let pid = rustix::process::Pid::from_child(&dev);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("our child");
     assert!(dev.wait().expect("it ends").success());
-    assert_eq!(seen, ["", "hello\n"]);
+    assert_eq!(seen, ["Produced 1 record to greetings.\n", "hello\n"]);
 }
