@@ -43,6 +43,13 @@ pub enum Event {
         /// The number of records for [`Flow::Produced`], otherwise 0.
         records: u64,
     },
+    /// A Produce or Fetch failed for a partition of an existing topic.
+    TrafficFailed {
+        /// The topic's name.
+        topic: Str,
+        /// The direction.
+        flow: Flow,
+    },
     /// A change in the cluster.
     Cluster(ClusterEvent),
     /// A change in the group with this id.

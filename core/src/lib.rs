@@ -6,9 +6,10 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
-pub mod broker;
+mod broker;
 pub mod config;
 pub mod controller;
+mod controller_client;
 pub mod coordinator;
 pub mod event;
 pub mod fetch;

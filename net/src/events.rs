@@ -48,7 +48,7 @@ impl Teller {
     pub fn tell<'a>(&mut self, event: &Event, peer: impl FnOnce(ConnId) -> Option<&'a str>) {
         match event {
             Event::Mark(mark) => trace!(?mark, "mark"),
-            Event::RequestCompleted(_) | Event::Traffic { .. } => {}
+            Event::RequestCompleted(_) | Event::Traffic { .. } | Event::TrafficFailed { .. } => {}
             Event::Cluster(_) | Event::Group(..) | Event::PropertyIgnored { .. } => debug!(?event),
             Event::Ready { partitions } => info!("Ready: {partitions} partition logs are open."),
             Event::ConnectionClosed { conn, why } => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use trialog_core::api::served;
+use trialog_core::node::api_table;
 use trialog_core::wire::{self, ApiKey, ErrorCode, Request, decode_response};
 
 /// The error codes that the node's source names, one a line. A test keeps the list current.
@@ -53,8 +53,7 @@ impl Coverage {
 fn served_apis() -> BTreeSet<ApiKey> {
     [false, true]
         .into_iter()
-        .flat_map(served::apis)
-        .copied()
+        .flat_map(api_table::apis)
         .collect()
 }
 

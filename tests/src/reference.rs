@@ -2,10 +2,9 @@
 //!
 //! `tests/tests/unit/docs.rs` compares the result with the committed pages, or updates them.
 
-use trialog_core::api::api_versions::served_versions;
-use trialog_core::api::served;
 use trialog_core::config::effective::{documentation, is_effective};
 use trialog_core::config::table::{self, Property, Value};
+use trialog_core::node::api_table::{self, served_versions};
 use trialog_core::wire::ApiKey;
 
 /// The command that rewrites the generated pages.
@@ -17,7 +16,7 @@ pub fn apis() -> String {
     for &api in ApiKey::ALL {
         let row = format!("| {} | {} |", api.code(), api.name());
         let listeners =
-            match [false, true].map(|controller| served::apis(controller).contains(&api)) {
+            match [false, true].map(|controller| api_table::apis(controller).contains(&api)) {
                 [true, true] => "broker, controller",
                 [true, false] => "broker",
                 [false, true] => "controller",

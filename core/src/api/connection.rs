@@ -1,11 +1,10 @@
-//! Connections: the order of requests and of their answers, and how much of each is held at a time.
+//! Inbound connections: the order of requests and responses, and backpressure.
 //!
-//! Owns what a connection has sent that is not answered yet. Requests of a connection begin in order and are answered in
-//! order. A request begins when those before it are answered, as on Apache Kafka, with one difference: produce
-//! requests begin while earlier produce requests of the connection still wait for the disk, so that one sync can cover all of them.
-//! While requests hold more than they may, whoever has one unanswered is paused: each connection then has one at a time, as on Apache
-//! Kafka at all times. So everybody has a turn, and requests hold no more than their budget and one frame of each connection.
-//! Never decodes a body, never knows what an answer says.
+//! As in Kafka, a request starts once the earlier ones of its connection have completed. Produce requests are the exception: they overlap,
+//! so that one sync covers several. While requests exceed their memory budget, each connection with a pending request is paused. Requests
+//! therefore use at most the budget plus one frame per connection. This module never decodes a body.
+
+mod completion;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -13,143 +12,152 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use completion::Response;
+
 use super::connection_quotas::{Admission, ConnectionQuotas};
+use super::context::{Client, Incoming, Principal, RequestContext};
 use crate::config::Config;
 use crate::event::Event;
 use crate::ids::{ConnId, ListenerId, RequestId};
-use crate::io::{CloseWhy, Effect, Effects};
+use crate::io::{CloseWhy, Cx, Effect, Effects};
 use crate::mark::Mark;
 use crate::situation::Situation;
 use crate::time::Instant;
-use crate::wire::Parts;
+use crate::wire::{ApiKey, Reader, RequestHeader, Str};
 
-/// The API key of produce, the one request that may overlap with others of its kind.
-const PRODUCE: i16 = 0;
-/// A connection with so many requests unanswered is paused.
+/// The budget for pending requests if `queued.max.request.bytes` is not set.
+const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;
+/// The budget for unsent responses. Above it, a fetch returns only one batch.
+const RESPONSE_BYTES_MAX: u64 = 256 << 20;
+/// A connection with this many pending requests is paused.
 const PIPELINED_MAX: usize = 256;
-/// A connection with so many bytes of answers that did not reach the operating system begins no further request.
+/// A connection with more unsent bytes starts no further request.
 const UNSENT_MAX: u64 = 1024 * 1024;
-/// At most so many starved connections are resumed at a time: each may bring a whole frame.
+/// The most starved connections that are resumed at a time, because each may deliver a full frame.
 const RESUMED_AT_ONCE: usize = 16;
+/// The most connections that one step checks for idleness.
+const IDLE_CHECKS_PER_STEP: usize = 256;
 
-/// How a request ends.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// With these bytes: a whole frame, length included.
-    Frame(Parts),
-    /// Without an answer, as produce with acks=0.
-    Silent,
-    /// With the connection.
-    Close(CloseWhy),
+/// Which listeners may start requests. Requests on the others stay queued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Serving {
+    Nothing,
+    ControllerListeners,
+    AllListeners,
 }
 
-/// A request that may begin.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begin {
-    /// Its name from now on.
-    pub id: RequestId,
-    /// On which connection.
-    pub conn: ConnId,
-    /// Header and body.
-    pub frame: Bytes,
-}
-
+/// A request that has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Running {
     id: RequestId,
     produce: bool,
+    /// Its share of the request budget.
     bytes: u64,
-    answer: Option<Answer>,
+    /// Set once it has completed and waits for earlier requests.
+    response: Option<Response>,
 }
 
-/// One connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Connection {
     listener: ListenerId,
+    on_controller_listener: bool,
+    /// The remote address and port.
     peer: String,
-    /// Arrived, not begun, oldest first.
-    queued: VecDeque<Bytes>,
-    /// Begun, not answered, oldest first, and so by ascending name.
+    /// The sender, with the client id of its latest request.
+    client: Client,
+    /// Frames that have not started, with their arrival times, oldest first.
+    queued: VecDeque<(Bytes, Instant)>,
+    /// Started requests, by ascending id.
     running: VecDeque<Running>,
-    /// Bytes of answers that did not reach the operating system.
+    /// Response bytes that have not reached the operating system.
     unsent: u64,
     paused: bool,
-    /// It has found room and counts; else it waits, paused, for its turn.
+    /// It counts towards the connection limits. Until then it is paused.
     admitted: bool,
-    /// Bytes last moved in either direction.
+    /// When bytes last moved in either direction.
     active: Instant,
-    /// When it is looked at next: its place among the checks.
+    /// Its key in [`Connections::checks`].
     check_at: Instant,
-    /// The peer is gone: what it asked for is done, nobody is told.
+    /// The peer has disconnected, so responses are dropped.
     gone: bool,
-    /// We close: nothing further begins.
+    /// This node is closing it, so no further request starts.
     closing: bool,
 }
 
-/// How much connections may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Bytes of unanswered requests of all connections; above it each has one at a time. `queued.max.request.bytes`.
-    pub request_bytes: u64,
-    /// Bytes of unsent answers of all connections; above it fetches bring one batch only.
-    pub answer_bytes: u64,
+struct Limits {
+    /// `queued.max.request.bytes`.
+    request_bytes: u64,
     /// `connections.max.idle.ms`.
-    pub idle: Duration,
+    idle: Duration,
     /// `socket.request.max.bytes`.
-    pub frame_bytes: u32,
-    /// Requests that have not begun, of all connections; above it each has one at a time. `queued.max.requests`.
-    pub requests: usize,
+    frame_bytes: u32,
+    /// `queued.max.requests`.
+    requests: usize,
 }
 
-/// All connections.
+/// All inbound connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connections {
+    pub serving: Serving,
     limits: Limits,
     connections: BTreeMap<ConnId, Connection>,
-    owners: BTreeMap<RequestId, ConnId>,
-    next: u64,
-    /// Bytes of unanswered requests.
+    next_request: u64,
+    /// Bytes of queued and running requests.
     held: u64,
-    /// Bytes of unsent answers.
+    /// Bytes of unsent responses.
     unsent: u64,
-    /// Requests that have not begun.
+    /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
-    /// Those that wait for room, of each listener in the order of their coming.
+    /// Connections above the limits, in order of arrival for each listener.
     unadmitted: BTreeSet<(ListenerId, ConnId)>,
-    /// Sent something while `held` or `waiting` was above its limit: paused until there is room, or all of its own is answered.
+    /// Connections that sent a frame while the budget was exceeded. Each is paused until that ends or its own requests complete.
     starved: BTreeSet<ConnId>,
-    /// When to look whether a connection is idle: once a connection, moved when it is looked at.
+    /// The next idle check of each connection.
     checks: BTreeSet<(Instant, ConnId)>,
-    /// Connections whose next request might begin.
+    /// Connections whose next request may be able to start.
     ready: BTreeSet<ConnId>,
-    /// Whose request began last: the next one is another's, if another is ready.
-    turn: ConnId,
+    /// The round-robin position in `ready`.
+    last_started: ConnId,
 }
 
 impl Connections {
-    /// None yet.
-    #[must_use]
-    pub fn new(limits: Limits, quotas: ConnectionQuotas) -> Connections {
+    pub fn new(config: &Config) -> Connections {
+        let positive = |name: &str| {
+            u64::try_from(config.int(name))
+                .ok()
+                .filter(|value| *value > 0)
+        };
+        let limits = Limits {
+            request_bytes: positive("queued.max.request.bytes").unwrap_or(REQUEST_BYTES_DEFAULT),
+            idle: positive("connections.max.idle.ms").map_or(Duration::MAX, Duration::from_millis),
+            frame_bytes: config.socket_request_max_bytes(),
+            requests: usize::try_from(config.int("queued.max.requests")).unwrap_or(usize::MAX),
+        };
         Connections {
             limits,
             connections: BTreeMap::new(),
-            owners: BTreeMap::new(),
-            next: 0,
+            serving: Serving::Nothing,
+            next_request: 0,
             held: 0,
             unsent: 0,
             waiting: 0,
-            quotas,
+            quotas: ConnectionQuotas::new(config),
             unadmitted: BTreeSet::new(),
             starved: BTreeSet::new(),
             checks: BTreeSet::new(),
             ready: BTreeSet::new(),
-            turn: ConnId(0),
+            last_started: ConnId(0),
         }
     }
 
-    /// A peer connected. There is no authentication on the listeners that this node serves, so that a peer is
-    /// trusted from its first byte: frames may be as long as the configuration says.
+    /// The number of open connections on each listener.
+    pub fn counts(&self) -> &[u32] {
+        self.quotas.listener_counts()
+    }
+
+    /// Registers a new connection. No listener authenticates, so the full frame limit applies from the start.
     pub fn opened(
         &mut self,
         now: Instant,
@@ -158,9 +166,17 @@ impl Connections {
         peer: String,
         out: &mut Effects,
     ) {
+        let host = peer.rsplit_once(':').map_or("", |(host, _)| host);
+        let client = Client {
+            principal: Principal::ANONYMOUS,
+            id: Str::EMPTY,
+            address: host.trim_matches(['[', ']']).to_owned().into(),
+        };
         let connection = Connection {
             listener,
+            on_controller_listener: self.quotas.is_controller(listener),
             peer,
+            client,
             queued: VecDeque::new(),
             running: VecDeque::new(),
             unsent: 0,
@@ -174,14 +190,14 @@ impl Connections {
         self.connections.insert(conn, connection);
         let before = (listener, ConnId(0))..=(listener, conn);
         let before = self.unadmitted.range(before).count();
-        if before == 0 && self.quotas.has_room(listener) {
+        if before == 0 && self.quotas.has_capacity(listener) {
             self.admit(now, conn, out);
         } else if before < self.quotas.backlog_max() {
             self.unadmitted.insert((listener, conn));
-            self.settle(conn, out);
+            self.update_pause(conn, out);
         } else {
             let why = self.quotas.too_many(listener);
-            self.refuse(conn, why, out);
+            self.close(conn, why, out);
         }
         let limit = self.limits.frame_bytes;
         if self.connections.get(&conn).is_some_and(|c| !c.closing) {
@@ -189,7 +205,6 @@ impl Connections {
         }
     }
 
-    /// There is room for it.
     fn admit(&mut self, now: Instant, conn: ConnId, out: &mut Effects) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
@@ -199,23 +214,23 @@ impl Connections {
         connection.check_at = now + self.limits.idle;
         self.checks.insert((connection.check_at, conn));
         match self.quotas.opened(connection.listener, &connection.peer) {
-            Admission::Refused(why) => return self.refuse(conn, why, out),
-            Admission::InPlaceOfAnother => self.displace_one(out),
+            Admission::Rejected(why) => return self.close(conn, why, out),
+            Admission::Displaces => self.displace_one(out),
             Admission::Accepted => {}
         }
-        self.settle(conn, out);
+        self.update_pause(conn, out);
     }
 
-    /// One has ended: whoever waited longest takes its place.
+    /// Admits the connection that has waited longest, if the limits allow it.
     fn admit_waiting(&mut self, now: Instant, out: &mut Effects) {
-        let has_room = |waits: &&(ListenerId, ConnId)| self.quotas.has_room(waits.0);
-        if let Some(next) = self.unadmitted.iter().find(has_room).copied() {
+        let has_capacity = |waits: &&(ListenerId, ConnId)| self.quotas.has_capacity(waits.0);
+        if let Some(next) = self.unadmitted.iter().find(has_capacity).copied() {
             self.unadmitted.remove(&next);
             self.admit(now, next.1, out);
         }
     }
 
-    /// From now on other limits hold. Whoever waited and has room now is let in; nobody is closed.
+    /// Applies new connection limits. Lower limits close no connection.
     pub fn reconfigure(&mut self, now: Instant, config: &Config, out: &mut Effects) {
         self.quotas.reconfigure(config);
         let mut before = self.unadmitted.len() + 1;
@@ -225,33 +240,42 @@ impl Connections {
         }
     }
 
-    fn refuse(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
-        if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.close(conn, why, out);
+    /// Drops the queued requests of a connection and closes it.
+    fn close(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
+        self.drop_queued(conn);
+        if let Some(connection) = self.connections.get_mut(&conn)
+            && !std::mem::replace(&mut connection.closing, true)
+            && !connection.gone
+        {
+            out.event(Event::ConnectionClosed {
+                conn,
+                why: why.clone(),
+            });
+            out.push(Effect::Close { conn, why });
         }
     }
 
-    /// Closes the connection that was idle longest, of those that may be closed.
+    /// Closes the client connection that has been idle longest.
     fn displace_one(&mut self, out: &mut Effects) {
         let open = |conn: &ConnId| {
             let connection = self.connections.get(conn)?;
             let open = !connection.gone && !connection.closing;
-            (open && self.quotas.gives_way(connection.listener)).then_some(*conn)
+            (open && self.quotas.is_displaceable(connection.listener))
+                .then_some((*conn, connection.listener))
         };
-        if let Some(conn) = self.checks.iter().find_map(|(_, conn)| open(conn)) {
-            let (requests, bytes) = self.drop_queued(conn);
-            self.held -= bytes;
-            self.waiting -= requests;
-            if let Some(connection) = self.connections.get(&conn) {
-                let why = self.quotas.too_many(connection.listener);
-                self.refuse(conn, why, out);
-            }
+        if let Some((conn, listener)) = self.checks.iter().find_map(|(_, conn)| open(conn)) {
+            self.close(conn, self.quotas.too_many(listener), out);
         }
     }
 
-    fn drop_queued(&mut self, conn: ConnId) -> (usize, u64) {
-        let connection = self.connections.get_mut(&conn);
-        connection.map_or((0, 0), Connection::drop_queued)
+    /// Drops the requests of a connection that have not started.
+    pub fn drop_queued(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            for (frame, _) in connection.queued.drain(..) {
+                self.held -= frame.len() as u64;
+                self.waiting -= 1;
+            }
+        }
     }
 
     /// A frame arrived.
@@ -264,13 +288,13 @@ impl Connections {
         }
         connection.active = now;
         self.held += frame.len() as u64;
-        connection.queued.push_back(frame);
+        connection.queued.push_back((frame, now));
         self.waiting += 1;
         self.ready.insert(conn);
         if self.is_full() {
             self.starved.insert(conn);
         }
-        self.settle(conn, out);
+        self.update_pause(conn, out);
     }
 
     /// Bytes reached the operating system.
@@ -283,10 +307,10 @@ impl Connections {
         connection.active = now;
         self.unsent -= bytes;
         self.ready.insert(conn);
-        self.settle(conn, out);
+        self.update_pause(conn, out);
     }
 
-    /// The connection has ended. Returns the requests that were begun and whose answer has not left: those that change something go on.
+    /// The connection has ended. Returns its started requests, except those that completed without a response.
     pub fn closed(&mut self, now: Instant, conn: ConnId, out: &mut Effects) -> Vec<RequestId> {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return Vec::new();
@@ -300,189 +324,149 @@ impl Connections {
         self.unsent -= std::mem::take(&mut connection.unsent);
         self.starved.remove(&conn);
         self.ready.insert(conn);
-        let answers = connection.running.iter();
-        // One that is done without an answer only waits for its turn: nothing of it is lost.
-        let answers = answers.filter(|running| running.answer != Some(Answer::Silent));
-        let begun = answers.map(|running| running.id).collect();
+        let started = connection
+            .running
+            .iter()
+            .filter(|running| running.response != Some(Response::None));
+        let started = started.map(|running| running.id).collect();
         self.admit_waiting(now, out);
-        begun
+        started
     }
 
-    /// Nothing that waits on a connection begins any more.
-    pub fn drop_waiting(&mut self, conn: ConnId) {
-        if let Some(connection) = self.connections.get_mut(&conn) {
-            let (requests, bytes) = connection.drop_queued();
-            self.held -= bytes;
-            self.waiting -= requests;
-        }
+    /// True if the sender of the request has disconnected.
+    pub fn is_gone(&self, ctx: &RequestContext) -> bool {
+        self.connections
+            .get(&ctx.conn)
+            .is_none_or(|connection| connection.gone)
     }
 
-    /// Where a request came in; `None` once it is answered.
-    #[must_use]
-    pub fn listener_of(&self, request: RequestId) -> Option<ListenerId> {
-        let connection = self.connections.get(self.owners.get(&request)?)?;
-        Some(connection.listener)
+    /// The bytes left in the budget for responses.
+    pub fn free_response_bytes(&self) -> u64 {
+        RESPONSE_BYTES_MAX.saturating_sub(self.unsent)
     }
 
-    /// The address of the peer, without its port.
-    #[must_use]
-    pub fn host_of(&self, conn: ConnId) -> &str {
-        let peer = self.connections.get(&conn).map(|own| own.peer.as_str());
-        let host = peer
-            .and_then(|peer| peer.rsplit_once(':'))
-            .map(|(host, _)| host);
-        host.unwrap_or_default().trim_matches(['[', ']'])
-    }
-
-    /// True if nobody waits for the answer: the peer is gone.
-    #[must_use]
-    pub fn is_gone(&self, request: RequestId) -> bool {
-        let conn = self.owners.get(&request);
-        conn.is_none_or(|conn| self.connections.get(conn).is_none_or(|c| c.gone))
-    }
-
-    /// Bytes that answers may still take before fetches are cut to one batch.
-    #[must_use]
-    pub fn answer_room(&self) -> u64 {
-        self.limits.answer_bytes.saturating_sub(self.unsent)
-    }
-
-    /// Bytes that requests may still hold within their budget.
-    #[must_use]
-    pub fn request_room(&self) -> u64 {
+    /// The bytes left in the budget for requests.
+    pub fn free_request_bytes(&self) -> u64 {
         self.limits.request_bytes.saturating_sub(self.held)
     }
 
-    /// A request in work holds so much more than its frame, until it is answered. Returns the bytes that it holds now.
-    pub fn hold(&mut self, request: RequestId, bytes: u64) -> u64 {
-        let conn = self.owners.get(&request);
-        let connection = conn.and_then(|conn| self.connections.get_mut(conn));
-        let running = connection.and_then(|connection| {
-            let at = connection.running.binary_search_by_key(&request, |r| r.id);
-            connection.running.get_mut(at.ok()?)
-        });
-        let Some(running) = running else { return 0 };
-        running.bytes += bytes;
-        self.held += bytes;
-        running.bytes
+    /// Charges a request for memory beyond its frame, until it completes.
+    pub fn reserve(&mut self, ctx: &RequestContext, bytes: u64) {
+        if let Some(running) = self.running(ctx.conn, ctx.id) {
+            running.bytes += bytes;
+            self.held += bytes;
+        }
     }
 
-    /// The next request that may begin, of the connections in turn whose listener is `open`.
-    pub fn begin(&mut self, open: impl Fn(ListenerId) -> bool, out: &mut Effects) -> Option<Begin> {
+    fn running(&mut self, conn: ConnId, id: RequestId) -> Option<&mut Running> {
+        let running = &mut self.connections.get_mut(&conn)?.running;
+        let index = running
+            .binary_search_by_key(&id, |request| request.id)
+            .ok()?;
+        running.get_mut(index)
+    }
+
+    /// Starts the next request, taking the connections in round-robin order.
+    pub fn next_request(&mut self, cx: &mut Cx) -> Option<Incoming> {
         while !self.ready.is_empty() {
-            let after = (Bound::Excluded(self.turn), Bound::Unbounded);
-            let may = |conn: &&ConnId| {
-                let connection = self.connections.get(conn);
-                connection.is_none_or(|own| open(own.listener))
+            let is_served = |conn: &&ConnId| match self.serving {
+                Serving::Nothing => false,
+                Serving::ControllerListeners => self
+                    .connections
+                    .get(conn)
+                    .is_none_or(|connection| connection.on_controller_listener),
+                Serving::AllListeners => true,
             };
-            let next = self.ready.range(after).find(may);
-            let Some(conn) = next.or_else(|| self.ready.iter().find(may)).copied() else {
+            let after = (Bound::Excluded(self.last_started), Bound::Unbounded);
+            let Some(&conn) = self.ready.range(after).chain(&self.ready).find(is_served) else {
                 break;
             };
-            self.turn = conn;
-            if let Some(begin) = self.begin_on(conn) {
-                return Some(begin);
+            self.last_started = conn;
+            if let Some(incoming) = self.start_on(cx, conn) {
+                return Some(incoming);
             }
             self.ready.remove(&conn);
             self.forget_if_done(conn);
         }
-        // What has begun waits no more, and made room.
-        self.feed(out);
+        // Started requests no longer count towards `queued.max.requests`.
+        self.resume_starved(cx.out);
         None
     }
 
-    fn begin_on(&mut self, conn: ConnId) -> Option<Begin> {
+    fn start_on(&mut self, cx: &mut Cx, conn: ConnId) -> Option<Incoming> {
         let connection = self.connections.get_mut(&conn)?;
         if connection.closing || connection.unsent > UNSENT_MAX {
             return None;
         }
-        let produce = api_key(connection.queued.front()?) == Some(PRODUCE);
-        // Whatever is no produce runs alone, so the last one speaks for all.
+        let (next, _) = connection.queued.front()?;
+        let produce = next.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        // Any other request runs alone, so it is enough to check the last one.
         let overlaps = |last: &Running| last.produce && produce;
         if !connection.running.back().is_none_or(overlaps) {
             return None;
         }
-        let frame = connection.queued.pop_front()?;
+        let (frame, received_at) = connection.queued.pop_front()?;
         self.waiting -= 1;
-        let id = RequestId(self.next);
-        self.next += 1;
+        let id = RequestId(self.next_request);
+        self.next_request += 1;
         connection.running.push_back(Running {
             id,
             produce,
             bytes: frame.len() as u64,
-            answer: None,
+            response: None,
         });
-        self.owners.insert(id, conn);
-        Some(Begin { id, conn, frame })
-    }
-
-    /// A request is done; its answer leaves when those before it have left.
-    pub fn finish(&mut self, request: RequestId, answer: Answer, out: &mut Effects) {
-        let Some(conn) = self.owners.get(&request).copied() else {
-            return;
-        };
-        let Some(connection) = self.connections.get_mut(&conn) else {
-            return;
-        };
-        let at = connection.running.binary_search_by_key(&request, |r| r.id);
-        if let Some(running) = at.ok().and_then(|at| connection.running.get_mut(at)) {
-            running.answer = Some(answer);
-        }
-        while let Some(first) = connection.running.pop_front() {
-            let Some(answer) = first.answer else {
-                connection.running.push_front(first);
-                break;
-            };
-            self.owners.remove(&first.id);
-            self.held -= first.bytes;
-            match answer {
-                Answer::Frame(parts) if !connection.gone && !connection.closing => {
-                    let bytes = parts.len() as u64;
-                    connection.unsent += bytes;
-                    self.unsent += bytes;
-                    out.push(Effect::Send { conn, parts });
-                }
-                Answer::Silent => {}
-                // A client that has gone is served until the first answer that cannot be sent, as in Kafka.
-                Answer::Frame(_) => {
-                    let (requests, bytes) = connection.drop_queued();
-                    self.held -= bytes;
-                    self.waiting -= requests;
-                }
-                Answer::Close(why) => {
-                    let (requests, bytes) = connection.drop_queued();
-                    self.held -= bytes;
-                    self.waiting -= requests;
-                    connection.close(conn, why, out);
-                }
+        let mut body = Reader::new(frame.clone());
+        let header = match RequestHeader::decode(&mut body) {
+            Ok(header) => header,
+            Err(error) => {
+                let response = Response::malformed(cx, &error);
+                self.finish(cx, conn, id, response);
+                return None;
             }
+        };
+        // One copy per connection: a slice would keep the frame's buffer alive during a long poll.
+        let client_id = header.client_id.unwrap_or_default();
+        if connection.client.id != client_id {
+            connection.client.id = client_id.detached();
         }
-        self.ready.insert(conn);
-        self.settle(conn, out);
-        self.feed(out);
+        let ctx = RequestContext {
+            id,
+            conn,
+            listener: connection.listener,
+            on_controller_listener: connection.on_controller_listener,
+            client: connection.client.clone(),
+            api: header.api,
+            version: header.version,
+            correlation_id: header.correlation_id,
+            received_at,
+            size_bytes: u32::try_from(frame.len()).unwrap_or(u32::MAX),
+            from_replica: false,
+            envelope: None,
+        };
+        Some(Incoming { ctx, body, frame })
     }
 
-    /// Pauses or resumes a connection by what it holds.
-    fn settle(&mut self, conn: ConnId, out: &mut Effects) {
+    /// Pauses or resumes a connection according to its pending requests and unsent bytes.
+    fn update_pause(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
         };
         if connection.gone || connection.closing {
             return;
         }
-        let unanswered = connection.queued.len() + connection.running.len();
-        if unanswered == 0 {
+        let pending = connection.queued.len() + connection.running.len();
+        if pending == 0 {
             self.starved.remove(&conn);
         }
         let starved = self.starved.contains(&conn);
         // Between the two bounds the connection stays as it is, so that it does not flap.
-        let (most, unsent_most) = if connection.paused {
+        let (pending_max, unsent_max) = if connection.paused {
             (PIPELINED_MAX / 2, UNSENT_MAX / 2)
         } else {
             (PIPELINED_MAX, UNSENT_MAX)
         };
         let waits = !connection.admitted;
-        let pause = waits || starved || unanswered >= most || connection.unsent > unsent_most;
+        let pause = waits || starved || pending >= pending_max || connection.unsent > unsent_max;
         if pause == connection.paused {
             return;
         }
@@ -495,13 +479,13 @@ impl Connections {
         }
     }
 
-    /// Do requests hold more than they may?
+    /// True if requests exceed their budget.
     fn is_full(&self) -> bool {
         self.held > self.limits.request_bytes || self.waiting > self.limits.requests
     }
 
-    /// Lets starved connections go on when there is room again.
-    fn feed(&mut self, out: &mut Effects) {
+    /// Resumes starved connections while requests are within their budget.
+    fn resume_starved(&mut self, out: &mut Effects) {
         for _ in 0..RESUMED_AT_ONCE {
             if self.is_full() {
                 return;
@@ -509,14 +493,14 @@ impl Connections {
             let Some(conn) = self.starved.pop_first() else {
                 return;
             };
-            self.settle(conn, out);
+            self.update_pause(conn, out);
         }
     }
 
-    /// Closes what was idle or stalled for `connections.max.idle.ms`, be a request in work or not, as Kafka does: nobody reads what
-    /// a paused peer sends, so that nobody would see it go. At most `most` connections are looked at.
-    pub fn check_idle(&mut self, now: Instant, most: usize, out: &mut Effects) {
-        for _ in 0..most {
+    /// Closes connections without traffic for `connections.max.idle.ms`. As in Kafka, a pending request is no excuse: a paused
+    /// connection is not read, so its end would go unnoticed.
+    pub fn check_idle(&mut self, now: Instant, out: &mut Effects) {
+        for _ in 0..IDLE_CHECKS_PER_STEP {
             let Some((due, conn)) = self.checks.first().copied() else {
                 break;
             };
@@ -536,17 +520,14 @@ impl Connections {
                 continue;
             }
             let stalled = connection.unsent > 0;
-            let (requests, bytes) = connection.drop_queued();
-            self.held -= bytes;
-            self.waiting -= requests;
             let why = if stalled {
                 CloseWhy::Stalled
             } else {
                 CloseWhy::Idle
             };
-            connection.close(conn, why, out);
+            self.close(conn, why, out);
         }
-        self.feed(out);
+        self.resume_starved(out);
     }
 
     /// When to call [`Connections::check_idle`].
@@ -555,16 +536,11 @@ impl Connections {
         self.checks.first().map(|(due, _)| *due)
     }
 
-    /// Closes every connection that waits for nothing; true once none is left to wait for.
+    /// Closes every connection after its pending bytes are sent.
     pub fn close_all(&mut self, out: &mut Effects) {
         self.unadmitted.clear();
-        for (conn, connection) in &mut self.connections {
-            if !connection.gone && !connection.closing {
-                let (requests, bytes) = connection.drop_queued();
-                self.held -= bytes;
-                self.waiting -= requests;
-                connection.close(*conn, CloseWhy::Shutdown, out);
-            }
+        for conn in self.connections.keys().copied().collect::<Vec<_>>() {
+            self.close(conn, CloseWhy::Shutdown, out);
         }
     }
 
@@ -580,40 +556,43 @@ impl Connections {
         }
     }
 
-    /// Tells what each connection has sent and not been answered.
+    /// Adds the connections to the node's digest.
     pub fn describe(&self, out: &mut Situation) {
         out.count(self.connections.len());
-        for (conn, own) in &self.connections {
+        for (conn, connection) in &self.connections {
             out.connection(*conn);
-            out.number(i64::from(own.listener.0));
-            out.count(own.queued.len());
-            own.queued.iter().for_each(|frame| out.bytes(frame));
-            for running in &own.running {
+            out.number(i64::from(connection.listener.0));
+            out.count(connection.queued.len());
+            connection
+                .queued
+                .iter()
+                .for_each(|(frame, _)| out.bytes(frame));
+            for running in &connection.running {
                 out.request(running.id);
                 out.flag(running.produce);
-                out.flag(running.answer.is_some());
+                out.flag(running.response.is_some());
             }
-            out.number(i64::try_from(own.unsent).unwrap_or(i64::MAX));
-            out.flag(own.paused);
-            out.flag(own.admitted);
-            out.flag(own.gone);
-            out.flag(own.closing);
-            out.moment(own.active);
-            out.moment(own.check_at);
+            out.number(i64::try_from(connection.unsent).unwrap_or(i64::MAX));
+            out.flag(connection.paused);
+            out.flag(connection.admitted);
+            out.flag(connection.gone);
+            out.flag(connection.closing);
+            out.moment(connection.active);
+            out.moment(connection.check_at);
         }
     }
 
-    /// Asserts that the sums are the sums.
+    /// Asserts that the totals match the connections.
     pub fn check(&self) {
         let held: usize = self
             .connections
             .values()
             .map(|c| {
                 let running: u64 = c.running.iter().map(|r| r.bytes).sum();
-                running as usize + c.queued.iter().map(Bytes::len).sum::<usize>()
+                running as usize + c.queued.iter().map(|(frame, _)| frame.len()).sum::<usize>()
             })
             .sum();
-        assert_eq!(held as u64, self.held, "bytes of unanswered requests");
+        assert_eq!(held as u64, self.held, "bytes of pending requests");
         let waiting: usize = self.connections.values().map(|c| c.queued.len()).sum();
         assert_eq!(waiting, self.waiting, "requests that have not begun");
         let open = self.connections.values().filter(|c| !c.gone && c.admitted);
@@ -623,35 +602,6 @@ impl Connections {
             "connections that are counted"
         );
         let unsent: u64 = self.connections.values().map(|c| c.unsent).sum();
-        assert_eq!(unsent, self.unsent, "bytes of unsent answers");
-        let running: usize = self.connections.values().map(|c| c.running.len()).sum();
-        assert_eq!(running, self.owners.len(), "requests in work");
+        assert_eq!(unsent, self.unsent, "bytes of unsent responses");
     }
-}
-
-impl Connection {
-    fn close(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
-        if self.closing {
-            return;
-        }
-        self.closing = true;
-        if !self.gone {
-            let told = why.clone();
-            out.event(Event::ConnectionClosed { conn, why: told });
-            out.push(Effect::Close { conn, why });
-        }
-    }
-
-    /// Drops what has not begun; returns how many requests that were, and their bytes.
-    fn drop_queued(&mut self) -> (usize, u64) {
-        let dropped = std::mem::take(&mut self.queued);
-        let bytes = dropped.iter().map(|frame| frame.len() as u64).sum();
-        (dropped.len(), bytes)
-    }
-}
-
-/// The first field of every request header.
-fn api_key(frame: &Bytes) -> Option<i16> {
-    let key = frame.first_chunk::<2>()?;
-    Some(i16::from_be_bytes(*key))
 }

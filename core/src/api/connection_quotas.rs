@@ -1,10 +1,8 @@
-//! How many connections there may be: of one address, and in all (Kafka's `ConnectionQuotas`).
+//! Connection limits per address, per listener and in total, like Kafka's `ConnectionQuotas`.
 //!
-//! Owns the counts. Brokers' and controllers' listeners count apart, as in Kafka each has a socket server of its own. A connection
-//! beyond `max.connections`, or beyond that of its listener, waits until another one has ended: as Kafka leaves it unaccepted, it is
-//! left unread here, and counts once its turn comes. Beyond `socket.listen.backlog.size` of a listener no more wait. The listener of other
-//! brokers does not wait for the limit of all if clients have a listener of their own; then the connection that was idle longest
-//! gives way. Never closes anything itself.
+//! Broker and controller listeners count separately. A connection above `max.connections` stays unread until another one ends, where Kafka
+//! would leave it unaccepted. At most `socket.listen.backlog.size` wait on each listener. A dedicated inter-broker listener is exempt from
+//! the total: its connection displaces the client that has been idle longest.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -68,10 +66,10 @@ pub fn is_from_replica_fetcher(frame: &Bytes) -> bool {
 pub enum Admission {
     /// It stays.
     Accepted,
-    /// It stays, and another one gives way.
-    InPlaceOfAnother,
+    /// It is accepted, and another one must close.
+    Displaces,
     /// It is closed.
-    Refused(CloseWhy),
+    Rejected(CloseWhy),
 }
 
 /// The counts and their limits.
@@ -119,7 +117,7 @@ impl ConnectionQuotas {
         }
     }
 
-    /// Takes other limits; what is counted stays.
+    /// Applies new limits and keeps the counts.
     pub fn reconfigure(&mut self, config: &Config) {
         let new = ConnectionQuotas::new(config);
         self.total_max = new.total_max;
@@ -128,23 +126,31 @@ impl ConnectionQuotas {
         self.overrides = new.overrides;
     }
 
+    pub(super) fn listener_counts(&self) -> &[u32] {
+        &self.listener_counts
+    }
+
+    pub(super) fn is_controller(&self, listener: ListenerId) -> bool {
+        self.role(listener) == ListenerRole::Controller
+    }
+
     fn role(&self, listener: ListenerId) -> ListenerRole {
         let role = self.roles.get(usize::from(listener.0));
         role.copied().unwrap_or(ListenerRole::Client)
     }
 
-    /// May a connection at `listener` give way to one that may not be refused?
+    /// True if a connection on `listener` may be closed in favour of an inter-broker one.
     #[must_use]
-    pub fn gives_way(&self, listener: ListenerId) -> bool {
+    pub fn is_displaceable(&self, listener: ListenerId) -> bool {
         matches!(
             self.role(listener),
             ListenerRole::Client | ListenerRole::Shared
         )
     }
 
-    /// Is there room for one more at `listener`? Else it waits.
+    /// True if the limits allow one more connection on `listener`.
     #[must_use]
-    pub fn has_room(&self, listener: ListenerId) -> bool {
+    pub fn has_capacity(&self, listener: ListenerId) -> bool {
         let here = self.listener_counts.get(usize::from(listener.0));
         if here.is_some_and(|here| *here >= self.listener_max(listener)) {
             return false;
@@ -167,7 +173,7 @@ impl ConnectionQuotas {
         most.copied().unwrap_or(u32::MAX)
     }
 
-    /// Counts a connection that found room, refused or not: it counts until it has closed.
+    /// Counts a new connection. Even a rejected one counts until it has closed.
     pub fn opened(&mut self, listener: ListenerId, peer: &str) -> Admission {
         let role = self.role(listener);
         let controller = role == ListenerRole::Controller;
@@ -184,10 +190,10 @@ impl ConnectionQuotas {
         *total += 1;
         if too_many_here {
             let (of, limit) = (Some(of), most);
-            return Admission::Refused(CloseWhy::TooManyConnections { of, limit });
+            return Admission::Rejected(CloseWhy::TooManyConnections { of, limit });
         }
         if *total > self.total_max {
-            return Admission::InPlaceOfAnother;
+            return Admission::Displaces;
         }
         Admission::Accepted
     }
@@ -248,9 +254,9 @@ mod tests {
         ConnectionQuotas::new(&Config::single(1, &["/a"], properties).expect("valid"))
     }
 
-    fn refused(of: Option<&str>, limit: u32) -> Admission {
+    fn rejected(of: Option<&str>, limit: u32) -> Admission {
         let of = of.map(str::to_owned);
-        Admission::Refused(CloseWhy::TooManyConnections { of, limit })
+        Admission::Rejected(CloseWhy::TooManyConnections { of, limit })
     }
 
     const CLIENTS: ListenerId = ListenerId(0);
@@ -264,7 +270,7 @@ mod tests {
         ]);
         assert_eq!(quotas.opened(CLIENTS, "10.0.0.1:5"), Admission::Accepted);
         let second = quotas.opened(CLIENTS, "10.0.0.1:6");
-        assert_eq!(second, refused(Some("10.0.0.1"), 1));
+        assert_eq!(second, rejected(Some("10.0.0.1"), 1));
         // Controllers count apart.
         assert_eq!(
             quotas.opened(CONTROLLERS, "10.0.0.1:7"),
@@ -274,8 +280,8 @@ mod tests {
             let peer = format!("[::ffff:10.0.0.2]:{port}");
             assert_eq!(quotas.opened(CLIENTS, &peer), Admission::Accepted);
         }
-        assert_eq!(quotas.opened(CLIENTS, "[::1]:5"), refused(Some("::1"), 0));
-        // Both must have closed before there is room again.
+        assert_eq!(quotas.opened(CLIENTS, "[::1]:5"), rejected(Some("::1"), 0));
+        // Both must close before another is accepted.
         quotas.closed(CLIENTS, "10.0.0.1:6");
         assert_ne!(quotas.opened(CLIENTS, "10.0.0.1:8"), Admission::Accepted);
         quotas.closed(CLIENTS, "10.0.0.1:8");
@@ -284,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_whole_with_a_port_and_without() {
+    fn hosts_are_parsed_with_and_without_a_port() {
         for (peer, of) in [
             ("10.0.0.1:5", "10.0.0.1"),
             ("10.0.0.1", "10.0.0.1"),
@@ -300,21 +306,21 @@ mod tests {
     #[test]
     fn there_is_a_limit_in_all_and_other_brokers_displace_clients() {
         let mut one = quotas(&[("max.connections", "1")]);
-        assert!(one.has_room(CLIENTS));
+        assert!(one.has_capacity(CLIENTS));
         assert_eq!(one.opened(CLIENTS, "a:1"), Admission::Accepted);
-        assert!(!one.has_room(CLIENTS) && one.has_room(CONTROLLERS));
+        assert!(!one.has_capacity(CLIENTS) && one.has_capacity(CONTROLLERS));
         assert_eq!(one.opened(CONTROLLERS, "c:1"), Admission::Accepted);
         assert_eq!(one.len(), 2);
         one.closed(CLIENTS, "a:1");
-        assert!(one.has_room(CLIENTS));
+        assert!(one.has_capacity(CLIENTS));
         let brokers = ListenerId(1);
         let mut two = quotas(&[("max.connections", "1"), LISTENERS, PROTOCOLS, INTER_BROKER]);
         assert_eq!(two.opened(CLIENTS, "a:1"), Admission::Accepted);
-        assert!(two.has_room(brokers));
-        assert_eq!(two.opened(brokers, "b:1"), Admission::InPlaceOfAnother);
-        assert!(two.gives_way(CLIENTS) && !two.gives_way(brokers));
-        // What is set for all is every listener's limit, too.
-        assert!(!two.has_room(brokers));
+        assert!(two.has_capacity(brokers));
+        assert_eq!(two.opened(brokers, "b:1"), Admission::Displaces);
+        assert!(two.is_displaceable(CLIENTS) && !two.is_displaceable(brokers));
+        // The total limit is also the default for each listener.
+        assert!(!two.has_capacity(brokers));
     }
 
     const LISTENERS: (&str, &str) = (
@@ -339,16 +345,16 @@ mod tests {
         ]);
         let brokers = ListenerId(1);
         assert_eq!(quotas.opened(CLIENTS, "a:1"), Admission::Accepted);
-        assert!(!quotas.has_room(CLIENTS));
+        assert!(!quotas.has_capacity(CLIENTS));
         for port in ["b:1", "b:2"] {
-            assert!(quotas.has_room(brokers));
+            assert!(quotas.has_capacity(brokers));
             assert_eq!(quotas.opened(brokers, port), Admission::Accepted);
         }
-        assert!(!quotas.has_room(brokers));
+        assert!(!quotas.has_capacity(brokers));
         let limit = 2;
         let why = CloseWhy::TooManyConnections { of: None, limit };
         assert_eq!(quotas.too_many(brokers), why);
         quotas.closed(brokers, "b:1");
-        assert!(quotas.has_room(brokers));
+        assert!(quotas.has_capacity(brokers));
     }
 }

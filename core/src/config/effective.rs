@@ -28,7 +28,20 @@ fn sentence(name: &str) -> Option<&'static str> {
 /// Does this release act on the property `name` of a broker, topic or group?
 #[must_use]
 pub fn is_effective(name: &str) -> bool {
-    sentence(name).is_some()
+    sentence(name).is_some() || super::connections::is_of_listener(name)
+}
+
+/// As [`is_effective`], for a value in the metadata. Some properties are read only from `server.properties`, at startup.
+#[must_use]
+pub fn is_effective_dynamically(name: &str) -> bool {
+    const STARTUP_ONLY: [&str; 5] = [
+        "config.providers",
+        "listener.security.protocol.map",
+        "listeners",
+        "num.io.threads",
+        "num.network.threads",
+    ];
+    is_effective(name) && !STARTUP_ONLY.contains(&name)
 }
 
 /// What the property `name` of any kind does in this release; `None` if Kafka has none of this name.

@@ -5,14 +5,14 @@
 
 use std::collections::VecDeque;
 
-use super::{Cause, Committed, Coordinator, Machine, Record, TRY_AGAIN, TraceEvent, World, note};
+use super::{Cause, Committed, Coordinator, Machine, Record, TRY_AGAIN, TraceEvent, note};
 use crate::ids::{LogId, Offset, PartitionIndex};
 use crate::io::{Cx, Effect, Token};
 use crate::log::{ReadError, ReadId, ReadOutcome, Records};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::partition::read::{Ask, Isolation, read};
-use crate::partition::{Acks, Waiter};
+use crate::partition::{Acks, LocalLogs, Waiter};
 use crate::work::{Facts, Job, UnpackedBatch};
 
 /// Bytes that are read at a time.
@@ -41,7 +41,7 @@ pub(super) enum Load {
 
 impl<M: Machine> Coordinator<M> {
     /// Does a piece of loading: true if there was any.
-    pub fn go_on_loading(&mut self, cx: &mut Cx, world: &mut World) -> bool {
+    pub fn go_on_loading(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
         let Some(index) = self.loading.pop_first() else {
             return false;
         };
@@ -62,7 +62,7 @@ impl<M: Machine> Coordinator<M> {
         true
     }
 
-    fn read_piece(&mut self, cx: &mut Cx, world: &mut World, index: PartitionIndex) {
+    fn read_piece(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
@@ -228,7 +228,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Everything is replayed.
-    fn serve(&mut self, cx: &mut Cx, world: &mut World, index: PartitionIndex) {
+    fn serve(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };

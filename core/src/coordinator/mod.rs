@@ -19,15 +19,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::time::Duration;
 
-use crate::config::Config;
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
 use crate::io::{Cx, Room, Wake};
-use crate::log::{AppendError, LogStore, Origin, ReadId};
-use crate::metadata::Image;
+use crate::log::{AppendError, Origin, ReadId};
 use crate::mutant::Mutant;
 use crate::partition::append::{Refusal, append};
-use crate::partition::{Acks, Partition, Partitions};
+use crate::partition::{Acks, LocalLogs, Partition};
 use crate::pending::Pending;
 use crate::time::Instant;
 use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
@@ -107,19 +105,6 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     fn on_timer(&mut self, turn: &mut Turn<Self::Response>) -> bool;
     /// Committed metadata has topics that are new or changed, and others that are gone.
     fn on_topics(&mut self, turn: &mut Turn<Self::Response>, changed: &[Str], removed: &[Str]);
-}
-
-/// The rooms that a coordinator works with, borrowed for one call.
-#[derive(Debug)]
-pub struct World<'a> {
-    /// The logs.
-    pub store: &'a mut LogStore,
-    /// The partitions of this node.
-    pub partitions: &'a mut Partitions,
-    /// What committed metadata says.
-    pub image: &'a Image,
-    /// The broker's configuration.
-    pub config: &'a Config,
 }
 
 /// Every machine of one internal topic whose partition this node leads.
@@ -204,7 +189,7 @@ impl<M: Machine> Coordinator<M> {
     pub fn ask(
         &mut self,
         cx: &mut Cx,
-        world: &mut World,
+        world: &mut LocalLogs,
         (partition, waiter): (PartitionIndex, Waiter),
         asked: M::Asked,
         request: M::Request,
@@ -295,7 +280,7 @@ impl<M: Machine> Coordinator<M> {
     fn turn(
         &mut self,
         cx: &mut Cx,
-        world: &mut World,
+        world: &mut LocalLogs,
         index: PartitionIndex,
         cause: Cause,
         act: impl FnOnce(&mut M, &mut Turn<M::Response>),
@@ -328,7 +313,7 @@ impl<M: Machine> Coordinator<M> {
     fn commit(
         &mut self,
         cx: &mut Cx,
-        world: &mut World,
+        world: &mut LocalLogs,
         index: PartitionIndex,
         records: Vec<Record>,
         replies: Vec<(Waiter, M::Response)>,
@@ -480,7 +465,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Appends to a log from `from` on are lost: their answers fail, and the state is what the log says.
-    pub fn on_lost(&mut self, cx: &mut Cx, world: &mut World, log: LogId, from: Offset) {
+    pub fn on_lost(&mut self, cx: &mut Cx, world: &mut LocalLogs, log: LogId, from: Offset) {
         let Some(index) = self.by_log.get(&log).copied() else {
             return;
         };
@@ -505,7 +490,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// The machine ends, and begins again with what the log holds.
-    fn load_anew(&mut self, cx: &mut Cx, world: &mut World, index: PartitionIndex) {
+    fn load_anew(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
         if let Some(shard) = self.shards.get_mut(&index) {
             shard.machine = M::default();
@@ -516,7 +501,13 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Whoever waits for a decision of this machine is sent away.
-    fn release(&mut self, cx: &mut Cx, world: &mut World, index: PartitionIndex, error: ErrorCode) {
+    fn release(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        error: ErrorCode,
+    ) {
         self.timers.cancel(&index);
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
@@ -540,7 +531,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Begins and ends machines as this node leads their partitions. Returns true if anything changed.
-    pub fn follow(&mut self, cx: &mut Cx, world: &mut World) -> bool {
+    pub fn follow(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
         if !std::mem::take(&mut self.compare) || self.stopped {
             return false;
         }
@@ -593,7 +584,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// This node no longer leads the partition: everybody who waits is sent to find out who does.
-    fn end(&mut self, cx: &mut Cx, world: &mut World, index: PartitionIndex) {
+    fn end(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let error = ErrorCode::NOT_COORDINATOR;
         self.release(cx, world, index, error);
         self.loading.remove(&index);
@@ -609,7 +600,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// The node stops: nobody is asked any more.
-    pub fn stop(&mut self, cx: &mut Cx, world: &mut World) {
+    pub fn stop(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.stopped = true;
         while let Some(index) = self.shards.keys().next().copied() {
             self.end(cx, world, index);
@@ -617,7 +608,13 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Committed metadata has changed.
-    pub fn on_topics(&mut self, cx: &mut Cx, world: &mut World, changed: &[Str], removed: &[Str]) {
+    pub fn on_topics(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        changed: &[Str],
+        removed: &[Str],
+    ) {
         let all: Vec<PartitionIndex> = self.partitions().collect();
         if !all.is_empty() && !removed.is_empty() {
             self.trace
@@ -650,7 +647,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Lets machines do what is due.
-    pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut World) {
+    pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.time_out_writes(cx);
         while let Some(index) = self.timers.take_due(cx.now.mono) {
             match self.shards.get_mut(&index) {

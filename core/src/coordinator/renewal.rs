@@ -3,10 +3,11 @@
 //! So neither the disk nor the time of loading grows with the number of commits. It goes on in pieces while the machine serves. Nothing is
 //! deleted before what replaces it is durable.
 
-use super::{Coordinator, Machine, Record, Shard, World};
+use super::{Coordinator, Machine, Record, Shard};
 use crate::ids::{Offset, PartitionIndex};
 use crate::io::Cx;
 use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
 use crate::wire::Str;
 
 /// So many records are written anew in one step, and what is left of the group of the last.
@@ -60,7 +61,7 @@ pub(super) fn size(records: &[Record]) -> u64 {
 
 impl<M: Machine> Shard<M> {
     /// Is most of the log out of date, and at least a segment? Or can what was replaced go?
-    fn wants_renewal(&self, world: &World) -> bool {
+    fn wants_renewal(&self, world: &LocalLogs) -> bool {
         let Some(view) = world.store.view(self.log).filter(|_| self.load.is_none()) else {
             return false;
         };
@@ -78,7 +79,7 @@ impl<M: Machine> Shard<M> {
 
 impl<M: Machine> Coordinator<M> {
     /// Records were appended: there may be something to renew.
-    pub(super) fn look_after(&mut self, world: &World, index: PartitionIndex) {
+    pub(super) fn look_after(&mut self, world: &LocalLogs, index: PartitionIndex) {
         let shard = self.shards.get(&index);
         if shard.is_some_and(|shard| shard.wants_renewal(world)) {
             self.renewing.insert(index);
@@ -86,7 +87,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Does a piece of a renewal: true if there was any.
-    pub fn go_on_renewing(&mut self, cx: &mut Cx, world: &mut World) -> bool {
+    pub fn go_on_renewing(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
         let Some(index) = self.renewing.pop_first() else {
             return false;
         };
@@ -128,7 +129,7 @@ impl<M: Machine> Coordinator<M> {
     fn write_piece(
         &mut self,
         cx: &mut Cx,
-        world: &mut World,
+        world: &mut LocalLogs,
         index: PartitionIndex,
         (from, mut after, before): (Offset, Option<Str>, u64),
     ) {

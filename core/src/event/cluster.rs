@@ -30,6 +30,15 @@ pub enum ClusterEvent {
         /// The previous ISR.
         previous: Vec<NodeId>,
     },
+    /// This node, as the active controller, elected a leader that may lack committed records.
+    UncleanElection {
+        /// The topic's name.
+        topic: Str,
+        /// The partition.
+        partition: PartitionIndex,
+        /// The new leader.
+        leader: NodeId,
+    },
     /// The committed metadata shows a broker in another state.
     BrokerChanged {
         /// The broker.

@@ -174,6 +174,14 @@ impl Image {
         }
     }
 
+    /// The epoch under which a broker is registered; -1 if it is not.
+    #[must_use]
+    pub fn broker_epoch(&self, broker: crate::ids::NodeId) -> i64 {
+        self.brokers
+            .get(&broker.0)
+            .map_or(-1, |broker| broker.broker_epoch)
+    }
+
     /// Is broker `id` registered and not fenced?
     #[must_use]
     pub fn is_unfenced(&self, id: i32) -> bool {

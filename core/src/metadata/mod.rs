@@ -3,6 +3,7 @@
 //! Owns the meaning of every record of `__cluster_metadata` (KIP-500, KIP-631). Never writes a record, and is changed by
 //! nothing but records.
 
+mod changes;
 pub mod delta;
 pub mod features;
 pub mod image;
@@ -10,6 +11,7 @@ pub mod listing;
 pub mod topics;
 mod transaction;
 
+pub(crate) use changes::{ChangeReporter, report_unclean_elections};
 pub use delta::Delta;
 pub use image::{Image, ReplayError, Resource};
 pub use listing::Listing;

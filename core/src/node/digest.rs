@@ -1,6 +1,6 @@
 //! A canonical digest of a node: two nodes in the same situation have the same one.
 //!
-//! Covers what decides the node's future answers: metadata, partitions, logs, what clients wait for and until when. Times count from
+//! Covers what decides the node's future responses: metadata, partitions, logs, what clients wait for and until when. Times count from
 //! the last step, and the names of connections, requests and sessions by their first use: they differ where situations do not.
 
 use super::{Node, Phase};
@@ -77,6 +77,7 @@ impl Node {
             digest.add(i64::from(view.online));
         }
         let mut situation = Situation::new(self.now);
+        self.conns.describe(&mut situation);
         self.api.describe(&mut situation);
         for word in situation.words() {
             digest.add(*word);

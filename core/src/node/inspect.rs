@@ -1,13 +1,22 @@
-//! Read-only views of a node's metadata work, for the simulator.
+//! Read-only views of a node, for metrics and the simulator.
 
-use super::Node;
+use super::{Node, Phase};
+use crate::config::Config;
 use crate::controller::Controller;
+use crate::coordinator::Coordinator;
+use crate::group::Groups;
+use crate::ids::Offset;
+use crate::log::LogStore;
+use crate::metadata::Image;
+use crate::mutant::Mutants;
+use crate::partition::Partitions;
+use crate::quorum::Quorum;
 
 impl Node {
     /// The controller, active or not.
     #[must_use]
     pub fn controller(&self) -> &Controller {
-        &self.rooms.controller
+        &self.controller
     }
 
     /// Whether the image has changes that have not reached the local replicas yet.
@@ -19,12 +28,111 @@ impl Node {
     /// Whether an AlterPartition is in flight or waits for its connection.
     #[must_use]
     pub fn awaits_alter_partition(&self) -> bool {
-        self.life.asks_for_in_sync()
+        self.broker.isr_changes.is_in_flight()
     }
 
     /// Whether logs are being created for new partitions.
     #[must_use]
     pub fn makes_logs(&self) -> bool {
         self.replicas.makes_logs()
+    }
+
+    /// Has the broker requested a controlled shutdown that the controller has not granted?
+    #[must_use]
+    pub fn awaits_controlled_shutdown(&self) -> bool {
+        self.broker.lifecycle.awaits_shutdown()
+    }
+
+    /// The number of open inbound connections on each listener, in the order of `listeners`.
+    #[must_use]
+    pub fn connections_by_listener(&self) -> &[u32] {
+        self.conns.counts()
+    }
+
+    /// The mutant of this node, if any, and where it mattered so far.
+    #[must_use]
+    pub fn mutants(&self) -> Mutants {
+        self.mutants
+    }
+
+    /// Does `process.roles` have `broker`?
+    #[must_use]
+    pub fn is_broker(&self) -> bool {
+        self.file.roles().broker
+    }
+
+    /// The committed metadata.
+    #[must_use]
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Has a metadata transaction been begun that is not ended, committed or not?
+    #[must_use]
+    pub fn in_transaction(&self) -> bool {
+        self.controller.image().in_transaction()
+    }
+
+    /// The metadata quorum as this node sees it.
+    #[must_use]
+    pub fn quorum(&self) -> &Quorum {
+        &self.quorum
+    }
+
+    /// The logs.
+    #[must_use]
+    pub fn store(&self) -> &LogStore {
+        &self.store
+    }
+
+    /// The coordinators of groups.
+    #[must_use]
+    pub fn groups(&self) -> &Coordinator<Groups> {
+        &self.groups
+    }
+
+    /// The trace of the group coordinator, for the simulator.
+    pub fn group_trace(&mut self) -> &mut crate::coordinator::Trace<Groups> {
+        self.groups.trace()
+    }
+
+    /// The configuration in effect, including dynamic changes.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The partitions, with their high watermarks.
+    #[must_use]
+    pub fn partitions(&self) -> &Partitions {
+        &self.partitions
+    }
+
+    /// Does the node serve clients?
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.phase == Phase::Ready
+    }
+
+    /// Asserts the invariants of every module. Costs as much as the node is large.
+    ///
+    /// # Panics
+    /// If one is broken: a mistake of ours.
+    pub fn check(&self) {
+        self.conns.check();
+        self.api.check();
+        self.groups.check(&self.store);
+        self.store.check();
+        self.quorum.check();
+        for partition in self.partitions.iter() {
+            if let Some(view) = self.store.view(partition.log) {
+                partition.check(view.start, view.end);
+            }
+        }
+        let ahead = self.controller.image().offset;
+        assert!(
+            self.image.offset <= ahead || ahead == Offset(-1),
+            "the image is ahead of the controller"
+        );
     }
 }

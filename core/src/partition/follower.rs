@@ -14,6 +14,7 @@ pub use truncation_guard::TruncationGuard;
 
 use super::{Partition, Partitions};
 use crate::config::Config;
+use crate::event::{Event, Flow, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::{Cx, Effect, Room, Token, Wake};
 use crate::log::{Append, LogStore, LogView, Origin};
@@ -681,20 +682,30 @@ impl Followers {
                 break;
             }
         }
+        let topic = partitions
+            .of(log)
+            .map(|partition| partition.topic.clone())
+            .unwrap_or_default();
         if let Some(why) = refused {
             // The store reports a full disk once, not for each partition and retry.
             if store.view(log).is_some_and(|view| store.is_full(view.dir)) {
                 return self.rest(cx, log, self.backoff);
             }
-            cx.out.event(crate::event::Event::Note {
-                level: crate::event::Level::Warn,
+            cx.out.event(Event::Note {
+                level: Level::Warn,
                 message: format!(
-                    "rejected the fetch response from broker {}, the leader of {}-{}: {why}",
-                    copy.leader, copy.topic_id, copy.index
+                    "rejected the fetch response from broker {}, the leader of {topic}-{}: {why}",
+                    copy.leader, copy.index
                 ),
             });
             return self.rest(cx, log, self.backoff);
         }
+        cx.out.event(Event::Traffic {
+            topic,
+            flow: Flow::ReplicatedIn,
+            bytes: check.block.len() as u64,
+            records: 0,
+        });
         if cx.mutants.has(Mutant::CopyBeforeSync) {
             return self.set(cx, log, Phase::Ready);
         }

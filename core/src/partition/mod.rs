@@ -7,7 +7,9 @@ pub mod append;
 pub mod eligibility;
 pub mod follower;
 pub mod in_sync;
+mod isr_changes;
 pub mod leader;
+mod local_logs;
 pub mod read;
 pub mod replicas;
 
@@ -15,7 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{LogId, PartitionIndex, Uuid};
 
+pub(crate) use isr_changes::IsrChanges;
 pub use leader::{Acks, GivenUp, Partition, Waiter};
+pub use local_logs::LocalLogs;
 pub use replicas::Replicas;
 
 /// Every partition that this node has a replica of.

@@ -14,7 +14,7 @@ use placement::Source;
 use super::Partitions;
 use super::leader::{Assignment, GivenUp, Partition};
 use crate::config::{Config, LogConfig};
-use crate::event::{Event, Level};
+use crate::event::{ClusterEvent, Event, Level};
 use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::Cx;
 use crate::log::{self, LogStore, NewLog, StoreConfig};
@@ -254,6 +254,7 @@ impl Replicas {
         };
         if let Some(partition) = partitions.find_mut(id, index) {
             let log = partition.log;
+            report_changes(cx, self.node, partition, &assignment);
             let led = partition.leads();
             let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
             let end = store.view(log).map_or(Offset(0), |view| view.end);
@@ -368,6 +369,29 @@ impl Replicas {
             store.begin_epoch(cx, log, partition.assignment().leader_epoch);
         }
         partitions.review(log);
+    }
+}
+
+/// Every replica reports a new leader. Only the leader reports a new ISR, so that a cluster counts each change once.
+fn report_changes(cx: &mut Cx, node: NodeId, replica: &Partition, new: &Assignment) {
+    let old = replica.assignment();
+    if new.leader != old.leader {
+        cx.out.event(Event::Cluster(ClusterEvent::LeaderChanged {
+            topic: replica.topic.clone(),
+            partition: replica.index,
+            leader: new.leader,
+            previous: old.leader,
+            epoch: new.leader_epoch,
+        }));
+    }
+    let is_same = new.isr.len() == old.isr.len() && new.isr.iter().all(|id| old.isr.contains(id));
+    if new.leader == node && !is_same {
+        cx.out.event(Event::Cluster(ClusterEvent::IsrChanged {
+            topic: replica.topic.clone(),
+            partition: replica.index,
+            isr: new.isr.clone(),
+            previous: old.isr.clone(),
+        }));
     }
 }
 

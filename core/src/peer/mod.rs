@@ -15,8 +15,9 @@ use bytes::Bytes;
 pub use ask::{Answer, Ask};
 pub use setup_timeout::SetupTimeout;
 
+use crate::event::{ClusterEvent, Event, PeerFailure};
 use crate::ids::{ConnId, NodeId};
-use crate::io::{CloseWhy, Cx, Effect, Room, Token, Wake};
+use crate::io::{CloseWhy, ConnectError, Cx, Effect, Room, Token, Wake};
 use crate::pending::Pending;
 use crate::rng::Purpose;
 use crate::time::Instant;
@@ -41,6 +42,15 @@ pub enum Failure {
     TimedOut,
     /// The connection was lost.
     Lost,
+}
+
+/// An input of the driver that concerns an outbound connection.
+#[derive(Clone, Debug)]
+pub(crate) enum PeerInput {
+    Connected(Token, ConnId),
+    ConnectFailed(Token, ConnectError),
+    Frame(ConnId, Bytes),
+    Closed(ConnId),
 }
 
 /// What became of a request.
@@ -81,6 +91,8 @@ struct Peer<W> {
     connect_failures: u32,
     /// How many of those timed out in the ApiVersions exchange.
     handshake_timeouts: u32,
+    /// A failure has been reported, and no recovery since.
+    is_failing: bool,
     /// No attempt before this.
     rests_until: Instant,
 }
@@ -150,6 +162,7 @@ impl<W> Peers<W> {
             failures: 0,
             connect_failures: 0,
             handshake_timeouts: 0,
+            is_failing: false,
             rests_until: cx.now.mono,
         };
         self.peers.insert(node, peer);
@@ -193,6 +206,19 @@ impl<W> Peers<W> {
         self.conns.contains_key(&conn)
     }
 
+    pub(crate) fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
+    pub(crate) fn on_input(&mut self, cx: &mut Cx, input: PeerInput) {
+        match input {
+            PeerInput::Connected(token, conn) => self.connected(cx, token, conn),
+            PeerInput::ConnectFailed(token, error) => self.connect_failed(cx, token, error),
+            PeerInput::Frame(conn, frame) => self.frame(cx, conn, frame),
+            PeerInput::Closed(conn) => self.closed(cx, conn),
+        }
+    }
+
     /// A connection is open.
     pub fn connected(&mut self, cx: &mut Cx, token: Token, conn: ConnId) {
         let node = self.connecting.complete(token, cx.mutants);
@@ -228,7 +254,7 @@ impl<W> Peers<W> {
     }
 
     /// A connection could not be opened.
-    pub fn connect_failed(&mut self, cx: &mut Cx, token: Token) {
+    pub fn connect_failed(&mut self, cx: &mut Cx, token: Token, error: ConnectError) {
         let node = self.connecting.complete(token, cx.mutants);
         let is_awaited = |node: &NodeId| {
             let peer = self.peers.get(node);
@@ -238,7 +264,13 @@ impl<W> Peers<W> {
             self.peers
                 .entry(node)
                 .and_modify(|peer| peer.connect_failures += 1);
-            self.failed(cx, node);
+            let cause = match error {
+                ConnectError::Refused => PeerFailure::ConnectionRefused,
+                ConnectError::TimedOut => PeerFailure::ConnectTimeout,
+                ConnectError::Unresolved => PeerFailure::UnresolvedHost,
+                ConnectError::Other => PeerFailure::Unreachable,
+            };
+            self.failed(cx, node, cause);
         }
     }
 
@@ -256,6 +288,10 @@ impl<W> Peers<W> {
                 match versions(frame) {
                     Some(versions) => {
                         peer.link = Link::Up { conn, versions };
+                        if std::mem::take(&mut peer.is_failing) {
+                            cx.out
+                                .event(Event::Cluster(ClusterEvent::PeerRecovered { peer: node }));
+                        }
                         peer.failures = 0;
                         peer.connect_failures = 0;
                         peer.handshake_timeouts = 0;
@@ -284,14 +320,14 @@ impl<W> Peers<W> {
         };
         if !taken {
             // It speaks another language than ours: nothing on this connection can be trusted.
-            self.failed(cx, node);
+            self.failed(cx, node, PeerFailure::InvalidResponse);
         }
     }
 
     /// A connection that was opened here has ended.
     pub fn closed(&mut self, cx: &mut Cx, conn: ConnId) {
         if let Some(node) = self.conns.remove(&conn) {
-            self.failed(cx, node);
+            self.failed(cx, node, PeerFailure::Disconnected);
         }
     }
 
@@ -319,7 +355,7 @@ impl<W> Peers<W> {
             }
             if is_stuck {
                 // What is answered later must not be taken for the answer to something else.
-                self.failed(cx, node);
+                self.failed(cx, node, PeerFailure::RequestTimeout);
             } else {
                 self.go_on(cx, node);
             }
@@ -426,7 +462,21 @@ impl<W> Peers<W> {
     }
 
     /// The connection to a node is of no use any more. What was sent has failed; what was not waits for the next one.
-    fn failed(&mut self, cx: &mut Cx, node: NodeId) {
+    fn failed(&mut self, cx: &mut Cx, node: NodeId, cause: PeerFailure) {
+        // The end of an idle connection is routine.
+        if let Some(peer) = self.peers.get_mut(&node)
+            && !(peer.sent.is_empty()
+                && peer.waiting.is_empty()
+                && cause == PeerFailure::Disconnected)
+        {
+            peer.is_failing = true;
+            cx.out.event(Event::Cluster(ClusterEvent::PeerFailed {
+                peer: node,
+                address: format!("{}:{}", peer.host, peer.port),
+                cause,
+                failures: peer.failures + 1,
+            }));
+        }
         let waiting = self.let_go(cx, node, Failure::Lost);
         let Some(peer) = self.peers.get_mut(&node) else {
             return;

@@ -146,12 +146,12 @@ fn whoever_waits_hears_of_every_failure_once() {
     // Nobody listens.
     world.ask(1);
     let token = world.token().expect("it connects");
-    world.with(|peers, cx| peers.connect_failed(cx, token));
+    world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
     assert_eq!(world.outcomes(), []);
     while world.outcomes().is_empty() {
         world.wake();
         if let Some(token) = world.token() {
-            world.with(|peers, cx| peers.connect_failed(cx, token));
+            world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
         }
         assert!(world.now.mono <= Instant(0) + Duration::from_secs(2));
     }
@@ -193,7 +193,7 @@ fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
     for expected in [8_000..=12_000, 16_000..=24_000, 24_000..=30_000] {
         assert!(expected.contains(&next_timeout_ms(&mut world)));
         let token = world.token().expect("it connects");
-        world.with(|peers, cx| peers.connect_failed(cx, token));
+        world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
     }
     assert!(next_timeout_ms(&mut world) <= 30_000);
     world.connect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::voting::TOPIC;
 use super::{Asked, MetadataLog, Phase, Quorum, Role, SnapshotId};
-use crate::event::{Event, Level};
+use crate::event::{ClusterEvent, Event};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::log::{Append, AppendError, Origin};
@@ -77,9 +77,11 @@ impl Quorum {
         }
         let returns = matches!(self.role, Role::Candidate(_)) && self.state.leader == leader;
         if self.leader() != Some(leader) && !returns {
-            let message = format!("Node {leader} is the active controller, in epoch {epoch}.");
-            let level = Level::Info;
-            cx.out.event(Event::Note { level, message });
+            cx.out
+                .event(Event::Cluster(ClusterEvent::ControllerElected {
+                    leader,
+                    epoch,
+                }));
         }
         (self.state.epoch, self.state.leader) = (epoch, leader);
         self.become_role(Role::Follower(Following {

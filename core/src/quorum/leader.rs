@@ -9,7 +9,7 @@ use super::voting::TOPIC;
 use super::{
     Asked, Batch, Content, Control, GrantingVoter, MetadataLog, Phase, Quorum, Role, records,
 };
-use crate::event::{Event, Level};
+use crate::event::{ClusterEvent, Event};
 use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::mark::Mark;
@@ -121,9 +121,12 @@ impl Quorum {
         if !self.is_alone() {
             cx.out.mark(Mark::ControllerElected);
             let epoch = self.state.epoch;
-            let message = format!("This node is the active controller, in epoch {epoch}.");
-            let level = Level::Info;
-            cx.out.event(Event::Note { level, message });
+            let leader = self.config.node_id;
+            cx.out
+                .event(Event::Cluster(ClusterEvent::ControllerElected {
+                    leader,
+                    epoch,
+                }));
             self.look_at_followers(cx);
         }
     }

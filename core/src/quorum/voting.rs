@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Asked, MetadataLog, Phase, Quorum, Role, state_file};
-use crate::event::{Event, Level};
+use crate::event::{ClusterEvent, Event, Level};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::mark::Mark;
@@ -152,6 +152,9 @@ impl Quorum {
                 .mutants
                 .instead(rule, next, || self.state.epoch.max(LeaderEpoch(1)));
             (self.state.leader, self.state.voted) = (NodeId::NONE, me);
+            let epoch = self.state.epoch;
+            cx.out
+                .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
             self.blank = false;
             self.save(cx, store);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::member::{self, Joining};
 use super::{Asked, ClassicGroup, Group, GroupTurn, Groups, Member, Response, State, Turn, millis};
+use crate::event::RebalanceReason;
 use crate::ids::Uuid;
 use crate::mutant::Mutant;
 use crate::wire::reader::STRING_BYTES_MAX;
@@ -112,7 +113,7 @@ impl GroupTurn<'_, '_> {
             if self.drop_pending(id) {
                 self.complete_if_all_joined();
             } else if self.drop_member(id) {
-                self.rebalance_without_leavers();
+                self.rebalance_without_leavers(RebalanceReason::MemberEvicted, Some(id));
             }
         } else if !self
             .group
@@ -189,8 +190,8 @@ impl GroupTurn<'_, '_> {
             ..Default::default()
         };
         self.group.add(id.clone(), member);
-        self.set_session(id, NEW_MEMBER_TIMEOUT);
-        self.rebalance();
+        self.set_session(id.clone(), NEW_MEMBER_TIMEOUT);
+        self.rebalance(RebalanceReason::MemberJoined, Some(&id));
     }
 
     /// Somebody joins with the id that it was given. Who has nothing new to say and may only have missed an answer hears how things stand.
@@ -210,7 +211,7 @@ impl GroupTurn<'_, '_> {
         if is_rebalance || self.turn.mutants.has(Mutant::RebalanceOnRepeatedJoin) {
             let older = self.group.update(id, request, Some(to));
             self.supersede(older, id);
-            self.rebalance();
+            self.rebalance(RebalanceReason::MemberRejoined, Some(id));
         } else {
             let response = self.joined(id);
             answer_join(self.turn, to, response);
@@ -240,7 +241,9 @@ impl GroupTurn<'_, '_> {
         match self.group.state {
             State::Empty | State::PreparingRebalance => self.complete_if_all_joined(),
             // The leader may be assigning to the old id.
-            State::CompletingRebalance => self.prepare_rebalance(),
+            State::CompletingRebalance => {
+                self.prepare_rebalance(RebalanceReason::MemberRejoined, Some(&id))
+            }
             // KAFKA-10284: the new id must be in the log, or the next coordinator knows the old one only.
             State::Stable => {
                 if self.keeps_protocol()
@@ -248,7 +251,7 @@ impl GroupTurn<'_, '_> {
                 {
                     self.spare_rebalance(to, &id, old_leader);
                 } else {
-                    self.prepare_rebalance();
+                    self.prepare_rebalance(RebalanceReason::MemberRejoined, Some(&id));
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! LeaveGroup: members that go by themselves, and static members that an operator takes out. KIP-345.
 
 use super::{Asked, Group, GroupTurn, Groups, Response, Turn, refused};
+use crate::event::RebalanceReason;
 use crate::wire::leave_group_request::MemberIdentity;
 use crate::wire::leave_group_response::MemberResponse;
 use crate::wire::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
@@ -66,7 +67,11 @@ impl GroupTurn<'_, '_> {
             results.push((member, result));
         }
         if results.iter().any(|(_, error)| *error == ErrorCode::NONE) {
-            self.rebalance_without_leavers();
+            let only = members
+                .first()
+                .filter(|_| members.len() == 1)
+                .map(|member| &member.member_id);
+            self.rebalance_without_leavers(RebalanceReason::MemberLeft, only);
         }
         answer(results.into_iter())
     }

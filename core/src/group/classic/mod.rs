@@ -180,7 +180,7 @@ impl Groups {
     #[cfg(test)]
     pub(super) fn rebalance_classic(&mut self, turn: &mut Turn, group: &str) {
         if let Some(mut group) = self.classic(turn, group) {
-            group.prepare_rebalance();
+            group.prepare_rebalance(crate::event::RebalanceReason::AssignmentMissing, None);
         }
     }
 

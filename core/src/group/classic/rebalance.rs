@@ -8,6 +8,7 @@ use super::join::{answer_join, refuse_join};
 use super::member::Joining;
 use super::sync::refuse_sync;
 use super::{FirstWait, GroupTurn, Member, State, Timer, millis};
+use crate::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use crate::group;
 use crate::mutant::Mutant;
 use crate::wire::join_group_response::JoinGroupResponseMember;
@@ -18,22 +19,33 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 impl GroupTurn<'_, '_> {
     /// Somebody has joined: the others are to join, too, or the rebalance under way may be complete now.
-    pub(super) fn rebalance(&mut self) {
+    pub(super) fn rebalance(&mut self, reason: RebalanceReason, member: Option<&Str>) {
         match self.group.state {
-            State::Empty | State::CompletingRebalance | State::Stable => self.prepare_rebalance(),
+            State::Empty | State::CompletingRebalance | State::Stable => {
+                self.prepare_rebalance(reason, member)
+            }
             State::PreparingRebalance => self.complete_if_all_joined(),
         }
     }
 
     /// Somebody has gone: what was his goes to the others.
-    pub(super) fn rebalance_without_leavers(&mut self) {
+    pub(super) fn rebalance_without_leavers(
+        &mut self,
+        reason: RebalanceReason,
+        member: Option<&Str>,
+    ) {
         if self.group.state != State::Empty {
-            self.rebalance();
+            self.rebalance(reason, member);
         }
     }
 
     /// Calls the members to join anew. An empty group gives the first ones time to come together.
-    pub(super) fn prepare_rebalance(&mut self) {
+    pub(super) fn prepare_rebalance(&mut self, reason: RebalanceReason, member: Option<&Str>) {
+        self.report(GroupEvent::RebalanceStarted {
+            generation: self.group.generation,
+            reason,
+            member: member.cloned(),
+        });
         if self.group.state == State::CompletingRebalance {
             self.reset_assignments(ErrorCode::REBALANCE_IN_PROGRESS);
         }
@@ -104,7 +116,7 @@ impl GroupTurn<'_, '_> {
         let missing = members.filter(|(_, own)| own.join.is_none() && own.instance.is_none());
         let missing: Vec<Str> = missing.map(|(id, _)| id.clone()).collect();
         for id in missing {
-            self.drop_member(&id);
+            self.evict(&id, EvictionReason::RebalanceTimeout);
         }
         if self.group.members.is_empty() {
             return self.begin_empty_generation();
@@ -116,8 +128,27 @@ impl GroupTurn<'_, '_> {
         self.begin_generation();
     }
 
-    fn begin_empty_generation(&mut self) {
+    fn next_generation(&mut self) {
         self.group.generation = next(self.group.generation);
+        self.report(GroupEvent::RebalanceCompleted {
+            generation: self.group.generation,
+            members: self.group.members.len(),
+        });
+    }
+
+    fn evict(&mut self, id: &Str, reason: EvictionReason) {
+        if self.drop_member(id) {
+            let member = id.clone();
+            self.report(GroupEvent::MemberEvicted { member, reason });
+        }
+    }
+
+    fn report(&mut self, event: GroupEvent) {
+        self.turn.out.event(Event::Group(self.name.clone(), event));
+    }
+
+    fn begin_empty_generation(&mut self) {
+        self.next_generation();
         self.group.protocol = None;
         self.group.topics = self.group.subscribed_topics();
         self.enter(State::Empty);
@@ -125,7 +156,7 @@ impl GroupTurn<'_, '_> {
     }
 
     fn begin_generation(&mut self) {
-        self.group.generation = next(self.group.generation);
+        self.next_generation();
         self.group.protocol = self.group.voted_protocol();
         self.group.topics = self.group.subscribed_topics();
         self.enter(State::CompletingRebalance);
@@ -186,9 +217,9 @@ impl GroupTurn<'_, '_> {
             return;
         }
         for id in missing {
-            self.drop_member(&id);
+            self.evict(&id, EvictionReason::RebalanceTimeout);
         }
-        self.rebalance_without_leavers();
+        self.rebalance_without_leavers(RebalanceReason::MemberEvicted, None);
     }
 }
 
@@ -203,9 +234,11 @@ impl GroupTurn<'_, '_> {
         {
             return;
         }
-        self.drop_member(id);
+        self.evict(id, EvictionReason::SessionTimeout);
         match self.group.state {
-            State::Stable | State::CompletingRebalance => self.prepare_rebalance(),
+            State::Stable | State::CompletingRebalance => {
+                self.prepare_rebalance(RebalanceReason::MemberEvicted, Some(id))
+            }
             State::Empty | State::PreparingRebalance => self.complete_if_nobody_is_missing(),
         }
     }
@@ -271,7 +304,7 @@ impl GroupTurn<'_, '_> {
             written.is_some_and(|own| own.leader.is_none() && !own.members.is_empty());
         // Where `group.max.size` is smaller than it was, who joins last stays outside.
         if is_unfinished || self.group.members.len() > self.size_max() {
-            self.prepare_rebalance();
+            self.prepare_rebalance(RebalanceReason::AssignmentMissing, None);
         }
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{Asked, Group, GroupTurn, Groups, Response, State, Timer, Turn};
 use crate::coordinator::Waiter;
+use crate::event::RebalanceReason;
 use crate::mutant::Mutant;
 use crate::wire::sync_group_request::SyncGroupRequestAssignment;
 use crate::wire::{
@@ -150,7 +151,7 @@ impl GroupTurn<'_, '_> {
             // Nobody can have it: what the log does not take would not outlive the coordinator.
             self.enter(State::CompletingRebalance);
             self.reset_assignments(ErrorCode::UNKNOWN_SERVER_ERROR);
-            return self.prepare_rebalance();
+            return self.prepare_rebalance(RebalanceReason::AssignmentMissing, None);
         }
         let members = self.group.members.iter_mut();
         let waiting = members.filter_map(|(id, own)| Some((id.clone(), own.sync.take()?)));

@@ -11,6 +11,7 @@ use super::member::{Member, MemberState, Subscription};
 use super::migration::Policy;
 use super::timers::Awaited;
 use super::{Asked, ConsumerGroup, TopicPartition, embedded};
+use crate::event::RebalanceReason;
 use crate::group::classic::{SKIP_ASSIGNMENT_FROM, distinct};
 use crate::group::{Groups, Turn, record_bytes_max};
 use crate::metadata::Image;
@@ -180,7 +181,7 @@ impl Groups {
         let found: Vec<Result<Str, ErrorCode>> = found.collect();
         let leavers: BTreeSet<Str> = found.iter().flatten().cloned().collect();
         let leavers: Vec<Str> = leavers.into_iter().collect();
-        self.fence_members(turn, name, &leavers);
+        self.fence_members(turn, name, &leavers, RebalanceReason::MemberLeft);
         let results = found.into_iter();
         results
             .map(|found| found.err().unwrap_or(ErrorCode::NONE))

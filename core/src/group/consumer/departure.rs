@@ -3,6 +3,7 @@
 use super::admission::Refused;
 use super::member::{AWAY, Position};
 use super::timers::Awaited;
+use crate::event::RebalanceReason;
 use crate::group::{Groups, Turn};
 use crate::mutant::Mutant;
 use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
@@ -35,7 +36,12 @@ impl Groups {
             self.put_position(turn, name, id, &position);
             self.stop_awaiting(name, id, Awaited::Revocation);
         } else {
-            self.fence_members(turn, name, std::slice::from_ref(id));
+            self.fence_members(
+                turn,
+                name,
+                std::slice::from_ref(id),
+                RebalanceReason::MemberLeft,
+            );
         }
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.clone()),
@@ -56,7 +62,13 @@ impl Groups {
 
     /// Members are members no longer: what they owned is free, and the others share it. If all of those speak the classic protocol, the
     /// group becomes a classic one.
-    pub(super) fn fence_members(&mut self, turn: &mut Turn, name: &Str, members: &[Str]) {
+    pub(super) fn fence_members(
+        &mut self,
+        turn: &mut Turn,
+        name: &Str,
+        members: &[Str],
+        reason: RebalanceReason,
+    ) {
         let mut any = false;
         for member in members {
             let group = self.consumer_group(name);
@@ -69,7 +81,12 @@ impl Groups {
         if any {
             self.forget_abandoned_expressions(turn, name);
             if !self.downgrade_if_due(turn, name) && !turn.mutants.has(Mutant::LeaveShareOfGone) {
-                self.bump_epoch(turn, name);
+                self.bump_epoch(
+                    turn,
+                    name,
+                    reason,
+                    members.first().filter(|_| members.len() == 1),
+                );
                 self.forget_assignment_time_if_empty(turn, name);
             }
         }

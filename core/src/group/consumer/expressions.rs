@@ -9,6 +9,7 @@ use std::time::Duration;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::{GroupTimer, Timer};
+use crate::event::RebalanceReason;
 use crate::group::{Groups, Turn};
 use crate::metadata::Image;
 use crate::wire::{ErrorCode, Str};
@@ -250,7 +251,7 @@ impl Groups {
     /// The next step of a long search.
     pub(super) fn go_on_resolving(&mut self, turn: &mut Turn, name: &Str) {
         if self.resolve(turn, name) {
-            self.bump_epoch(turn, name);
+            self.bump_epoch(turn, name, RebalanceReason::TopicsChanged, None);
         }
     }
 

@@ -27,6 +27,7 @@ mod topics;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Asked, Group, Groups, Timer as GroupTimer, Turn};
+use crate::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use crate::ids::Uuid;
 use crate::mutant::Mutant;
 use crate::wire::{ErrorCode, Str};
@@ -234,7 +235,24 @@ impl Groups {
                 what: Awaited::Revocation,
                 ..
             } if turn.mutants.has(Mutant::SkipRevocationTimeout) => {}
-            Timer::Member { group, member, .. } => self.fence_members(turn, &group, &[member]),
+            Timer::Member {
+                group,
+                member,
+                what,
+            } => {
+                let reason = match what {
+                    Awaited::Heartbeat => EvictionReason::SessionTimeout,
+                    Awaited::Revocation | Awaited::Join | Awaited::Sync => {
+                        EvictionReason::RebalanceTimeout
+                    }
+                };
+                let evicted = GroupEvent::MemberEvicted {
+                    member: member.clone(),
+                    reason,
+                };
+                turn.out.event(Event::Group(group.clone(), evicted));
+                self.fence_members(turn, &group, &[member], RebalanceReason::MemberEvicted);
+            }
             Timer::Resolve { group } => self.go_on_resolving(turn, &group),
         }
     }

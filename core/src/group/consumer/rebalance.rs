@@ -4,6 +4,7 @@ use super::member::{Member, MemberState, Position, Subscription};
 use super::reconciliation::{self, Goal};
 use super::timers::Awaited;
 use super::{Target, TopicPartition};
+use crate::event::{Event, GroupEvent, RebalanceReason};
 use crate::group::{Groups, Turn};
 use crate::mutant::Mutant;
 use crate::wire::Str;
@@ -11,6 +12,8 @@ use crate::wire::Str;
 /// What is new in a member's subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Change {
+    /// The member is new.
+    pub(super) joined: bool,
     pub(super) names: bool,
     pub(super) expression: bool,
     /// The replaced expression matched topics. Their partitions must move even if the new one turns out to match none.
@@ -60,7 +63,8 @@ impl Groups {
         let after = tell(before.clone());
         let votes_otherwise = after.assignor != before.assignor;
         let assignor = votes_otherwise.then(|| self.assignor_of(turn, group));
-        if known.is_none() || after != before {
+        let joined = known.is_none();
+        if joined || after != before {
             self.put_subscription(turn, group, member, &after);
         }
         let assignor = assignor.is_some_and(|before| before != self.assignor_of(turn, group));
@@ -72,6 +76,7 @@ impl Groups {
             self.forget_abandoned_expressions(turn, group);
         }
         Change {
+            joined,
             names: after.topics != before.topics,
             expression,
             lost_matches,
@@ -115,7 +120,12 @@ impl Groups {
         let names_topics = subscriber.is_some_and(|own| !own.subscription.topics.is_empty());
         let resolved = self.resolve_if_due(turn, name, !(change.names && names_topics));
         if resolved || self.asks_for_assignment(name, member, change) {
-            return self.bump_epoch(turn, name);
+            let (reason, member) = match change {
+                Change { joined: true, .. } => (RebalanceReason::MemberJoined, Some(member)),
+                _ if change == Change::default() => (RebalanceReason::TopicsChanged, None),
+                _ => (RebalanceReason::SubscriptionChanged, Some(member)),
+            };
+            return self.bump_epoch(turn, name, reason, member);
         }
         let Some(group) = self.consumer_group_mut(name) else {
             return;
@@ -125,17 +135,29 @@ impl Groups {
         }
         group.is_metadata_current = true;
         if group.topics.hash(turn.image) != group.metadata_hash {
-            self.bump_epoch(turn, name);
+            self.bump_epoch(turn, name, RebalanceReason::TopicsChanged, None);
         }
     }
 
     /// The group needs another assignment.
-    pub(super) fn bump_epoch(&mut self, turn: &mut Turn, name: &Str) {
+    pub(super) fn bump_epoch(
+        &mut self,
+        turn: &mut Turn,
+        name: &Str,
+        reason: RebalanceReason,
+        member: Option<&Str>,
+    ) {
         let Some(group) = self.consumer_group_mut(name) else {
             return;
         };
         group.is_metadata_current = true;
         let hash = group.topics.hash(turn.image);
+        let started = GroupEvent::RebalanceStarted {
+            generation: group.epoch,
+            reason,
+            member: member.cloned(),
+        };
+        turn.out.event(Event::Group(name.clone(), started));
         let epoch = group.epoch + 1;
         let has_partition_metadata = group.has_partition_metadata;
         self.put_epoch(turn, name, epoch, hash);

@@ -8,6 +8,7 @@ use super::expressions::Expressions;
 use super::member::Subscription;
 use super::{ConsumerGroup, Target, settings};
 use crate::config::Config;
+use crate::event::{Event, GroupEvent};
 use crate::group::{Groups, Turn};
 use crate::ids::Uuid;
 use crate::metadata::Image;
@@ -39,6 +40,11 @@ impl Groups {
             return;
         }
         let epoch = group.epoch;
+        let completed = GroupEvent::RebalanceCompleted {
+            generation: epoch,
+            members: group.members.len(),
+        };
+        turn.out.event(Event::Group(name.clone(), completed));
         let assignor = group.assignor(turn.config);
         let is_sticky = assignor == Assignor::Range || !turn.mutants.has(Mutant::AssignFromScratch);
         for (member, target) in group.changed_targets(assignor, is_sticky, turn.image) {

@@ -362,7 +362,7 @@ impl Cluster {
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |member: &Member| {
             let node = member.node.as_ref();
-            node.is_some_and(|node| node.rooms.controller.is_active())
+            node.is_some_and(|node| node.controller.is_active())
         };
         let leaders = self.members.iter().enumerate();
         let mut leaders = leaders.filter(|(at, member)| leads(member) && !self.cut.contains(at));
@@ -378,7 +378,7 @@ impl Cluster {
     pub(super) fn tell(&self) -> String {
         let tell = |member: &Member| {
             let node = member.node.as_ref();
-            let quorum = node.map(|node| (node.rooms.quorum.epoch(), node.rooms.quorum.leader()));
+            let quorum = node.map(|node| (node.quorum.epoch(), node.quorum.leader()));
             format!("{quorum:?} {:?} {:?}", member.marks, member.events)
         };
         self.members.iter().map(tell).collect::<Vec<_>>().join("\n")
@@ -494,10 +494,7 @@ impl Cluster {
             let members = cluster.members.iter().enumerate();
             let members = members.filter(|(at, _)| !cluster.cut.contains(at));
             let nodes: Vec<&Node> = members.filter_map(|(_, own)| own.node.as_ref()).collect();
-            let end = nodes
-                .iter()
-                .map(|node| node.rooms.quorum.next_offset())
-                .max();
+            let end = nodes.iter().map(|node| node.quorum.next_offset()).max();
             nodes.iter().all(|node| {
                 let topics = node.image().topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());

@@ -150,7 +150,7 @@ fn client_quotas_in_the_metadata_are_told_at_the_start() {
     let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("1 client quotas"));
     assert!(!world.events.iter().any(told));
     let quota = (Vec::new(), "producer_byte_rate".into());
-    world.node.rooms.image.quotas.insert(quota, F64Bits(0));
+    world.node.image.quotas.insert(quota, F64Bits(0));
     world.node.phase = Phase::Starting;
     world.step(Input::Wakeup);
     assert!(world.events.iter().any(told));

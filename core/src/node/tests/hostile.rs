@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::stories::{create_topic, fetch, produce};
 use super::world::World;
-use crate::api::served;
 use crate::ids::Uuid;
 use crate::log::Sizes;
+use crate::node::api_table;
 use crate::rng::keyed;
 use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use crate::wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -183,7 +183,7 @@ fn no_frame_breaks_a_node() {
     let mut conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     let frames = sensible(topic);
-    let served: usize = served::apis(false)
+    let served: usize = api_table::apis(false)
         .iter()
         .map(|api| api.versions().count())
         .sum();

@@ -44,7 +44,7 @@ fn told<R: crate::wire::Request>(
     request: impl Fn(i16, i32) -> R,
     code: impl Fn(R::Response) -> ErrorCode,
 ) -> Vec<(i16, [ErrorCode; 2])> {
-    let served = (0..=20).filter(|version| crate::api::served::is_served(false, api, *version));
+    let served = (0..=20).filter(|version| crate::node::api_table::is_served(false, api, *version));
     served
         .map(|version| {
             let codes = [0, 1]

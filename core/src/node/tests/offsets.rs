@@ -66,16 +66,16 @@ fn committed(world: &mut World, group: i64) -> Vec<i64> {
 }
 
 fn log(world: &World) -> LogId {
-    let rooms = &world.node.rooms;
-    let topic = rooms.image.topics.by_name("__consumer_offsets");
+    let node = &world.node;
+    let topic = node.image.topics.by_name("__consumer_offsets");
     let id = topic.expect("a topic").id;
-    let partition = rooms.partitions.find(id, PartitionIndex(0));
+    let partition = node.partitions.find(id, PartitionIndex(0));
     partition.expect("a partition").log
 }
 
 /// First offset and bytes of the log.
 fn extent(world: &World) -> (i64, u64) {
-    let view = world.node.rooms.store.view(log(world));
+    let view = world.node.store.view(log(world));
     let view = view.expect("a log");
     (view.start.0, view.size_bytes())
 }
@@ -189,9 +189,9 @@ fn go_on(world: &mut World) {
 /// What the coordinator has appended last is lost: it begins anew with what the log holds.
 fn lose(world: &mut World) {
     let log = log(world);
-    let rooms = &mut world.node.rooms;
-    let end = rooms.store.view(log).expect("a log").end;
-    let (groups, mut around) = rooms.coordinate();
+    let node = &mut world.node;
+    let end = node.store.view(log).expect("a log").end;
+    let (groups, mut around) = (&mut node.groups, logs!(node));
     let mut cx = Cx {
         now: world.now,
         out: &mut Effects::default(),

@@ -1,9 +1,9 @@
 //! Secrets on unusual paths: malformed requests, corrupt batches, and snapshots that arrive in fragments.
 
 use bytes::Bytes;
-use trialog_core::api::served;
 use trialog_core::ids::{ConnId, LeaderEpoch};
 use trialog_core::io::{Input, Room, Token};
+use trialog_core::node::api_table;
 use trialog_core::quorum::checkpoint::Checkpoint;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_core::wire::{self, ApiKey, MetadataRecord, Reader, Request, RequestHeader};
@@ -79,7 +79,7 @@ fn snapshot(secret: &'static str) -> Bytes {
 
 #[test]
 fn every_served_api_has_a_redaction_rule() {
-    for api in served::apis(false).iter().chain(served::apis(true)) {
+    for api in api_table::apis(false).iter().chain(&api_table::apis(true)) {
         assert!(requests::rule(*api).is_some(), "{api:?} would not replay");
     }
 }

@@ -85,7 +85,7 @@ fn a_controller_that_is_cut_off_decides_nothing_and_gives_way() {
     cluster.create(other, "meanwhile", 1);
     let resigned = cluster.until(Duration::from_secs(3), |cluster| {
         let node = cluster.members[old].node.as_ref().expect("it runs");
-        !node.rooms.controller.is_active()
+        !node.controller.is_active()
     });
     assert!(resigned, "a majority does not ask it any more");
     cluster.cut.clear();
@@ -396,7 +396,7 @@ fn a_controller_votes_once_in_an_epoch() {
     let end = cluster.members[2]
         .node
         .as_ref()
-        .map(|node| node.rooms.quorum.next_offset());
+        .map(|node| node.quorum.next_offset());
     let mut votes = |candidate: i32, epoch: i32| {
         let partition = vote_request::PartitionData {
             replica_epoch: epoch,

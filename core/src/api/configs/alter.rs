@@ -1,0 +1,373 @@
+//! AlterConfigs and IncrementalAlterConfigs: the checks that precede the controller's decision, and the responses.
+//!
+//! A broker checks that it could run with its new properties (KIP-226), like Kafka's `ConfigAdminManager`. A controller listener skips
+//! that check. There are no loggers to configure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::api::connection::Response;
+use crate::api::context::RequestContext;
+use crate::config::dynamic;
+use crate::config::{Config, Dynamic, Level};
+use crate::controller::{Alteration, Change, Controller, Operation, Outcome, Refusal};
+use crate::io::{CloseWhy, Cx};
+use crate::metadata::{Image, Resource};
+use crate::mutant::Mutants;
+use crate::wire::{
+    AlterConfigsRequest, AlterConfigsResponse, ErrorCode, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, Str, alter_configs_response,
+    incremental_alter_configs_response,
+};
+
+/// A request with more resources closes its connection, because even an error for each would take too much memory.
+const RESOURCES_MAX: usize = 100_000;
+
+/// The state of the node that received the request.
+#[derive(Clone, Copy, Debug)]
+pub struct Receiver<'a> {
+    /// `server.properties`.
+    pub file: &'a Config,
+    /// The configuration in effect.
+    pub config: &'a Config,
+    /// The committed metadata.
+    pub image: &'a Image,
+    /// The request came on a controller listener.
+    pub as_controller: bool,
+    /// Another node will decide the request.
+    pub forwards: bool,
+}
+
+/// What remains to be done for a valid alteration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remaining {
+    Nothing,
+    Decision,
+}
+
+type ResourceResult = (Resource, Result<(), Refusal>);
+
+/// Handles AlterConfigs, which replaces all properties of a resource.
+pub fn handle(
+    request: &AlterConfigsRequest,
+    node: Receiver<'_>,
+    controller: &mut Controller,
+    mutants: &mut Mutants,
+) -> Outcome<AlterConfigsResponse> {
+    let all = alterations(request);
+    let outcome = node.decide(all, request.validate_only, controller, mutants);
+    Outcome {
+        records: outcome.records,
+        response: build_response(outcome.response),
+    }
+}
+
+/// Rejects an AlterConfigs that must not reach the controller.
+pub fn check(
+    cx: &mut Cx,
+    ctx: &RequestContext,
+    request: &AlterConfigsRequest,
+    node: Receiver,
+) -> Option<Response> {
+    check_size(request.resources.len()).or_else(|| {
+        let errors = node.check_before_forwarding(|| alterations(request))?;
+        Some(Response::encode(cx, ctx, &build_response(errors)))
+    })
+}
+
+fn check_size(resources: usize) -> Option<Response> {
+    (resources > RESOURCES_MAX).then(|| {
+        let why =
+            format!("the request alters {resources} resources, too many to fit in a response");
+        Response::Close(CloseWhy::Malformed(why))
+    })
+}
+
+fn alterations(request: &AlterConfigsRequest) -> Vec<Alteration> {
+    let alterations = request.resources.iter().map(|resource| {
+        let changes = resource.configs.iter().map(|config| Change {
+            name: config.name.clone(),
+            operation: Operation::Set as i8,
+            value: config.value.clone(),
+        });
+        Alteration {
+            resource: named(resource.resource_type, &resource.resource_name),
+            changes: changes.collect(),
+            replaces: true,
+        }
+    });
+    alterations.collect()
+}
+
+fn build_response(results: Vec<ResourceResult>) -> AlterConfigsResponse {
+    let response = |(resource, result): ResourceResult| {
+        let (error_code, error_message) = error_fields(result);
+        alter_configs_response::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type: resource.kind,
+            resource_name: resource.name,
+            ..Default::default()
+        }
+    };
+    AlterConfigsResponse {
+        responses: results.into_iter().map(response).collect(),
+        ..Default::default()
+    }
+}
+
+/// Handles IncrementalAlterConfigs.
+pub fn handle_incremental(
+    request: &IncrementalAlterConfigsRequest,
+    node: Receiver<'_>,
+    controller: &mut Controller,
+    mutants: &mut Mutants,
+) -> Outcome<IncrementalAlterConfigsResponse> {
+    let all = incremental_alterations(request);
+    let outcome = node.decide(all, request.validate_only, controller, mutants);
+    Outcome {
+        records: outcome.records,
+        response: build_incremental_response(outcome.response),
+    }
+}
+
+/// As [`check`], for IncrementalAlterConfigs.
+pub fn check_incremental(
+    cx: &mut Cx,
+    ctx: &RequestContext,
+    request: &IncrementalAlterConfigsRequest,
+    node: Receiver,
+) -> Option<Response> {
+    check_size(request.resources.len()).or_else(|| {
+        let errors = node.check_before_forwarding(|| incremental_alterations(request))?;
+        Some(Response::encode(
+            cx,
+            ctx,
+            &build_incremental_response(errors),
+        ))
+    })
+}
+
+fn incremental_alterations(request: &IncrementalAlterConfigsRequest) -> Vec<Alteration> {
+    let alterations = request.resources.iter().map(|resource| {
+        let changes = resource.configs.iter().map(|config| Change {
+            name: config.name.clone(),
+            operation: config.config_operation,
+            value: config.value.clone(),
+        });
+        Alteration {
+            resource: named(resource.resource_type, &resource.resource_name),
+            changes: changes.collect(),
+            replaces: false,
+        }
+    });
+    alterations.collect()
+}
+
+fn build_incremental_response(results: Vec<ResourceResult>) -> IncrementalAlterConfigsResponse {
+    let response = |(resource, result): ResourceResult| {
+        let (error_code, error_message) = error_fields(result);
+        incremental_alter_configs_response::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type: resource.kind,
+            resource_name: resource.name,
+            ..Default::default()
+        }
+    };
+    IncrementalAlterConfigsResponse {
+        responses: results.into_iter().map(response).collect(),
+        ..Default::default()
+    }
+}
+
+fn named(kind: i8, name: &Str) -> Resource {
+    let name = name.clone();
+    Resource { kind, name }
+}
+
+fn error_fields(result: Result<(), Refusal>) -> (ErrorCode, Option<Str>) {
+    match result {
+        Ok(()) => (ErrorCode::NONE, None),
+        Err(error) => (error.code, error.text()),
+    }
+}
+
+fn malformed(why: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::INVALID_REQUEST, why)
+}
+
+impl Receiver<'_> {
+    /// A remote controller cannot know whether this broker could run with the new properties. Returns the errors if it could not.
+    fn check_before_forwarding(
+        self,
+        alterations: impl FnOnce() -> Vec<Alteration>,
+    ) -> Option<Vec<ResourceResult>> {
+        let alterations = self.forwards.then(alterations)?;
+        let is_local = |kind: i8| matches!(kind, Resource::BROKER | Resource::BROKER_LOGGER);
+        let checked = alterations.into_iter().map(|alteration| {
+            let error = match is_local(alteration.resource.kind) {
+                true => self.check_at_broker(&alteration).err(),
+                false => None,
+            };
+            (alteration.resource, error)
+        });
+        let checked: Vec<(Resource, Option<Refusal>)> = checked.collect();
+        if checked.iter().all(|(_, error)| error.is_none()) {
+            return None;
+        }
+        let others =
+            || malformed("Not altered, because something else in the request is rejected.");
+        let results = checked.into_iter();
+        let results =
+            results.map(|(resource, error)| (resource, Err(error.unwrap_or_else(others))));
+        Some(results.collect())
+    }
+
+    fn decide(
+        self,
+        mut alterations: Vec<Alteration>,
+        validate_only: bool,
+        controller: &mut Controller,
+        mutants: &mut Mutants,
+    ) -> Outcome<Vec<ResourceResult>> {
+        let mut count: BTreeMap<Resource, usize> = BTreeMap::new();
+        for alteration in &alterations {
+            *count.entry(alteration.resource.clone()).or_default() += 1;
+        }
+        if self.as_controller {
+            // Duplicates get a single result.
+            let mut seen = BTreeSet::new();
+            alterations.retain(|alteration| seen.insert(alteration.resource.clone()));
+        }
+        let check =
+            |alteration: &Alteration| match (count[&alteration.resource], self.as_controller) {
+                (1, false) => self.check_at_broker(alteration),
+                (1, true) => self.check_at_controller(alteration),
+                (_, false) => Err(malformed("Each resource must appear at most once.")),
+                (_, true) => Err(malformed("Duplicate resource.")),
+            };
+        let checked: Vec<Result<Remaining, Refusal>> = alterations.iter().map(check).collect();
+        let left = alterations.iter().zip(&checked);
+        let left = left.filter(|(_, checked)| **checked == Ok(Remaining::Decision));
+        let left: Vec<&Alteration> = left.map(|(alteration, _)| alteration).collect();
+        let by_broker = !self.as_controller;
+        let outcome = controller.alter_configs(&left, by_broker, validate_only, mutants);
+        let mut decided = outcome.response.into_iter();
+        let results = alterations.into_iter().zip(checked);
+        let results = results.map(|(alteration, checked)| {
+            let result = match checked {
+                Ok(Remaining::Decision) => decided.next().unwrap_or(Ok(())),
+                Ok(Remaining::Nothing) => Ok(()),
+                Err(error) => Err(error),
+            };
+            (alteration.resource, result)
+        });
+        Outcome {
+            response: results.collect(),
+            records: outcome.records,
+        }
+    }
+
+    fn check_at_controller(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+        match alteration.resource.kind {
+            Resource::BROKER_LOGGER if !alteration.replaces => self.check_loggers(alteration),
+            Resource::TOPIC
+            | Resource::BROKER
+            | Resource::BROKER_LOGGER
+            | Resource::CLIENT_METRICS
+            | Resource::GROUP => Ok(Remaining::Decision),
+            kind => Err(Refusal::new(
+                ErrorCode::UNSUPPORTED_VERSION,
+                format!("Unknown resource type {kind}."),
+            )),
+        }
+    }
+
+    fn check_at_broker(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+        let mut names = BTreeSet::new();
+        let changes = alteration.changes.iter();
+        if !changes.clone().all(|change| names.insert(&change.name)) {
+            return Err(malformed("Error due to duplicate config keys"));
+        }
+        let nulls = changes
+            .filter(|change| change.value.is_none() && change.operation != Operation::Delete as i8);
+        let nulls: Vec<&str> = nulls.map(|change| change.name.as_str()).collect();
+        if !nulls.is_empty() {
+            let why = format!("Null value not supported for : {}", nulls.join(", "));
+            return Err(malformed(why));
+        }
+        match alteration.resource.kind {
+            Resource::BROKER_LOGGER if !alteration.replaces => self.check_loggers(alteration),
+            Resource::BROKER => self.check_broker(alteration),
+            Resource::TOPIC | Resource::CLIENT_METRICS | Resource::GROUP => Ok(Remaining::Decision),
+            kind => Err(malformed(format!("Unknown resource type {kind}"))),
+        }
+    }
+
+    /// Checks that this broker could run with the altered properties.
+    fn check_broker(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+        let (id, name) = (self.file.node_id(), alteration.resource.name.as_str());
+        if !name.is_empty() && name.parse::<i32>().is_err() {
+            let why = format!("Node id must be an integer, but it is: {name}");
+            return Err(malformed(why));
+        }
+        if !name.is_empty() && name != id.to_string() {
+            let why = format!("Unexpected broker id, expected {id}, but received {name}");
+            return Err(malformed(why));
+        }
+        let stored = self.image.dynamic(id);
+        let (level, before) = match name {
+            "" => (Level::AllBrokers, stored.all),
+            _ => (Level::OneBroker, stored.own),
+        };
+        let mut after = dynamic::fit(level, before);
+        for (name, value) in alteration.changed(&after)? {
+            match value {
+                Some(value) => after.insert(name, value),
+                None => after.remove(&name),
+            };
+        }
+        let dynamic = match level {
+            Level::AllBrokers => Dynamic {
+                all: &after,
+                ..stored
+            },
+            Level::OneBroker => Dynamic {
+                own: &after,
+                ..stored
+            },
+        };
+        let checked = self.file.check_dynamic(self.config, dynamic, level);
+        checked.map_err(malformed)?;
+        Ok(Remaining::Decision)
+    }
+
+    fn check_loggers(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+        let (id, name) = (self.file.node_id(), &alteration.resource.name);
+        match name.parse::<i32>() {
+            Ok(requested) if requested == id => {}
+            Ok(requested) => {
+                let why = format!("Unexpected node id. Expected {id}, but received {requested}");
+                return Err(malformed(why));
+            }
+            Err(_) => {
+                let why = format!("Node id must be an integer, but it is: {name}");
+                return Err(malformed(why));
+            }
+        }
+        let Some(change) = alteration.changes.first() else {
+            return Ok(Remaining::Nothing);
+        };
+        Err(match Operation::from_id(change.operation) {
+            Some(Operation::Set | Operation::Delete) => Refusal::new(
+                ErrorCode::INVALID_CONFIG,
+                format!("Logger {} does not exist!", change.name),
+            ),
+            Some(list @ (Operation::Append | Operation::Subtract)) => malformed(format!(
+                "{} operation is not allowed for the BROKER_LOGGER resource",
+                list.name()
+            )),
+            None => malformed(format!("Unknown operations type {}", change.operation)),
+        })
+    }
+}

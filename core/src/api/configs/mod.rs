@@ -1,0 +1,6 @@
+//! APIs that read and change the properties of topics, brokers, groups and client-metrics subscriptions.
+
+pub mod alter;
+mod describe;
+pub mod describe_chunks;
+pub mod list_resources;

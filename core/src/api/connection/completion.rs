@@ -1,0 +1,133 @@
+//! The completion path. Every request ends in [`Connections::complete`], which emits its event and sends its response in order.
+
+use super::Connections;
+use crate::api::context::RequestContext;
+use crate::event::{CompletedRequest, Event, Level};
+use crate::ids::{ConnId, RequestId};
+use crate::io::{CloseWhy, Cx, Effect};
+use crate::mark::Mark;
+use crate::wire::{
+    ApiKey, DecodeError, EncodeError, EnvelopeResponse, ErrorCounts, Message, Parts,
+    counted_response_frame, response_frame,
+};
+
+/// How a request ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// A frame with its length prefix, and the error codes in it.
+    Frame(Parts, ErrorCounts),
+    /// Nothing is sent, as for `acks=0`.
+    None,
+    /// The connection is closed.
+    Close(CloseWhy),
+}
+
+impl Response {
+    /// Encodes a response in the version of its request.
+    pub fn encode<M: Message>(cx: &mut Cx, ctx: &RequestContext, message: &M) -> Response {
+        match counted_response_frame(ctx.api, ctx.version, ctx.correlation_id, message) {
+            Ok((frame, errors)) => Response::Frame(frame, errors),
+            Err(error) => Response::unencodable(cx, ctx, &error),
+        }
+    }
+
+    /// A response that cannot be encoded is a bug in this node. Logs it and closes the connection.
+    pub fn unencodable(cx: &mut Cx, ctx: &RequestContext, error: &EncodeError) -> Response {
+        let message = format!(
+            "the response to {:?} version {} cannot be encoded: {error}",
+            ctx.api, ctx.version
+        );
+        debug_assert!(false, "{message}");
+        cx.out.event(Event::Note {
+            level: Level::Error,
+            message: message.clone(),
+        });
+        Response::Close(CloseWhy::Malformed(message))
+    }
+
+    /// Closes the connection of a request that cannot be decoded.
+    pub fn malformed(cx: &mut Cx, error: &DecodeError) -> Response {
+        cx.out.mark(Mark::FrameRejected);
+        Response::Close(CloseWhy::Malformed(error.to_string()))
+    }
+
+    /// Wraps the response if its request came in an Envelope.
+    fn wrap(self, cx: &mut Cx, ctx: &RequestContext) -> Response {
+        let (Response::Frame(frame, errors), Some(outer)) = (&self, ctx.envelope) else {
+            return self;
+        };
+        let envelope = EnvelopeResponse {
+            response_data: Some(frame.to_bytes().slice(4..)),
+            ..Default::default()
+        };
+        match response_frame(
+            ApiKey::Envelope,
+            outer.version,
+            outer.correlation_id,
+            &envelope,
+        ) {
+            Ok(frame) => Response::Frame(frame, *errors),
+            Err(error) => Response::unencodable(cx, ctx, &error),
+        }
+    }
+}
+
+impl Connections {
+    /// Completes a request with `message`.
+    pub fn respond<M: Message>(&mut self, cx: &mut Cx, ctx: &RequestContext, message: &M) {
+        let response = Response::encode(cx, ctx, message);
+        self.complete(cx, ctx, response);
+    }
+
+    /// Completes a request. Must be called exactly once for each, even if its client has disconnected.
+    pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, response: Response) {
+        let response = response.wrap(cx, ctx);
+        let (bytes, errors) = match &response {
+            Response::Frame(frame, errors) => (frame.len(), *errors),
+            Response::None | Response::Close(_) => (0, ErrorCounts::default()),
+        };
+        cx.out.event(Event::RequestCompleted(CompletedRequest {
+            api: ctx.api,
+            version: ctx.version,
+            conn: ctx.conn,
+            listener: ctx.listener,
+            from_replica: ctx.from_replica,
+            request_bytes: ctx.size_bytes,
+            response_bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
+            latency: cx.now.mono.since(ctx.received_at),
+            errors,
+        }));
+        self.finish(cx, ctx.conn, ctx.id, response);
+    }
+
+    /// Stores a response, and sends those that no earlier request holds back. Only a frame without a valid header, which has no
+    /// context, comes here directly.
+    pub(super) fn finish(&mut self, cx: &mut Cx, conn: ConnId, id: RequestId, response: Response) {
+        let running = self
+            .running(conn, id)
+            .filter(|running| running.response.is_none());
+        running.expect("a request completes once").response = Some(response);
+        while let Some(connection) = self.connections.get_mut(&conn)
+            && let Some(first) = connection
+                .running
+                .pop_front_if(|first| first.response.is_some())
+        {
+            self.held -= first.bytes;
+            match first.response {
+                Some(Response::Frame(parts, _)) if !connection.gone && !connection.closing => {
+                    let bytes = parts.len() as u64;
+                    connection.unsent += bytes;
+                    self.unsent += bytes;
+                    cx.out.push(Effect::Send { conn, parts });
+                }
+                // As in Kafka, a disconnected client is served up to the first response that cannot be sent.
+                Some(Response::Frame(..)) => self.drop_queued(conn),
+                Some(Response::Close(why)) => self.close(conn, why, cx.out),
+                Some(Response::None) | None => {}
+            }
+        }
+        self.ready.insert(conn);
+        self.update_pause(conn, cx.out);
+        self.resume_starved(cx.out);
+    }
+}

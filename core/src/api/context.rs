@@ -1,0 +1,95 @@
+//! What the node knows about a request besides its body.
+
+use bytes::Bytes;
+
+use crate::config::Config;
+use crate::ids::{ConnId, ListenerId, RequestId};
+use crate::time::Instant;
+use crate::wire::{ApiKey, Reader, Str};
+
+/// The name of a principal of type `User`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal(pub Str);
+
+impl Principal {
+    /// The principal of a connection without authentication.
+    pub const ANONYMOUS: Principal = Principal(Str::from_static("ANONYMOUS"));
+}
+
+/// The sender of a request. For a request in an Envelope this is the original client, not the forwarding broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Client {
+    pub principal: Principal,
+    /// `client.id`; empty if the header has none.
+    pub id: Str,
+    /// The IP address, without a port.
+    pub address: Str,
+}
+
+/// Accompanies a request from its decoding to its completion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestContext {
+    pub id: RequestId,
+    pub conn: ConnId,
+    pub listener: ListenerId,
+    pub on_controller_listener: bool,
+    pub client: Client,
+    pub api: ApiKey,
+    pub version: i16,
+    pub correlation_id: i32,
+    /// When the frame arrived, before any queueing.
+    pub received_at: Instant,
+    /// The size of the frame.
+    pub size_bytes: u32,
+    /// Set by the Fetch handlers if a replica sent the request.
+    pub from_replica: bool,
+    /// The header of the Envelope, if a broker forwarded the request.
+    pub envelope: Option<EnvelopeHeader>,
+}
+
+/// What is needed to respond to an Envelope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EnvelopeHeader {
+    pub version: i16,
+    pub correlation_id: i32,
+}
+
+/// A request whose header is decoded. In this form it can be queued or forwarded.
+#[derive(Clone, Debug)]
+pub struct Incoming {
+    pub ctx: RequestContext,
+    /// Positioned after the header.
+    pub body: Reader,
+    /// Header and body, as received.
+    pub frame: Bytes,
+}
+
+impl RequestContext {
+    /// The name of the listener, as in `listeners`.
+    pub fn listener_name<'a>(&self, config: &'a Config) -> &'a str {
+        let listener = config.listeners().get(usize::from(self.listener.0));
+        listener.map_or("", |listener| &listener.name)
+    }
+
+    #[cfg(test)]
+    pub fn for_test(api: ApiKey, version: i16) -> RequestContext {
+        RequestContext {
+            id: RequestId(1),
+            conn: ConnId(1),
+            listener: ListenerId(0),
+            on_controller_listener: false,
+            client: Client {
+                principal: Principal::ANONYMOUS,
+                id: Str::EMPTY,
+                address: "127.0.0.1".into(),
+            },
+            api,
+            version,
+            correlation_id: 7,
+            received_at: Instant(0),
+            size_bytes: 0,
+            from_replica: false,
+            envelope: None,
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Creates the missing topics that Metadata and FindCoordinator requests name.
+//!
+//! No response waits for a creation, and a failed one is not retried: the client repeats its request.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Purpose;
+use crate::config::Config;
+use crate::controller_client::ControllerClient;
+use crate::event::{Event, Level};
+use crate::io::Cx;
+use crate::metadata::Image;
+use crate::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::wire::{CreateTopicsRequest, Str};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// No further creation starts while this many topics are pending.
+const PENDING_MAX: usize = 200;
+
+#[derive(Clone, Debug, Default)]
+pub struct AutoCreation {
+    unsent: Vec<CreateTopicsRequest>,
+    /// The topics that are unsent or wait for the controller's response.
+    pending: BTreeSet<Str>,
+    /// Replication factors for which the log has warned of too few brokers.
+    unmet_factors: BTreeSet<i16>,
+}
+
+impl AutoCreation {
+    /// Queues the creation of those `missing` topics that are not pending already.
+    pub fn request(&mut self, cx: &mut Cx, config: &Config, image: &Image, mut missing: Vec<Str>) {
+        if self.pending.len() >= PENDING_MAX {
+            return;
+        }
+        missing.retain(|name| self.pending.insert(name.clone()));
+        if missing.is_empty() {
+            return;
+        }
+        let alone = config.is_standalone() && image.brokers.len() <= 1;
+        let create = create_request(config, &missing, alone);
+        let brokers = image.brokers.len();
+        for topic in &create.topics {
+            let (name, factor) = (&topic.name, topic.replication_factor);
+            if usize::try_from(factor).is_ok_and(|factor| factor > brokers)
+                && self.unmet_factors.insert(factor)
+            {
+                let message = format!(
+                    "{name} cannot be created yet: it needs {factor} replicas, and {brokers} brokers are registered. Start more brokers, or lower offsets.topic.replication.factor (for consumer groups) or default.replication.factor"
+                );
+                let level = Level::Warn;
+                cx.out.event(Event::Note { level, message });
+            }
+        }
+        self.unsent.push(create);
+    }
+
+    /// Passes the queued creations to the controller client.
+    pub fn flush(&mut self, client: &mut ControllerClient<Purpose>) {
+        for request in self.unsent.drain(..) {
+            let names = request.topics.iter().map(|topic| topic.name.clone());
+            client.send(Purpose::Topics(names.collect()), request, TIMEOUT);
+        }
+    }
+
+    /// The creation of `names` has succeeded or failed.
+    pub fn on_response(&mut self, names: &[Str]) {
+        for name in names {
+            self.pending.remove(name);
+        }
+    }
+}
+
+/// The request that creates `names`. `alone`: this node is the entire cluster.
+fn create_request(config: &Config, names: &[Str], alone: bool) -> CreateTopicsRequest {
+    // This broker's explicit settings override the controller's defaults.
+    let set = |name: &str| {
+        if config.set().contains_key(name) {
+            config.int(name)
+        } else {
+            -1
+        }
+    };
+    let topics = names.iter().map(|name| {
+        let topic = CreatableTopic {
+            name: name.clone(),
+            num_partitions: i32::try_from(set("num.partitions")).unwrap_or(-1),
+            replication_factor: i16::try_from(set("default.replication.factor")).unwrap_or(-1),
+            ..Default::default()
+        };
+        match name.as_str() {
+            "__consumer_offsets" => internal(
+                config,
+                alone,
+                topic,
+                "offsets.topic",
+                &[
+                    ("cleanup.policy", "compact"),
+                    ("compression.type", "producer"),
+                ],
+            ),
+            "__transaction_state" => internal(
+                config,
+                alone,
+                topic,
+                "transaction.state.log",
+                &[
+                    ("cleanup.policy", "compact"),
+                    ("compression.type", "uncompressed"),
+                    ("unclean.leader.election.enable", "false"),
+                ],
+            ),
+            "__share_group_state" => internal(
+                config,
+                alone,
+                topic,
+                "share.coordinator.state.topic",
+                &[
+                    ("cleanup.policy", "delete"),
+                    ("compression.type", "producer"),
+                    ("retention.ms", "-1"),
+                ],
+            ),
+            _ => topic,
+        }
+    });
+    CreateTopicsRequest {
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+/// An internal topic, configured by the broker properties that start with `prefix`.
+fn internal(
+    config: &Config,
+    alone: bool,
+    topic: CreatableTopic,
+    prefix: &str,
+    fixed: &[(&'static str, &'static str)],
+) -> CreatableTopic {
+    let number = |name: &str| config.int(&format!("{prefix}.{name}"));
+    let factor = format!("{prefix}.replication.factor");
+    // With Kafka's default of three replicas, the creation waits for three brokers. A single node would wait for ever.
+    let factor = match alone && !config.set().contains_key(&factor) {
+        true => 1,
+        false => config.int(&factor),
+    };
+    let property = |name: &'static str, value: String| CreatableTopicConfig {
+        name: name.into(),
+        value: Some(Str::from(value)),
+        ..Default::default()
+    };
+    let mut configs: Vec<_> = fixed
+        .iter()
+        .map(|(name, value)| property(name, (*value).to_owned()))
+        .collect();
+    configs.push(property(
+        "segment.bytes",
+        number("segment.bytes").to_string(),
+    ));
+    if prefix != "offsets.topic" {
+        configs.push(property(
+            "min.insync.replicas",
+            number("min.isr").to_string(),
+        ));
+    }
+    CreatableTopic {
+        num_partitions: i32::try_from(number("num.partitions")).unwrap_or(-1),
+        replication_factor: i16::try_from(factor).unwrap_or(-1),
+        configs,
+        ..topic
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn internal_topics_use_their_broker_properties() {
+        let set = [
+            ("offsets.topic.num.partitions", "7"),
+            ("transaction.state.log.replication.factor", "3"),
+        ];
+        let config = Config::single(1, &["/a"], &set).expect("valid");
+        let request = create_request(
+            &config,
+            &[
+                "__consumer_offsets".into(),
+                "__transaction_state".into(),
+                "__share_group_state".into(),
+                "t".into(),
+            ],
+            true,
+        );
+        let shapes: Vec<_> = request
+            .topics
+            .iter()
+            .map(|topic| {
+                (
+                    topic.num_partitions,
+                    topic.replication_factor,
+                    topic.configs.len(),
+                )
+            })
+            .collect();
+        assert_eq!(shapes, [(7, 1, 3), (50, 3, 5), (50, 1, 5), (-1, -1, 0)]);
+        let request = create_request(&config, &["__consumer_offsets".into()], false);
+        assert_eq!(request.topics[0].replication_factor, 3);
+    }
+
+    #[test]
+    fn other_topics_use_the_explicit_broker_defaults() {
+        let set = [("num.partitions", "7"), ("default.replication.factor", "2")];
+        let config = Config::single(1, &["/a"], &set).expect("valid");
+        let topic = &create_request(&config, &["t".into()], false).topics[0];
+        assert_eq!((topic.num_partitions, topic.replication_factor), (7, 2));
+    }
+}

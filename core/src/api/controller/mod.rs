@@ -1,0 +1,22 @@
+//! Requests that the active controller decides: forwarding them to it, and holding their responses until the metadata commits.
+
+pub mod auto_creation;
+pub mod commits;
+pub mod envelope;
+pub mod forward;
+pub mod heartbeat;
+mod new_logs;
+
+use crate::ids::RequestId;
+use crate::wire::Str;
+
+/// Why a handler sent a request to the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// To forward this client request.
+    Forward(RequestId),
+    /// To get a block of producer ids.
+    ProducerIds,
+    /// To create these topics automatically.
+    Topics(Vec<Str>),
+}

@@ -1,0 +1,104 @@
+//! FindCoordinator, versions 0 to 6: the broker that leads the partition of `__consumer_offsets` that a group belongs to.
+//!
+//! The first request creates that topic. Transactions and share groups have no coordinator in this release.
+
+use crate::api::cluster::leader::Leader;
+use crate::api::cluster::metadata::View;
+use crate::api::controller::auto_creation::AutoCreation;
+use crate::coordinator::partition_for;
+use crate::io::Cx;
+use crate::metadata::OFFSETS_TOPIC;
+use crate::mutant::Mutant;
+use crate::wire::find_coordinator_response::Coordinator;
+use crate::wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
+
+/// The first version with a list of keys.
+const KEYS_SINCE: i16 = 4;
+
+/// `key_type`.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+
+pub fn handle(
+    cx: &mut Cx,
+    request: &FindCoordinatorRequest,
+    version: i16,
+    view: View,
+    creation: &mut AutoCreation,
+) -> FindCoordinatorResponse {
+    if request.key_type == GROUP && view.image.topics.by_name(OFFSETS_TOPIC).is_none() {
+        creation.request(cx, view.config, view.image, vec![OFFSETS_TOPIC.into()]);
+    }
+    if version >= KEYS_SINCE {
+        let keys = request.coordinator_keys.iter();
+        let coordinators = keys.map(|key| coordinator_of(view, key, request));
+        return FindCoordinatorResponse {
+            coordinators: coordinators.collect(),
+            ..Default::default()
+        };
+    }
+    let found = coordinator_of(view, &request.key, request);
+    FindCoordinatorResponse {
+        error_code: found.error_code,
+        // Kafka sends the name of the error code on success.
+        error_message: match found.error_code {
+            ErrorCode::NONE if !cx.mutants.has(Mutant::OmitCoordinatorMessage) => {
+                Some("NONE".into())
+            }
+            _ => found.error_message,
+        },
+        node_id: found.node_id,
+        host: found.host,
+        port: found.port,
+        ..Default::default()
+    }
+}
+
+fn coordinator_of(view: View, key: &Str, request: &FindCoordinatorRequest) -> Coordinator {
+    let none = |error_code, message: &'static str| Coordinator {
+        key: key.clone(),
+        node_id: -1,
+        port: -1,
+        error_code,
+        error_message: Some(message.into()),
+        ..Default::default()
+    };
+    match request.key_type {
+        GROUP => {}
+        // Any other code would make clients retry until their timeout.
+        TRANSACTION => {
+            return none(
+                ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                "This release has no transactions.",
+            );
+        }
+        _ => return none(ErrorCode::INVALID_REQUEST, "There is no such coordinator."),
+    }
+    let topic = view.image.topics.by_name(OFFSETS_TOPIC);
+    let Some((id, partitions)) = topic.map(|topic| (topic.id, topic.partitions.len())) else {
+        return none(
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            "The coordinator is not available.",
+        );
+    };
+    let leader = Leader::of(
+        view.image,
+        id,
+        partition_for(key, partitions),
+        view.listener,
+    );
+    let endpoint = leader.and_then(|leader| Some((leader.id, leader.endpoint?)));
+    match endpoint {
+        Some((id, endpoint)) => Coordinator {
+            key: key.clone(),
+            node_id: id.0,
+            host: endpoint.host,
+            port: endpoint.port,
+            ..Default::default()
+        },
+        None => none(
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            "The coordinator is not available.",
+        ),
+    }
+}

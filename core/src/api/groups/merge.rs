@@ -1,0 +1,174 @@
+//! Merges the coordinator's responses for the parts of a request into the response of its API and version.
+
+use super::split::Shape;
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
+use crate::group::Response;
+use crate::io::Cx;
+use crate::wire::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
+use crate::wire::{
+    ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, ErrorCode,
+    ListGroupsResponse, OffsetFetchResponse, Str,
+};
+
+/// The first version in which JoinGroup returns null for no protocol, rather than an empty name.
+const NULL_PROTOCOL_SINCE: i16 = 7;
+
+pub(super) fn respond(
+    cx: &mut Cx,
+    conns: &mut Connections,
+    ctx: &RequestContext,
+    shape: Shape,
+    parts: Vec<Option<Response>>,
+) {
+    let mut parts = parts.into_iter().flatten();
+    macro_rules! all {
+        ($variant:ident) => {
+            Vec::from_iter(parts.filter_map(|part| match part {
+                Response::$variant(part) => Some(part),
+                _ => None,
+            }))
+        };
+    }
+    match shape {
+        Shape::Single => {
+            if let Some(only) = parts.next() {
+                respond_single(cx, conns, ctx, only);
+            }
+        }
+        Shape::DescribeGroups { operations } => {
+            let mut groups = all!(DescribeGroup);
+            for group in &mut groups {
+                group.authorized_operations = operations;
+            }
+            let response = DescribeGroupsResponse {
+                groups,
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
+        Shape::ConsumerGroupDescribe { operations } => {
+            let mut groups = all!(ConsumerGroupDescribe);
+            for group in &mut groups {
+                group.authorized_operations = operations;
+            }
+            let response = ConsumerGroupDescribeResponse {
+                groups,
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
+        Shape::DeleteGroups => {
+            let response = DeleteGroupsResponse {
+                results: all!(DeleteGroup),
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
+        Shape::ListGroups => {
+            let mut response = ListGroupsResponse::default();
+            for part in all!(ListGroups) {
+                match part {
+                    Ok(groups) => response.groups.extend(groups),
+                    // The partition has moved, and its new leader lists its groups.
+                    Err(ErrorCode::NOT_COORDINATOR) => {}
+                    Err(error) => response.error_code = error,
+                }
+            }
+            conns.respond(cx, ctx, &response);
+        }
+        Shape::OffsetFetch => {
+            let response = OffsetFetchResponse {
+                groups: all!(OffsetFetch),
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
+        Shape::LegacyOffsetFetch(requested) => {
+            let group = all!(OffsetFetch).pop().unwrap_or_default();
+            conns.respond(cx, ctx, &legacy_offset_fetch(group, requested));
+        }
+    }
+}
+
+fn respond_single(cx: &mut Cx, conns: &mut Connections, ctx: &RequestContext, response: Response) {
+    match response {
+        Response::JoinGroup(mut response) => {
+            let name = response
+                .protocol_name
+                .take()
+                .filter(|name| !name.is_empty());
+            response.protocol_name = match name {
+                None if ctx.version < NULL_PROTOCOL_SINCE => Some(Str::EMPTY),
+                name => name,
+            };
+            conns.respond(cx, ctx, &response);
+        }
+        Response::SyncGroup(response) => conns.respond(cx, ctx, &response),
+        Response::Heartbeat(response) => conns.respond(cx, ctx, &response),
+        Response::LeaveGroup(response) => conns.respond(cx, ctx, &response),
+        Response::ConsumerGroupHeartbeat(response) => conns.respond(cx, ctx, &response),
+        Response::OffsetCommit(response) => conns.respond(cx, ctx, &response),
+        Response::OffsetDelete(response) => conns.respond(cx, ctx, &response),
+        Response::OffsetFetch(_)
+        | Response::DescribeGroup(_)
+        | Response::ConsumerGroupDescribe(_)
+        | Response::DeleteGroup(_)
+        | Response::ListGroups(_) => {}
+    }
+}
+
+fn legacy_offset_fetch(
+    group: OffsetFetchResponseGroup,
+    requested: Option<Vec<(Str, Vec<i32>)>>,
+) -> OffsetFetchResponse {
+    let mut response = OffsetFetchResponse {
+        error_code: group.error_code,
+        ..Default::default()
+    };
+    if group.error_code != ErrorCode::NONE
+        && let Some(requested) = requested
+    {
+        let error_code = group.error_code;
+        let topics = requested.into_iter();
+        response.topics = topics
+            .map(|(name, partitions)| OffsetFetchResponseTopic {
+                name,
+                partitions: partitions
+                    .into_iter()
+                    .map(|partition_index| OffsetFetchResponsePartition {
+                        partition_index,
+                        committed_offset: -1,
+                        metadata: Some(Str::EMPTY),
+                        error_code,
+                        ..Default::default()
+                    })
+                    .collect(),
+                ..Default::default()
+            })
+            .collect();
+        return response;
+    }
+    let topics = group.topics.into_iter();
+    response.topics = topics
+        .map(|topic| OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: topic
+                .partitions
+                .into_iter()
+                .map(|partition| OffsetFetchResponsePartition {
+                    partition_index: partition.partition_index,
+                    committed_offset: partition.committed_offset,
+                    committed_leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.metadata,
+                    error_code: partition.error_code,
+                    ..Default::default()
+                })
+                .collect(),
+            ..Default::default()
+        })
+        .collect();
+    response
+}

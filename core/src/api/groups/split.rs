@@ -1,0 +1,155 @@
+//! Splits the request of each group API into one coordinator request per group.
+
+use crate::group::Request;
+use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use crate::wire::{
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest,
+    DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, Str,
+    SyncGroupRequest,
+};
+
+/// The first version in which OffsetFetch has a list of groups.
+const BATCHED_FETCH_SINCE: i16 = 8;
+/// The first version in which OffsetFetch has a top-level error code.
+const FETCH_ERROR_SINCE: i16 = 2;
+/// Every operation on a group, as bits of Kafka's operation numbers: read, delete, describe, describe and alter configs.
+const GROUP_OPERATIONS: i32 = 0xd48;
+
+/// The parts of a request, and how to merge their responses.
+pub struct Split {
+    pub(super) targets: Targets,
+    pub(super) shape: Shape,
+}
+
+pub(super) enum Targets {
+    /// A request for each group id.
+    Groups(Vec<(Str, Request)>),
+    /// The same request for every offsets partition that this broker leads.
+    AllPartitions(Box<Request>),
+}
+
+/// The form of the response.
+#[derive(Clone, Debug)]
+pub(super) enum Shape {
+    /// The response of the only part.
+    Single,
+    DescribeGroups {
+        operations: i32,
+    },
+    ConsumerGroupDescribe {
+        operations: i32,
+    },
+    DeleteGroups,
+    ListGroups,
+    OffsetFetch,
+    /// OffsetFetch before version 8. Before version 2 it lists the requested partitions, which carry an error of the group.
+    LegacyOffsetFetch(Option<Vec<(Str, Vec<i32>)>>),
+}
+
+impl Split {
+    fn new(shape: Shape, requests: impl IntoIterator<Item = (Str, Request)>) -> Split {
+        Split {
+            targets: Targets::Groups(requests.into_iter().collect()),
+            shape,
+        }
+    }
+
+    fn by_id(shape: Shape, ids: Vec<Str>, request: fn(Str) -> Request) -> Split {
+        Split::new(shape, ids.into_iter().map(|id| (id.clone(), request(id))))
+    }
+}
+
+macro_rules! single_group {
+    ($($name:ident: $request:ty => $variant:ident,)*) => {$(
+        pub fn $name(request: $request) -> Split {
+            Split::new(Shape::Single, [(request.group_id.clone(), Request::$variant(request))])
+        }
+    )*};
+}
+
+single_group! {
+    join: JoinGroupRequest => JoinGroup,
+    sync: SyncGroupRequest => SyncGroup,
+    heartbeat: HeartbeatRequest => Heartbeat,
+    leave: LeaveGroupRequest => LeaveGroup,
+    offset_commit: OffsetCommitRequest => OffsetCommit,
+    offset_delete: OffsetDeleteRequest => OffsetDelete,
+    consumer_heartbeat: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeat,
+}
+
+pub fn describe(request: DescribeGroupsRequest) -> Split {
+    let operations = operations(request.include_authorized_operations);
+    Split::by_id(
+        Shape::DescribeGroups { operations },
+        request.groups,
+        Request::DescribeGroup,
+    )
+}
+
+pub fn consumer_describe(request: ConsumerGroupDescribeRequest) -> Split {
+    let operations = operations(request.include_authorized_operations);
+    Split::by_id(
+        Shape::ConsumerGroupDescribe { operations },
+        request.group_ids,
+        Request::ConsumerGroupDescribe,
+    )
+}
+
+pub fn delete(request: DeleteGroupsRequest) -> Split {
+    Split::by_id(
+        Shape::DeleteGroups,
+        request.groups_names,
+        Request::DeleteGroup,
+    )
+}
+
+pub fn list(request: ListGroupsRequest) -> Split {
+    let (states, types) = (request.states_filter, request.types_filter);
+    Split {
+        targets: Targets::AllPartitions(Box::new(Request::ListGroups { states, types })),
+        shape: Shape::ListGroups,
+    }
+}
+
+/// The coordinator takes every version in the form of version 8.
+pub fn offset_fetch(request: OffsetFetchRequest, version: i16) -> Split {
+    let require_stable = request.require_stable;
+    let part = |group: OffsetFetchRequestGroup| {
+        (
+            group.group_id.clone(),
+            Request::OffsetFetch {
+                group,
+                require_stable,
+            },
+        )
+    };
+    if version >= BATCHED_FETCH_SINCE {
+        return Split::new(Shape::OffsetFetch, request.groups.into_iter().map(part));
+    }
+    let topics = request.topics.as_ref();
+    let group = OffsetFetchRequestGroup {
+        group_id: request.group_id.clone(),
+        topics: topics.map(|topics| {
+            let topics = topics.iter().map(|topic| OffsetFetchRequestTopics {
+                name: topic.name.clone(),
+                partition_indexes: topic.partition_indexes.clone(),
+                ..Default::default()
+            });
+            topics.collect()
+        }),
+        ..Default::default()
+    };
+    let requested = topics.into_iter().flatten();
+    let requested = requested.map(|topic| (topic.name.clone(), topic.partition_indexes.clone()));
+    let requested = (version < FETCH_ERROR_SINCE).then(|| requested.collect());
+    Split::new(Shape::LegacyOffsetFetch(requested), [part(group)])
+}
+
+fn operations(requested: bool) -> i32 {
+    if requested {
+        GROUP_OPERATIONS
+    } else {
+        i32::MIN
+    }
+}

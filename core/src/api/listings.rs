@@ -1,0 +1,112 @@
+//! Schedules the large Metadata and DescribeConfigs responses: one chunk per step, in round-robin order.
+
+use std::collections::VecDeque;
+
+use super::chunks::Chunks;
+use super::cluster::metadata::{self, View};
+use super::cluster::metadata_chunks::Topics;
+use super::configs::describe_chunks::Configs;
+use super::connection::{Connections, Response};
+use super::context::RequestContext;
+use super::controller::auto_creation::AutoCreation;
+use crate::config::Config;
+use crate::io::Cx;
+use crate::situation::Situation;
+use crate::wire::{DescribeConfigsRequest, MetadataRequest};
+
+/// The responses under construction.
+#[derive(Clone, Debug, Default)]
+pub struct Listings {
+    queue: VecDeque<(RequestContext, Source, Chunks)>,
+    /// The size of all chunks in `queue`.
+    bytes: u64,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    Topics(Topics),
+    Configs(Configs),
+}
+
+impl Listings {
+    /// Handles Metadata. A small response is sent at once.
+    pub fn metadata(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        view: View,
+        creation: &mut AutoCreation,
+        ctx: RequestContext,
+        mut request: MetadataRequest,
+    ) {
+        if let Some(topics) = Topics::start(conns, view, &ctx, &mut request) {
+            return self
+                .queue
+                .push_back((ctx, Source::Topics(topics), Chunks::default()));
+        }
+        let (response, missing) = metadata::handle(&request, ctx.version, view);
+        creation.request(cx, view.config, view.image, missing);
+        conns.respond(cx, &ctx, &response);
+    }
+
+    pub fn describe_configs(
+        &mut self,
+        conns: &mut Connections,
+        ctx: RequestContext,
+        request: DescribeConfigsRequest,
+    ) {
+        let configs = Configs::start(conns, &ctx, request);
+        self.queue
+            .push_back((ctx, Source::Configs(configs), Chunks::default()));
+    }
+
+    /// The request that [`Listings::resume`] works on next.
+    pub fn next_request(&self) -> Option<&RequestContext> {
+        self.queue.front().map(|(ctx, ..)| ctx)
+    }
+
+    /// Adds a chunk to the next response. `file` is `server.properties`.
+    pub fn resume(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        view: View,
+        file: &Config,
+        creation: &mut AutoCreation,
+    ) {
+        let Some((ctx, mut source, mut chunks)) = self.queue.pop_front() else {
+            return;
+        };
+        self.bytes -= chunks.len();
+        let result = match &mut source {
+            _ if conns.is_gone(&ctx) => Ok(Some(Response::None)),
+            Source::Topics(topics) => topics.resume(cx, &ctx, view, creation, &mut chunks),
+            Source::Configs(configs) => {
+                let free_bytes = conns.free_response_bytes().saturating_sub(self.bytes);
+                configs.resume(&ctx, (file, view.image), &mut chunks, free_bytes)
+            }
+        };
+        match result.unwrap_or_else(|error| Some(Response::unencodable(cx, &ctx, &error))) {
+            Some(response) => conns.complete(cx, &ctx, response),
+            None => {
+                self.bytes += chunks.len();
+                self.queue.push_back((ctx, source, chunks));
+            }
+        }
+    }
+
+    pub fn describe(&self, out: &mut Situation) {
+        for (ctx, source, _) in &self.queue {
+            out.request(ctx.id);
+            match source {
+                Source::Topics(topics) => topics.describe(out),
+                Source::Configs(configs) => configs.describe(out),
+            }
+        }
+    }
+
+    pub fn check(&self) {
+        let bytes: u64 = self.queue.iter().map(|(.., chunks)| chunks.len()).sum();
+        assert_eq!(bytes, self.bytes, "bytes of unfinished responses");
+    }
+}

@@ -1,0 +1,201 @@
+//! Fetch and FetchSnapshot on a controller listener, by which voters and observers replicate the metadata log.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::cluster_id::ClusterIdCheck;
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
+use crate::api::delayed::{Delayed, millis};
+use crate::ids::{LeaderEpoch, Offset};
+use crate::io::Cx;
+use crate::log::{LogStore, ReadError, ReadId, Records};
+use crate::quorum::{Fetched, Quorum};
+use crate::time::Instant;
+use crate::wire::fetch_response::{FetchableTopicResponse, PartitionData};
+use crate::wire::{ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest};
+
+#[derive(Clone, Debug, Default)]
+pub struct MetadataFetches {
+    cluster_id: ClusterIdCheck,
+    /// Fetches that found nothing new.
+    waiting: Delayed<Box<PendingFetch>>,
+    /// The state of the quorum when `waiting` was last checked.
+    seen: Option<(LeaderEpoch, bool, Offset, Offset)>,
+    /// Fetches that wait for a disk read, each with the rest of its response.
+    reading: BTreeMap<ReadId, (Box<PendingFetch>, Box<PartitionData>)>,
+    snapshot_reads: BTreeMap<ReadId, (RequestContext, FetchSnapshotRequest)>,
+}
+
+#[derive(Clone, Debug)]
+struct PendingFetch {
+    ctx: RequestContext,
+    request: FetchRequest,
+    deadline: Instant,
+}
+
+impl MetadataFetches {
+    pub fn fetch(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &mut Quorum,
+        store: &mut LogStore,
+        mut ctx: RequestContext,
+        request: FetchRequest,
+    ) {
+        ctx.from_replica = true;
+        // Version 15 moved the replica id; the unused field is -1.
+        let sender = Some(request.replica_id.max(request.replica_state.replica_id));
+        let cluster_id = request.cluster_id.as_ref();
+        if self.cluster_id.rejects(store, cx, sender, cluster_id) {
+            let response = FetchResponse {
+                error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+                ..Default::default()
+            };
+            return conns.respond(cx, &ctx, &response);
+        }
+        let deadline = cx.now.mono + millis(request.max_wait_ms);
+        let fetch = Box::new(PendingFetch {
+            ctx,
+            request,
+            deadline,
+        });
+        self.read(cx, conns, quorum, store, fetch);
+    }
+
+    fn read(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &mut Quorum,
+        store: &mut LogStore,
+        fetch: Box<PendingFetch>,
+    ) {
+        let (id, deadline) = (fetch.ctx.id, fetch.deadline);
+        match quorum.on_fetch(cx, store, &fetch.request) {
+            Fetched::Nothing(_) if cx.now.mono < deadline => {
+                self.waiting.insert(id, fetch, Some(deadline))
+            }
+            Fetched::Told(partition) | Fetched::Nothing(partition) => {
+                fetch.respond(cx, conns, *partition)
+            }
+            Fetched::Reading(read, partition) => {
+                self.reading.insert(read, (fetch, partition));
+            }
+        }
+    }
+
+    /// Retries the waiting fetches if the log, the high watermark or the leader has changed.
+    pub fn poll(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &mut Quorum,
+        store: &mut LogStore,
+    ) {
+        let state = quorum.news();
+        if self.seen.replace(state) != Some(state) {
+            for fetch in self.waiting.take_all() {
+                self.read(cx, conns, quorum, store, fetch);
+            }
+        }
+    }
+
+    /// Completes the fetches whose `max_wait_ms` has passed.
+    pub fn expire(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &mut Quorum,
+        store: &mut LogStore,
+    ) {
+        while let Some(fetch) = self.waiting.pop_expired(cx.now.mono) {
+            self.read(cx, conns, quorum, store, fetch);
+        }
+    }
+
+    /// True if one of these fetches waits for `read`.
+    pub fn awaits(&self, read: ReadId) -> bool {
+        self.reading.contains_key(&read)
+    }
+
+    pub fn on_read(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        read: ReadId,
+        outcome: Result<Records, ReadError>,
+    ) {
+        if let Some((fetch, mut partition)) = self.reading.remove(&read) {
+            match outcome {
+                Ok(records) => partition.records = Some(records.parts),
+                Err(error) => partition.error_code = ErrorCode(error.code()),
+            }
+            fetch.respond(cx, conns, *partition);
+        }
+    }
+
+    pub fn fetch_snapshot(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &mut Quorum,
+        store: &mut LogStore,
+        ctx: RequestContext,
+        request: FetchSnapshotRequest,
+    ) {
+        let sender = Some(request.replica_id);
+        let cluster_id = request.cluster_id.as_ref();
+        let read = match self.cluster_id.rejects(store, cx, sender, cluster_id) {
+            true => Err(ErrorCode::INCONSISTENT_CLUSTER_ID),
+            false => quorum.on_fetch_snapshot(cx, store, &request),
+        };
+        match read {
+            Ok(read) => {
+                self.snapshot_reads.insert(read, (ctx, request));
+            }
+            Err(code) => {
+                let response = quorum.snapshot_piece(&request, Err(code));
+                conns.respond(cx, &ctx, &response);
+            }
+        }
+    }
+
+    pub fn on_snapshot_read(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        quorum: &Quorum,
+        read: ReadId,
+        content: Result<Option<Bytes>, String>,
+    ) {
+        if let Some((ctx, request)) = self.snapshot_reads.remove(&read) {
+            // A newer snapshot may have replaced this one meanwhile.
+            let content = content.ok().flatten().ok_or(ErrorCode::SNAPSHOT_NOT_FOUND);
+            let response = quorum.snapshot_piece(&request, content);
+            conns.respond(cx, &ctx, &response);
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.waiting.next_deadline()
+    }
+}
+
+impl PendingFetch {
+    fn respond(&self, cx: &mut Cx, conns: &mut Connections, partition: PartitionData) {
+        let topic = self.request.topics.first();
+        let response = FetchResponse {
+            responses: vec![FetchableTopicResponse {
+                topic: topic.map(|topic| topic.topic.clone()).unwrap_or_default(),
+                topic_id: topic.map(|topic| topic.topic_id).unwrap_or_default(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        conns.respond(cx, &self.ctx, &response);
+    }
+}

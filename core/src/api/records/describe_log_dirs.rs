@@ -1,0 +1,72 @@
+//! DescribeLogDirs: the logs in each of this broker's directories, and their sizes (KIP-113).
+//!
+//! The size of a disk is reported as unknown, and so is its usable space unless it is full.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config::Config;
+use crate::ids::Uuid;
+use crate::log::{LogStore, LogView};
+use crate::metadata::Image;
+use crate::wire::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use crate::wire::{DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode, Str};
+
+pub fn handle(
+    request: &DescribeLogDirsRequest,
+    store: &LogStore,
+    image: &Image,
+    config: &Config,
+) -> DescribeLogDirsResponse {
+    let named = request.topics.as_ref().map(|topics| {
+        let topics = topics.iter();
+        let partitions =
+            topics.flat_map(|topic| topic.partitions.iter().map(|p| (&*topic.topic, *p)));
+        partitions.collect::<BTreeSet<(&str, i32)>>()
+    });
+    let is_requested = |log: &LogView| {
+        let named = named.as_ref();
+        log.topic_id != Uuid::METADATA_TOPIC
+            && log.offline.is_none()
+            && named.is_none_or(|named| named.contains(&(log.topic, log.partition.0)))
+    };
+    let mut found: BTreeMap<usize, BTreeMap<&str, Vec<DescribeLogDirsPartition>>> = BTreeMap::new();
+    let logs = store.logs().filter_map(|id| store.view(id));
+    for log in logs.filter(is_requested) {
+        let partition = DescribeLogDirsPartition {
+            partition_index: log.partition.0,
+            partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),
+            ..Default::default()
+        };
+        let topics = found.entry(log.dir).or_default();
+        topics.entry(log.topic).or_default().push(partition);
+    }
+    let registered = image.brokers.get(&config.node_id());
+    let cordoned = registered.and_then(|broker| broker.cordoned_log_dirs.as_ref());
+    let paths = config.log_dirs().iter().enumerate();
+    let results = paths.map(|(at, path)| {
+        let topics = found.remove(&at).unwrap_or_default().into_iter();
+        let topics = topics.map(|(name, partitions)| DescribeLogDirsTopic {
+            name: Str::from(name.to_owned()),
+            partitions,
+            ..Default::default()
+        });
+        let id = store.directory_id(at);
+        DescribeLogDirsResult {
+            error_code: match store.directory_online(at) {
+                true => ErrorCode::NONE,
+                false => ErrorCode::KAFKA_STORAGE_ERROR,
+            },
+            log_dir: Str::from(path.clone()),
+            topics: topics.collect(),
+            usable_bytes: if store.is_full(at) { 0 } else { -1 },
+            is_cordoned: id.is_some_and(|id| cordoned.is_some_and(|dirs| dirs.contains(&id))),
+            ..Default::default()
+        }
+    });
+    DescribeLogDirsResponse {
+        results: results.collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,254 @@
+//! Fetch, versions 4 to 18, for consumers and followers.
+//!
+//! A fetch with too little data waits, and is woken only by its own partitions. It uses what is left of the response budget, and at least
+//! one batch, so it never waits for memory while it holds some. A fetch of many partitions waits only if the request budget covers it.
+
+mod reader;
+mod request;
+mod response;
+mod slot;
+mod waiting;
+
+use std::collections::BTreeMap;
+
+use reader::Reader;
+pub use request::PendingFetch;
+use slot::Slot;
+
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
+use crate::api::delayed::Delayed;
+use crate::config::Config;
+use crate::fetch::FetchResult;
+use crate::fetch::session::{FetchContext, NO_SESSION, Sessions};
+use crate::ids::RequestId;
+use crate::io::Cx;
+use crate::log::{ReadError, ReadId, Records};
+use crate::mark::Mark;
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::situation::Situation;
+use crate::time::Instant;
+use crate::wire::{ErrorCode, FetchRequest};
+
+/// The fetch sessions and the pending fetches.
+#[derive(Clone, Debug)]
+pub struct Fetches {
+    sessions: Sessions,
+    requests: Delayed<PendingFetch>,
+    /// The request and slot of each disk read.
+    reads: BTreeMap<ReadId, (RequestId, usize)>,
+    /// The fetch that waits in each session.
+    session_waits: BTreeMap<i32, RequestId>,
+}
+
+impl Fetches {
+    pub fn new(config: &Config) -> Fetches {
+        let slots = config.int("max.incremental.fetch.session.cache.slots");
+        Fetches {
+            sessions: Sessions::new(usize::try_from(slots).unwrap_or(0)),
+            requests: Delayed::default(),
+            reads: BTreeMap::new(),
+            session_waits: BTreeMap::new(),
+        }
+    }
+
+    /// Opens the session and reads the partitions; `None` if the request was rejected. The caller applies a follower's progress
+    /// ([`PendingFetch::next_progress`]), which may complete other requests, and then calls [`Fetches::respond_or_wait`].
+    pub fn start(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        mut ctx: RequestContext,
+        request: &FetchRequest,
+    ) -> Option<PendingFetch> {
+        let reader = Reader::of(ctx.version, request);
+        ctx.from_replica = reader.is_follower();
+        let session = request::session_request(ctx.version, request);
+        // The client has given up on its previous fetch, so the partitions of that one are due again.
+        if let Some(earlier) = self
+            .session_waits
+            .get(&session.id)
+            .and_then(|id| self.requests.get(*id))
+        {
+            self.sessions.give_back(earlier.session, earlier.keys());
+        }
+        let (session, positions) = match self.sessions.open(cx.now.mono, session) {
+            Ok(opened) => opened,
+            Err(error) => {
+                conns.respond(cx, &ctx, &response::failed(error, NO_SESSION));
+                return None;
+            }
+        };
+        let mut fetch = PendingFetch::new(cx.now.mono, logs.config, ctx, session, reader, request);
+        fetch.slots.reserve_exact(positions.len());
+        let mut rejected = Vec::new();
+        for (key, position) in positions {
+            let name = || self.sessions.name_of(session, &key);
+            let target = slot::target_log(logs, &key, name);
+            let target = target.and_then(|log| reader.check(logs, log));
+            match target {
+                Ok(log) => {
+                    let partition = logs.partitions.of_mut(log);
+                    if let (Some(id), Some(partition)) = (session.session(), partition) {
+                        partition.subscribe(id, reader.is_follower());
+                    }
+                    fetch.slots.push(Slot::new(key, position, Ok(log)));
+                }
+                Err(error) => rejected.push(Slot::new(key, position, Err(error))),
+            }
+        }
+        let has_partitions = !fetch.slots.is_empty();
+        fetch.slots.append(&mut rejected);
+        if !super::is_isolation_level(request.isolation_level)
+            && fetch.slots.iter().any(|slot| !slot.is_unknown())
+        {
+            self.sessions.give_back(session, fetch.keys());
+            conns.respond(
+                cx,
+                &fetch.ctx,
+                &response::unknown_isolation_level(fetch.ctx.version, request),
+            );
+            return None;
+        }
+        // The session's other partitions are unchanged, or are due in the next fetch.
+        let (all, due) = session
+            .session()
+            .map_or((0, 0), |id| self.sessions.partitions_of(id));
+        fetch.may_wait &= (has_partitions || all > fetch.slots.len()) && due == 0;
+        self.read_all(cx, conns, logs, &mut fetch);
+        Some(fetch)
+    }
+
+    /// Responds to a started fetch, unless it has to wait for data or for the disk.
+    pub fn respond_or_wait(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        fetch: PendingFetch,
+    ) {
+        if fetch.may_wait
+            && fetch.reading == 0
+            && !fetch.is_satisfied()
+            && !conns.is_gone(&fetch.ctx)
+            && fetch.waiting_bytes() <= conns.free_request_bytes()
+        {
+            self.await_data(conns, logs, fetch);
+        } else {
+            self.respond_after_reads(cx, conns, logs, fetch);
+        }
+    }
+
+    /// Reads every partition, within the limits of the request and the response budget.
+    fn read_all(
+        &mut self,
+        cx: &mut Cx,
+        conns: &Connections,
+        logs: &mut LocalLogs,
+        fetch: &mut PendingFetch,
+    ) {
+        let budget = i64::try_from(conns.free_response_bytes()).unwrap_or(i64::MAX);
+        let mut left = fetch.max_bytes.min(budget);
+        let mut at_least_one = true;
+        for (index, slot) in fetch.slots.iter_mut().enumerate() {
+            if let Some(log) = slot.log
+                && let Some(read) = slot.read(cx, logs, log, fetch.reader, left, at_least_one)
+            {
+                slot.reading = Some(read);
+                fetch.reading += 1;
+                self.reads.insert(read, (fetch.ctx.id, index));
+            }
+            let unspent = left.saturating_sub_unsigned(slot.bytes).max(0);
+            left = cx
+                .mutants
+                .instead(Mutant::ForgetSpentBytes, unspent, || left);
+            at_least_one &= slot.bytes == 0;
+        }
+    }
+
+    /// Takes the result of a disk read.
+    pub fn on_read(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &LocalLogs,
+        read: ReadId,
+        outcome: Result<Records, ReadError>,
+    ) {
+        let Some((id, index)) = self.reads.remove(&read) else {
+            return;
+        };
+        let complete = self.requests.remove_if(id, |fetch| {
+            let slot = &mut fetch.slots[index];
+            slot.reading = None;
+            fetch.reading -= 1;
+            match outcome {
+                Ok(records) => slot.set_records(logs, fetch.reader, records),
+                Err(error) => slot.fail(ErrorCode(error.code())),
+            }
+            fetch.reading == 0
+        });
+        if let Some(fetch) = complete {
+            self.respond_after_reads(cx, conns, logs, fetch);
+        }
+    }
+
+    fn respond_after_reads(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &LocalLogs,
+        fetch: PendingFetch,
+    ) {
+        if fetch.reading > 0 {
+            return self.requests.insert(fetch.ctx.id, fetch, None);
+        }
+        let ctx = fetch.ctx;
+        let all = fetch.slots.len();
+        let mut results: Vec<FetchResult> =
+            fetch.slots.into_iter().map(|slot| slot.result).collect();
+        let in_session = self
+            .sessions
+            .partitions_of(fetch.session.session().unwrap_or(NO_SESSION))
+            .0;
+        let session = self.sessions.answer(
+            cx.now.mono,
+            cx.rng,
+            fetch.session,
+            &logs.image.topics,
+            &mut results,
+        );
+        let session_id = match session {
+            Ok(id) => id,
+            Err(error) => {
+                let keys = results.iter().map(|result| &result.key);
+                self.sessions.give_back(fetch.session, keys);
+                let id = match fetch.session {
+                    FetchContext::Incremental { id, .. } => id,
+                    FetchContext::Sessionless | FetchContext::Full { .. } => NO_SESSION,
+                };
+                return conns.respond(cx, &ctx, &response::failed(error, id));
+            }
+        };
+        if results.len() < all.max(in_session) {
+            cx.out.mark(Mark::IncrementalFetch);
+        }
+        let response = response::build(cx, logs, &ctx, fetch.reader, session_id, &results);
+        conns.respond(cx, &ctx, &response);
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.requests.next_deadline()
+    }
+
+    pub fn describe(&self, out: &mut Situation) {
+        self.requests.describe(out, PendingFetch::describe);
+        self.sessions.describe(out);
+    }
+
+    pub fn check(&self) {
+        self.sessions.check();
+    }
+}

@@ -1,0 +1,76 @@
+//! Who fetches: a consumer, or a follower, which also reads uncommitted records (KIP-903).
+
+use crate::api::records::READ_COMMITTED;
+use crate::ids::{LogId, NodeId};
+use crate::partition::LocalLogs;
+use crate::partition::read::Isolation;
+use crate::wire::{ErrorCode, FetchRequest};
+
+/// The first version in which consumers read followers, too. KIP-392.
+const ANY_REPLICA_SINCE: i16 = 11;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    Consumer {
+        /// It has the isolation level `read_committed`.
+        committed_only: bool,
+        /// It may read from a follower, up to the high watermark known there.
+        anywhere: bool,
+    },
+    /// A broker and its broker epoch, which is -1 in old versions.
+    Follower(NodeId, i64),
+}
+
+impl Reader {
+    pub(super) fn of(version: i16, request: &FetchRequest) -> Reader {
+        let state = &request.replica_state;
+        let id = request.replica_id.max(state.replica_id);
+        match id {
+            0.. => Reader::Follower(NodeId(id), state.replica_epoch),
+            _ => Reader::Consumer {
+                committed_only: request.isolation_level == READ_COMMITTED,
+                anywhere: version >= ANY_REPLICA_SINCE,
+            },
+        }
+    }
+
+    pub(super) fn is_follower(self) -> bool {
+        matches!(self, Reader::Follower(..))
+    }
+
+    /// How far it may read.
+    pub(super) fn isolation(self) -> Isolation {
+        match self {
+            Reader::Consumer { committed_only, .. } => match committed_only {
+                true => Isolation::LastStableOffset,
+                false => Isolation::HighWatermark,
+            },
+            Reader::Follower(..) => Isolation::LogEnd,
+        }
+    }
+
+    pub(super) fn reads_committed_only(self) -> bool {
+        matches!(self, Reader::Consumer { committed_only, .. } if committed_only)
+    }
+
+    pub(super) fn takes_any_replica(self) -> bool {
+        matches!(self, Reader::Consumer { anywhere, .. } if anywhere)
+    }
+
+    /// Checks that a follower is a replica of `log` with a current broker epoch. Both errors are retriable.
+    pub(super) fn check(self, logs: &LocalLogs, log: LogId) -> Result<LogId, ErrorCode> {
+        let Reader::Follower(id, epoch) = self else {
+            return Ok(log);
+        };
+        let partition = logs.partitions.of(log);
+        let assignment = partition.map(|partition| partition.assignment());
+        let is_replica = assignment.is_some_and(|assignment| assignment.replicas.contains(&id));
+        let broker = logs.image.brokers.get(&id.0);
+        let is_old = broker.is_some_and(|broker| epoch >= 0 && broker.broker_epoch > epoch);
+        match is_replica {
+            _ if is_old => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            true => Ok(log),
+            false => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The state of one Fetch request.
+
+use std::collections::BTreeMap;
+
+use super::reader::Reader;
+use super::slot::Slot;
+use crate::api::context::RequestContext;
+use crate::api::delayed::millis;
+use crate::config::Config;
+use crate::fetch::session::{FetchContext, LOOKED_AT, NO_SESSION, SessionRequest};
+use crate::fetch::{FetchAsk, FetchKey, TopicRef};
+use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
+use crate::io::Cx;
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::partition::in_sync::Told;
+use crate::situation::Situation;
+use crate::time::Instant;
+use crate::wire::{ErrorCode, FetchRequest, Str};
+
+/// The first version that names topics by id. KIP-516.
+const TOPIC_IDS_SINCE: i16 = 13;
+/// An upper estimate of the memory for one partition of a waiting fetch.
+const WAITING_PARTITION_BYTES: u64 = 512;
+
+#[derive(Clone, Debug)]
+pub struct PendingFetch {
+    pub(super) ctx: RequestContext,
+    pub(super) session: FetchContext,
+    pub(super) reader: Reader,
+    pub(super) min_bytes: u64,
+    /// If negative, reading a partition that has records fails.
+    pub(super) max_bytes: i64,
+    pub(super) deadline: Instant,
+    pub(super) may_wait: bool,
+    pub(super) slots: Vec<Slot>,
+    /// The number of disk reads in flight.
+    pub(super) reading: usize,
+    /// Set during the long poll.
+    pub(super) watch: Option<Watch>,
+    /// The slots before this index have reported the follower's progress.
+    reported: usize,
+}
+
+/// Finds the slot of a changed partition without scanning thousands.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Watch {
+    pub by_log: BTreeMap<LogId, usize>,
+    /// Filled only in a session.
+    pub by_key: BTreeMap<FetchKey, usize>,
+    /// The sum of [`Slot::readable`].
+    pub readable: u64,
+}
+
+impl PendingFetch {
+    pub(super) fn new(
+        now: Instant,
+        config: &Config,
+        ctx: RequestContext,
+        session: FetchContext,
+        reader: Reader,
+        request: &FetchRequest,
+    ) -> PendingFetch {
+        let max_bytes = i64::from(request.max_bytes).min(config.int("fetch.max.bytes"));
+        let min_bytes = i64::from(request.min_bytes).min(max_bytes);
+        PendingFetch {
+            ctx,
+            session,
+            reader,
+            min_bytes: u64::try_from(min_bytes).unwrap_or(0),
+            max_bytes,
+            deadline: now + millis(request.max_wait_ms),
+            may_wait: request.max_wait_ms > 0,
+            slots: Vec::new(),
+            reading: 0,
+            watch: None,
+            reported: 0,
+        }
+    }
+
+    /// Records a follower's position in its next partition: it has synced everything below its fetch offset, unless its log diverges.
+    /// Returns the log, and whether the high watermark moved.
+    pub fn next_progress(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> Option<(LogId, bool)> {
+        let Reader::Follower(follower, broker_epoch) = self.reader else {
+            return None;
+        };
+        while let Some(slot) = self.slots.get_mut(self.reported) {
+            self.reported += 1;
+            let result = &mut slot.result;
+            let diverges = result.diverging.is_some() && !cx.mutants.has(Mutant::CountDivergedCopy);
+            let agrees = result.error == ErrorCode::NONE && !diverges;
+            let Some(log) = slot.log.filter(|_| agrees) else {
+                continue;
+            };
+            let Some(partition) = logs.partitions.of_mut(log) else {
+                continue;
+            };
+            let position = Told {
+                end: result.ask.offset,
+                start: result.ask.log_start,
+                broker_epoch,
+            };
+            partition.on_fetched(follower, position, cx.now.mono, cx.mutants);
+            logs.partitions.note_progress(log);
+            let has_moved = logs.review_followers(cx, log);
+            if let Some(partition) = logs.partitions.of(log) {
+                result.high_watermark = partition.high_watermark();
+                result.last_stable_offset =
+                    logs.store.last_stable_offset(log, result.high_watermark);
+            }
+            return Some((log, has_moved));
+        }
+        None
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &FetchKey> {
+        self.slots.iter().map(|slot| &slot.result.key)
+    }
+
+    /// True if the fetch has `min_bytes`, or a result that must not wait.
+    pub(super) fn is_satisfied(&self) -> bool {
+        let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
+        readable >= self.min_bytes || self.slots.iter().any(Slot::is_urgent)
+    }
+
+    /// The memory that it needs while waiting, if significant. A fetch in a session is always small.
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        let partitions = self.slots.len();
+        if partitions > LOOKED_AT {
+            partitions as u64 * WAITING_PARTITION_BYTES
+        } else {
+            0
+        }
+    }
+
+    pub(super) fn describe(&self, out: &mut Situation) {
+        out.session(self.session.session().unwrap_or(NO_SESSION));
+        out.number(i64::try_from(self.min_bytes).unwrap_or(i64::MAX));
+        out.number(self.max_bytes);
+        out.flag(self.reader.reads_committed_only());
+        out.flag(self.watch.is_some());
+        for slot in &self.slots {
+            let result = &slot.result;
+            result.key.describe(out);
+            out.number(result.ask.offset.0);
+            out.number(i64::from(result.ask.max_bytes));
+            out.number(i64::from(result.error.0));
+            out.number(result.high_watermark.0);
+            out.count(result.records.len());
+            out.flag(slot.reading.is_some());
+        }
+    }
+}
+
+pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
+    let by_id = version >= TOPIC_IDS_SINCE;
+    let named = |name: &Str, id: Uuid| {
+        if by_id {
+            TopicRef::Id(id)
+        } else {
+            TopicRef::Name(name.clone())
+        }
+    };
+    let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
+    let mut asks = Vec::new();
+    for topic in &request.topics {
+        let name = named(&topic.topic, topic.topic_id);
+        asks.extend(topic.partitions.iter().map(|partition| {
+            let key = FetchKey {
+                topic: name.clone(),
+                partition: PartitionIndex(partition.partition),
+            };
+            let position = FetchAsk {
+                offset: Offset(partition.fetch_offset),
+                max_bytes: partition.partition_max_bytes,
+                current_leader_epoch: epoch(partition.current_leader_epoch),
+                last_fetched_epoch: epoch(partition.last_fetched_epoch),
+                log_start: Offset(partition.log_start_offset),
+            };
+            (key, position)
+        }));
+    }
+    let mut forgotten = Vec::new();
+    for topic in &request.forgotten_topics_data {
+        let name = named(&topic.topic, topic.topic_id);
+        forgotten.extend(topic.partitions.iter().map(|partition| FetchKey {
+            topic: name.clone(),
+            partition: PartitionIndex(*partition),
+        }));
+    }
+    SessionRequest {
+        id: request.session_id,
+        epoch: request.session_epoch,
+        uses_topic_ids: by_id,
+        asks,
+        forgotten,
+    }
+}

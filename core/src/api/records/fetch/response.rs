@@ -1,0 +1,196 @@
+//! Builds Fetch responses. They share the record bytes with the log.
+
+use super::reader::Reader;
+use crate::api::cluster::leader::Leader;
+use crate::api::context::RequestContext;
+use crate::event::{Event, Flow};
+use crate::fetch::{FetchResult, TopicRef};
+use crate::ids::Uuid;
+use crate::io::Cx;
+use crate::partition::LocalLogs;
+use crate::wire::fetch_response::{
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
+    PartitionData,
+};
+use crate::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str};
+
+/// The first version whose errors name the current leader. KIP-951.
+const LEADER_SINCE: i16 = 16;
+/// Up to this version a storage error becomes NOT_LEADER_OR_FOLLOWER, which old clients can handle.
+const NO_STORAGE_ERROR_UNTIL: i16 = 5;
+/// Up to this version a top-level error is repeated for each partition.
+const PARTITION_ERRORS_UNTIL: i16 = 12;
+
+/// Builds the response from the partitions' results, and reports their bytes.
+pub(super) fn build(
+    cx: &mut Cx,
+    logs: &LocalLogs,
+    ctx: &RequestContext,
+    reader: Reader,
+    session_id: i32,
+    results: &[FetchResult],
+) -> FetchResponse {
+    let mut response = FetchResponse {
+        session_id,
+        ..Default::default()
+    };
+    let flow = if reader.is_follower() {
+        Flow::ReplicatedOut
+    } else {
+        Flow::Consumed
+    };
+    for result in results {
+        let topic = || match &result.key.topic {
+            TopicRef::Id(id) => logs.image.topics.by_id(*id),
+            TopicRef::Name(name) => logs.image.topics.by_name(name),
+        };
+        let bytes = result.records.len() as u64;
+        if bytes > 0
+            && let Some(topic) = topic()
+        {
+            cx.out.event(Event::Traffic {
+                topic: topic.name.clone(),
+                flow,
+                bytes,
+                records: 0,
+            });
+        } else if result.error != ErrorCode::NONE
+            && let Some(topic) = topic()
+        {
+            let topic = topic.name.clone();
+            cx.out.event(Event::TrafficFailed { topic, flow });
+        }
+        let mut partition = partition_data(ctx.version, reader, result);
+        if ctx.version >= LEADER_SINCE
+            && matches!(
+                result.error,
+                ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH
+            )
+            && let Some(topic) = topic()
+            && let Some(leader) = Leader::of(
+                logs.image,
+                topic.id,
+                result.key.partition,
+                ctx.listener_name(logs.config),
+            )
+        {
+            partition.current_leader = LeaderIdAndEpoch {
+                leader_id: leader.id.0,
+                leader_epoch: leader.epoch.0,
+                ..Default::default()
+            };
+            add_endpoint(&mut response, leader);
+        }
+        let index = topic_index(&mut response, &result.key.topic);
+        response.responses[index].partitions.push(partition);
+    }
+    response
+}
+
+pub(super) fn failed(error_code: ErrorCode, session_id: i32) -> FetchResponse {
+    FetchResponse {
+        error_code,
+        session_id,
+        ..Default::default()
+    }
+}
+
+/// Kafka fails on an unknown isolation level once there is a partition to read.
+pub(super) fn unknown_isolation_level(version: i16, request: &FetchRequest) -> FetchResponse {
+    let error_code = ErrorCode::UNKNOWN_SERVER_ERROR;
+    let topics = request
+        .topics
+        .iter()
+        .filter(|_| version <= PARTITION_ERRORS_UNTIL);
+    let responses = topics.map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| PartitionData {
+            partition_index: partition.partition,
+            error_code,
+            high_watermark: -1,
+            aborted_transactions: Some(Vec::new()),
+            records: Some(Parts::new()),
+            ..Default::default()
+        });
+        FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
+    FetchResponse {
+        responses: responses.collect(),
+        ..failed(error_code, request.session_id)
+    }
+}
+
+/// The index of the response's last topic, after adding `topic` unless it is the last already.
+fn topic_index(response: &mut FetchResponse, topic: &TopicRef) -> usize {
+    let (name, id) = match topic {
+        TopicRef::Id(id) => (Str::EMPTY, *id),
+        TopicRef::Name(name) => (name.clone(), Uuid::ZERO),
+    };
+    let same = |last: &FetchableTopicResponse| last.topic == name && last.topic_id == id;
+    if !response.responses.last().is_some_and(same) {
+        response.responses.push(FetchableTopicResponse {
+            topic: name,
+            topic_id: id,
+            ..Default::default()
+        });
+    }
+    response.responses.len() - 1
+}
+
+fn add_endpoint(response: &mut FetchResponse, leader: Leader) {
+    let mut endpoints = response.node_endpoints.iter();
+    if let Some(endpoint) = leader.endpoint
+        && !endpoints.any(|known| known.node_id == leader.id.0)
+    {
+        response.node_endpoints.push(NodeEndpoint {
+            node_id: leader.id.0,
+            host: endpoint.host,
+            port: endpoint.port,
+            rack: endpoint.rack,
+            ..Default::default()
+        });
+    }
+}
+
+fn partition_data(version: i16, reader: Reader, result: &FetchResult) -> PartitionData {
+    let storage_error = result.error == ErrorCode::KAFKA_STORAGE_ERROR;
+    let error_code = if storage_error && version <= NO_STORAGE_ERROR_UNTIL {
+        ErrorCode::NOT_LEADER_OR_FOLLOWER
+    } else {
+        result.error
+    };
+    let diverging = result.diverging.map(|(epoch, end)| EpochEndOffset {
+        epoch: epoch.0,
+        end_offset: end.0,
+        ..Default::default()
+    });
+    // The list is null for `read_uncommitted` and after errors, except that Kafka sends an empty one for an unknown partition.
+    let unknown = matches!(
+        result.error,
+        ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    );
+    let committed = reader.reads_committed_only() && result.error == ErrorCode::NONE;
+    let aborted = result
+        .aborted
+        .iter()
+        .map(|(producer, first)| AbortedTransaction {
+            producer_id: producer.0,
+            first_offset: first.0,
+            ..Default::default()
+        });
+    let aborted = (committed || unknown).then(|| aborted.collect());
+    PartitionData {
+        partition_index: result.key.partition.0,
+        error_code,
+        high_watermark: result.high_watermark.0,
+        last_stable_offset: result.last_stable_offset.0,
+        log_start_offset: result.log_start.0,
+        diverging_epoch: diverging.unwrap_or_default(),
+        aborted_transactions: aborted,
+        records: Some(result.records.clone()),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,188 @@
+//! One partition of a fetch: finding its log, and reading it.
+
+use super::reader::Reader;
+use crate::fetch::{FetchAsk, FetchKey, FetchResult, TopicRef};
+use crate::ids::{LogId, PartitionIndex};
+use crate::io::{Cx, Room};
+use crate::log::{ReadId, ReadOutcome, Records};
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::partition::read::{Ask, read};
+use crate::wire::{ErrorCode, Parts, Str};
+
+#[derive(Clone, Debug)]
+pub(super) struct Slot {
+    pub log: Option<LogId>,
+    /// The bytes of the last read, or the most that its disk read may return.
+    pub bytes: u64,
+    /// The bytes that count towards `min_bytes`. If the log has more than fits, this is the requested maximum.
+    pub readable: u64,
+    /// Its disk read in flight.
+    pub reading: Option<ReadId>,
+    pub result: FetchResult,
+}
+
+impl Slot {
+    pub fn new(key: FetchKey, position: FetchAsk, target: Result<LogId, ErrorCode>) -> Slot {
+        let error = target.err().unwrap_or(ErrorCode::NONE);
+        Slot {
+            log: target.ok(),
+            bytes: 0,
+            readable: 0,
+            reading: None,
+            result: FetchResult::failed(key, position, error),
+        }
+    }
+
+    /// True for a divergence, and for any error except an unknown partition, which may be about to appear in the metadata.
+    pub fn is_urgent(&self) -> bool {
+        let failed = self.result.error != ErrorCode::NONE;
+        (failed && (self.log.is_some() || !self.is_unknown())) || self.result.diverging.is_some()
+    }
+
+    /// True if the metadata does not have the partition.
+    pub fn is_unknown(&self) -> bool {
+        matches!(
+            self.result.error,
+            ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        )
+    }
+
+    pub fn fail(&mut self, error: ErrorCode) {
+        let (key, position) = (self.result.key.clone(), self.result.ask);
+        self.result = FetchResult::failed(key, position, error);
+        (self.bytes, self.readable) = (0, 0);
+    }
+
+    /// Stores the records, and for `read_committed` the aborted transactions among them.
+    pub fn set_records(&mut self, logs: &LocalLogs, reader: Reader, records: Records) {
+        let filters = reader.reads_committed_only() && !records.parts.is_empty();
+        if let Some(log) = self.log.filter(|_| filters) {
+            let from = self.result.ask.offset;
+            let aborted = logs.store.aborted(log, from, records.next);
+            self.result.aborted = aborted.collect();
+        }
+        self.result.records = records.parts;
+    }
+
+    /// Updates `readable` for a waiting fetch, without reading the disk. Records that are not cached count as the requested maximum.
+    pub fn count(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        log: LogId,
+        reader: Reader,
+        limit: i64,
+    ) {
+        let position = self.result.ask;
+        let in_memory = logs.store.is_in_memory(log, position.offset);
+        let left = if in_memory { limit } else { limit.min(0) };
+        let later = self.read(cx, logs, log, reader, left, in_memory);
+        debug_assert_eq!(later, None, "a read of no bytes needs no disk");
+        if !in_memory && self.result.more {
+            self.readable = limit
+                .min(i64::from(position.max_bytes))
+                .max(1)
+                .unsigned_abs();
+        }
+        self.result.records = Parts::new();
+    }
+
+    /// Reads the partition. Returns the disk read that must complete first, if any.
+    pub fn read(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        log: LogId,
+        reader: Reader,
+        left: i64,
+        at_least_one: bool,
+    ) -> Option<ReadId> {
+        let position = self.result.ask;
+        let max_bytes = left.min(i64::from(position.max_bytes));
+        let wanted = u64::try_from(max_bytes).unwrap_or(0);
+        (self.bytes, self.readable) = (0, 0);
+        let query = Ask {
+            room: Room::Api,
+            from: position.offset,
+            max_bytes,
+            at_least_one,
+            current_epoch: position.current_leader_epoch,
+            last_epoch: position.last_fetched_epoch,
+            isolation: reader.isolation(),
+            any_replica: reader.takes_any_replica(),
+        };
+        match read(cx, logs.store, logs.partitions, log, query) {
+            Err(error) => {
+                self.fail(error);
+                None
+            }
+            Ok(found) => {
+                self.result.error = ErrorCode::NONE;
+                let committed = found.high_watermark;
+                let end = || logs.store.view(log).map_or(committed, |view| view.end);
+                let reported = cx.mutants.instead(Mutant::TellLogEnd, committed, end);
+                self.result.high_watermark = reported;
+                self.result.last_stable_offset = found.last_stable_offset;
+                self.result.log_start = found.log_start;
+                self.result.diverging = found.diverging;
+                self.result.records = Parts::new();
+                self.result.aborted = Vec::new();
+                self.result.more = false;
+                match found.outcome {
+                    ReadOutcome::Ready(records) => {
+                        self.bytes = records.parts.len() as u64;
+                        let more = records.next < found.below && found.diverging.is_none();
+                        let skipped = more && self.bytes == 0;
+                        self.result.more =
+                            more && !(skipped && cx.mutants.has(Mutant::ForgetUnserved));
+                        self.readable = if more {
+                            self.bytes.max(wanted)
+                        } else {
+                            self.bytes
+                        };
+                        self.set_records(logs, reader, records);
+                        None
+                    }
+                    ReadOutcome::Later(read) => {
+                        self.result.more = true;
+                        self.bytes = wanted.max(1);
+                        self.readable = self.bytes;
+                        Some(read)
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The log of a fetched partition. `name` returns the name under which the session knows a topic id.
+pub(super) fn target_log<'a>(
+    logs: &LocalLogs,
+    key: &FetchKey,
+    name: impl FnOnce() -> Option<&'a Str>,
+) -> Result<LogId, ErrorCode> {
+    let topics = &logs.image.topics;
+    let id = match &key.topic {
+        TopicRef::Id(id) => match topics.by_id(*id) {
+            Some(topic) => topic.id,
+            None => return Err(unknown_id_error(logs, name(), key.partition)),
+        },
+        TopicRef::Name(name) => topics
+            .id(name)
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?,
+    };
+    logs.log_by_id(id, key.partition)
+}
+
+/// The error for an unknown topic id, which depends on whether its topic was deleted or recreated.
+fn unknown_id_error(logs: &LocalLogs, name: Option<&Str>, index: PartitionIndex) -> ErrorCode {
+    let Some(name) = name else {
+        return ErrorCode::UNKNOWN_TOPIC_ID;
+    };
+    let other = logs.image.topics.by_name(name);
+    match other.and_then(|topic| topic.partitions.get(&index.0)) {
+        Some(_) => ErrorCode::INCONSISTENT_TOPIC_ID,
+        None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    }
+}

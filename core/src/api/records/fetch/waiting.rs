@@ -1,0 +1,272 @@
+//! The long poll: a fetch with too little data waits for its partitions, its session or its timeout.
+
+use super::Fetches;
+use super::request::{PendingFetch, Watch};
+use super::slot::Slot;
+use crate::api::connection::{Connections, Response};
+use crate::fetch::session::LOOKED_AT;
+use crate::fetch::{FetchKey, TopicRef};
+use crate::ids::{LogId, RequestId};
+use crate::io::Cx;
+use crate::mark::Mark;
+use crate::mutant::Mutant;
+use crate::partition::{GivenUp, LocalLogs};
+use crate::wire::Parts;
+
+impl Fetches {
+    pub(super) fn await_data(
+        &mut self,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        mut fetch: PendingFetch,
+    ) {
+        conns.reserve(&fetch.ctx, fetch.waiting_bytes());
+        let session = fetch.session.session();
+        if let Some(id) = session {
+            self.session_waits.insert(id, fetch.ctx.id);
+        }
+        for slot in fetch.slots.iter().filter(|_| session.is_none()) {
+            if let Some(partition) = slot.log.and_then(|log| logs.partitions.of_mut(log)) {
+                partition.watch(fetch.ctx.id, fetch.reader.is_follower());
+            }
+        }
+        let mut watch = Watch::default();
+        for (index, slot) in fetch.slots.iter_mut().enumerate() {
+            // A waiting fetch holds no records. It reads them again when it completes.
+            slot.result.records = Parts::new();
+            watch.readable += slot.readable;
+            watch.by_log.extend(slot.log.map(|log| (log, index)));
+            if session.is_some() {
+                watch.by_key.insert(slot.result.key.clone(), index);
+            }
+        }
+        fetch.watch = Some(watch);
+        let deadline = fetch.deadline;
+        self.requests.insert(fetch.ctx.id, fetch, Some(deadline));
+    }
+
+    /// `log` has more records or has failed. Completes fetch `id` if that satisfies it.
+    pub fn wake(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        id: RequestId,
+        log: LogId,
+    ) {
+        let satisfied = self.requests.remove_if(id, |fetch| {
+            let Some(watch) = &mut fetch.watch else {
+                return false;
+            };
+            let Some(slot) = watch.by_log.get(&log).map(|index| &mut fetch.slots[*index]) else {
+                return false;
+            };
+            watch.readable -= slot.readable;
+            slot.count(cx, logs, log, fetch.reader, fetch.max_bytes);
+            watch.readable += slot.readable;
+            slot.is_urgent() || watch.readable >= fetch.min_bytes
+        });
+        if let Some(fetch) = satisfied {
+            cx.out.mark(Mark::FetchWokenByAppend);
+            self.end_wait(cx, conns, logs, fetch);
+        }
+    }
+
+    /// Marks a partition as changed in the sessions of its followers or of its consumers, without waking them.
+    pub fn mark_sessions(
+        &mut self,
+        logs: &mut LocalLogs,
+        log: LogId,
+        followers: bool,
+    ) -> Vec<(i32, FetchKey)> {
+        let Some(partition) = logs.partitions.of_mut(log) else {
+            return Vec::new();
+        };
+        let sessions: Vec<i32> = partition.sessions(followers).collect();
+        let mut due = Vec::with_capacity(sessions.len());
+        for id in sessions {
+            let (topic_id, topic) = (partition.topic_id, &partition.topic);
+            match self.sessions.mark_due(id, topic_id, topic, partition.index) {
+                Some(key) => due.push((id, key)),
+                None => partition.unsubscribe(id),
+            }
+        }
+        due
+    }
+
+    /// As [`Fetches::mark_sessions`], and wakes the fetches that wait in those sessions.
+    pub fn wake_sessions(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        log: LogId,
+        followers: bool,
+    ) {
+        for (session, key) in self.mark_sessions(logs, log, followers) {
+            self.wake_in_session(cx, conns, logs, session, log, key);
+        }
+    }
+
+    /// Wakes the fetches and sessions of a partition that has failed, moved or changed its leader epoch.
+    pub fn on_partition_changed(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        log: LogId,
+        readers: GivenUp,
+    ) {
+        for request in readers.fetches {
+            self.wake(cx, conns, logs, request, log);
+        }
+        if let Some((topic, topic_id, index)) = readers.place {
+            for session in readers.sessions {
+                let key = self.sessions.mark_due(session, topic_id, &topic, index);
+                if let Some(key) = key {
+                    self.wake_in_session(cx, conns, logs, session, log, key);
+                }
+            }
+        }
+    }
+
+    /// Sends a new log start offset to the followers at once, because DeleteRecords waits for them.
+    pub fn on_start_moved(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        log: LogId,
+    ) {
+        self.mark_sessions(logs, log, false);
+        for (session, key) in self.mark_sessions(logs, log, true) {
+            self.wake_in_session(cx, conns, logs, session, log, key);
+            let waiting = self.session_waits.get(&session).copied();
+            if let Some(id) = waiting
+                && let Some(fetch) = self.requests.remove(id)
+            {
+                self.end_wait(cx, conns, logs, fetch);
+            }
+        }
+    }
+
+    /// Adds the changed partition `key` to the fetch that waits in `session`, and wakes it.
+    fn wake_in_session(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        session: i32,
+        log: LogId,
+        key: FetchKey,
+    ) {
+        let Some(&id) = self.session_waits.get(&session) else {
+            return;
+        };
+        let Some(PendingFetch {
+            slots,
+            watch: Some(watch),
+            ..
+        }) = self.requests.get_mut(id)
+        else {
+            return;
+        };
+        if slots.len() >= LOOKED_AT && !watch.by_key.contains_key(&key) {
+            // One step builds the response, so the fetch must not grow further. The partition stays due for the next fetch.
+            if let Some(fetch) = self.requests.remove(id) {
+                self.end_wait(cx, conns, logs, fetch);
+            }
+            return;
+        }
+        let Some(position) = self.sessions.take(session, &key) else {
+            return;
+        };
+        if let Some(&index) = watch.by_key.get(&key) {
+            slots[index].log = Some(log);
+            watch.by_log.insert(log, index);
+        } else if cx.mutants.has(Mutant::SleepThroughQuietPartition) {
+            return;
+        } else {
+            watch.by_log.insert(log, slots.len());
+            watch.by_key.insert(key.clone(), slots.len());
+            slots.push(Slot::new(key, position, Ok(log)));
+        }
+        self.wake(cx, conns, logs, id, log);
+    }
+
+    /// Unsubscribes sessions from a chunk of the partitions that they have dropped. True if there were any.
+    pub fn retire_sessions(&mut self, logs: &mut LocalLogs) -> bool {
+        let mut retired = 0;
+        while retired < LOOKED_AT
+            && let Some((id, key)) = self.sessions.next_left()
+        {
+            retired += 1;
+            let topic = match &key.topic {
+                TopicRef::Id(id) => Some(*id),
+                TopicRef::Name(name) => logs.image.topics.id(name),
+            };
+            let partition = topic.and_then(|topic| logs.partitions.find_mut(topic, key.partition));
+            if let Some(partition) = partition {
+                partition.unsubscribe(id);
+            }
+        }
+        retired > 0
+    }
+
+    /// Completes the fetches whose `max_wait_ms` has passed.
+    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
+        while let Some(fetch) = self.requests.pop_expired(cx.now.mono) {
+            cx.out.mark(Mark::FetchTimedOut);
+            self.end_wait(cx, conns, logs, fetch);
+        }
+    }
+
+    fn end_wait(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        mut fetch: PendingFetch,
+    ) {
+        self.stop_watching(logs, &mut fetch);
+        self.read_all(cx, conns, logs, &mut fetch);
+        self.respond_after_reads(cx, conns, logs, fetch);
+    }
+
+    fn stop_watching(&mut self, logs: &mut LocalLogs, fetch: &mut PendingFetch) {
+        if fetch.watch.take().is_none() {
+            return;
+        }
+        let session = fetch.session.session();
+        if let Some(id) = session
+            && self.session_waits.get(&id) == Some(&fetch.ctx.id)
+        {
+            self.session_waits.remove(&id);
+        }
+        for slot in fetch.slots.iter().filter(|_| session.is_none()) {
+            if let Some(partition) = slot.log.and_then(|log| logs.partitions.of_mut(log)) {
+                partition.unwatch(fetch.ctx.id);
+            }
+        }
+    }
+
+    /// Cancels fetch `id` and its disk reads, because its client has disconnected.
+    pub fn cancel(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        id: RequestId,
+    ) {
+        let Some(mut fetch) = self.requests.remove(id) else {
+            return;
+        };
+        self.stop_watching(logs, &mut fetch);
+        for read in fetch.slots.iter().filter_map(|slot| slot.reading) {
+            self.reads.remove(&read);
+            logs.store.give_up_read(cx, read);
+        }
+        self.sessions.give_back(fetch.session, fetch.keys());
+        conns.complete(cx, &fetch.ctx, Response::None);
+    }
+}

@@ -1,0 +1,459 @@
+//! ListOffsets, versions 1 to 11: the start and end of a log, and offsets by timestamp, which may need disk reads.
+//!
+//! There is no tiered storage, so the queries about it return no offset.
+
+use std::collections::BTreeMap;
+
+use super::READ_COMMITTED;
+use super::sync_wait::{Deferred, SyncWaits};
+use crate::api::connection::{Connections, Response};
+use crate::api::context::RequestContext;
+use crate::api::delayed::Delayed;
+use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, RequestId};
+use crate::io::Cx;
+use crate::log::{FoundTimestamp, LookupOutcome, ReadError, ReadId, TimestampQuery};
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::partition::read::Isolation;
+use crate::situation::Situation;
+use crate::time::Instant;
+use crate::wire::list_offsets_request::ListOffsetsPartition;
+use crate::wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use crate::wire::{ErrorCode, ListOffsetsRequest, ListOffsetsResponse, Str};
+use crate::work::TimestampTarget;
+
+/// The offset after the last record that the client may read.
+const LATEST: i64 = -1;
+/// The log start offset.
+const EARLIEST: i64 = -2;
+/// The record with the greatest timestamp. KIP-734.
+const MAX_TIMESTAMP: i64 = -3;
+/// The first offset on the local disk. KIP-405.
+const EARLIEST_LOCAL: i64 = -4;
+/// The last offset in tiered storage. KIP-1005.
+const LATEST_TIERED: i64 = -5;
+/// The first offset that is not in tiered storage yet. KIP-1023.
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The first version that accepts each special timestamp.
+const SINCE: [(i64, i16); 6] = [
+    (LATEST, 1),
+    (EARLIEST, 1),
+    (MAX_TIMESTAMP, 7),
+    (EARLIEST_LOCAL, 8),
+    (LATEST_TIERED, 9),
+    (EARLIEST_PENDING_UPLOAD, 11),
+];
+/// The first version whose responses have a leader epoch. KIP-320.
+const EPOCH_SINCE: i16 = 4;
+/// The first version in which OFFSET_NOT_AVAILABLE is known. KIP-207.
+const NOT_AVAILABLE_SINCE: i16 = 5;
+/// `replica_id` of a consumer.
+const CONSUMER: i32 = -1;
+/// `replica_id` of a tool that compares replicas. Any replica serves it, up to its log end.
+const DEBUGGING_CONSUMER: i32 = -2;
+
+/// The pending ListOffsets requests.
+#[derive(Clone, Debug, Default)]
+pub struct OffsetLookups {
+    deferred: SyncWaits<ListOffsetsRequest>,
+    reading: Delayed<ListOffsetsWait>,
+    /// The request of each disk lookup.
+    reads: BTreeMap<ReadId, RequestId>,
+}
+
+/// A request that waits for the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ListOffsetsWait {
+    ctx: RequestContext,
+    response: ListOffsetsResponse,
+    /// The disk lookups in flight.
+    lookups: BTreeMap<ReadId, Lookup>,
+}
+
+/// The indexes in the response that a lookup fills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Lookup {
+    topic: usize,
+    partition: usize,
+    fallback: Fallback,
+}
+
+/// The result if a lookup finds no readable record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Fallback {
+    error: ErrorCode,
+    /// The client may not read records at or above this offset.
+    from: Offset,
+}
+
+enum Found {
+    Ready(ListOffsetsPartitionResponse),
+    Later(ReadId, Fallback),
+}
+
+impl OffsetLookups {
+    pub fn handle(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        ctx: RequestContext,
+        request: ListOffsetsRequest,
+    ) {
+        if !super::is_isolation_level(request.isolation_level) {
+            let response = all_failed(request, ErrorCode::UNKNOWN_SERVER_ERROR);
+            return conns.respond(cx, &ctx, &response);
+        }
+        let mut targets = Vec::new();
+        for topic in request
+            .topics
+            .iter()
+            .filter(|_| request.replica_id == CONSUMER)
+        {
+            for partition in &topic.partitions {
+                if matches!(partition.timestamp, LATEST | MAX_TIMESTAMP | 0..) {
+                    targets.extend(
+                        logs.log_of(&topic.name, PartitionIndex(partition.partition_index)),
+                    );
+                }
+            }
+        }
+        let wait = Deferred::new(cx.now.mono, ctx, request.timeout_ms, request);
+        if let Some(ready) =
+            self.deferred
+                .defer(cx, logs, wait, targets, Mutant::ListOffsetsBeforeSync)
+        {
+            self.run(cx, conns, logs, ready);
+        }
+    }
+
+    /// Request `id` stops waiting for the sync of `log`.
+    pub fn on_synced(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        id: RequestId,
+        log: LogId,
+    ) {
+        if let Some(ready) = self.deferred.on_synced(id, log) {
+            self.run(cx, conns, logs, ready);
+        }
+    }
+
+    /// Runs the requests whose wait for a sync has timed out.
+    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
+        while let Some(expired) = self.deferred.pop_expired(cx.now.mono, logs.partitions) {
+            self.run(cx, conns, logs, expired);
+        }
+    }
+
+    fn run(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        ready: Deferred<ListOffsetsRequest>,
+    ) {
+        let Deferred {
+            ctx,
+            request,
+            unsynced: timed_out,
+            ..
+        } = ready;
+        let (id, version) = (ctx.id, ctx.version);
+        let reader = (isolation_of(&request), request.replica_id);
+        let mut mentions: BTreeMap<(Str, i32), u32> = BTreeMap::new();
+        for topic in &request.topics {
+            for partition in &topic.partitions {
+                let name = (topic.name.clone(), partition.partition_index);
+                *mentions.entry(name).or_default() += 1;
+            }
+        }
+        let mut wait = ListOffsetsWait {
+            ctx,
+            response: ListOffsetsResponse::default(),
+            lookups: BTreeMap::new(),
+        };
+        let mut positions: BTreeMap<Str, usize> = BTreeMap::new();
+        for topic in request.topics {
+            let mut results = Vec::with_capacity(topic.partitions.len());
+            // A repeated topic is merged into its first entry.
+            let topics = &mut wait.response.topics;
+            let position = *positions.entry(topic.name.clone()).or_insert(topics.len());
+            let before = topics
+                .get(position)
+                .map_or(0, |topic| topic.partitions.len());
+            for partition in topic.partitions {
+                let index = PartitionIndex(partition.partition_index);
+                let mentioned = mentions.remove(&(topic.name.clone(), index.0));
+                let has_timed_out = !timed_out.is_empty()
+                    && logs
+                        .log_of(&topic.name, index)
+                        .is_ok_and(|log| timed_out.contains(&log));
+                let found = match mentioned {
+                    None => continue,
+                    Some(1) if has_timed_out => Err(ErrorCode::REQUEST_TIMED_OUT),
+                    Some(1) => list_offset(cx, logs, version, reader, &topic.name, &partition),
+                    Some(_) => Err(ErrorCode::INVALID_REQUEST),
+                };
+                match found {
+                    Ok(Found::Ready(result)) => results.push(result),
+                    Ok(Found::Later(read, fallback)) => {
+                        let lookup = Lookup {
+                            topic: position,
+                            partition: before + results.len(),
+                            fallback,
+                        };
+                        wait.lookups.insert(read, lookup);
+                        results.push(nothing_found(index, ErrorCode::NONE));
+                    }
+                    Err(error) => results.push(nothing_found(index, error)),
+                }
+            }
+            match wait.response.topics.get_mut(position) {
+                Some(earlier) => earlier.partitions.append(&mut results),
+                None => wait.response.topics.push(ListOffsetsTopicResponse {
+                    name: topic.name,
+                    partitions: results,
+                    ..Default::default()
+                }),
+            }
+        }
+        if wait.lookups.is_empty() {
+            return conns.respond(cx, &wait.ctx, &wait.response);
+        }
+        for read in wait.lookups.keys() {
+            self.reads.insert(*read, id);
+        }
+        self.reading.insert(id, wait, None);
+    }
+
+    /// Cancels the disk lookups of request `id`, because its client has disconnected.
+    pub fn cancel(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        id: RequestId,
+    ) {
+        let Some(wait) = self.reading.remove(id) else {
+            return;
+        };
+        for read in wait.lookups.into_keys() {
+            self.reads.remove(&read);
+            logs.store.give_up_read(cx, read);
+        }
+        conns.complete(cx, &wait.ctx, Response::None);
+    }
+
+    /// Takes the result of a disk lookup.
+    pub fn on_lookup(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        read: ReadId,
+        outcome: Result<Option<FoundTimestamp>, ReadError>,
+    ) {
+        let Some(id) = self.reads.remove(&read) else {
+            return;
+        };
+        let Some(wait) = self.reading.get_mut(id) else {
+            return;
+        };
+        let Some(lookup) = wait.lookups.remove(&read) else {
+            return;
+        };
+        let topic = &mut wait.response.topics[lookup.topic];
+        let partition = &mut topic.partitions[lookup.partition];
+        let index = PartitionIndex(partition.partition_index);
+        *partition = match outcome {
+            Ok(record) => lookup.fallback.or(wait.ctx.version, index, record),
+            Err(error) => nothing_found(index, ErrorCode(error.code())),
+        };
+        if wait.lookups.is_empty()
+            && let Some(wait) = self.reading.remove(id)
+        {
+            conns.respond(cx, &wait.ctx, &wait.response);
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        self.deferred.next_deadline()
+    }
+
+    pub fn describe(&self, out: &mut Situation) {
+        self.deferred.describe(out);
+        self.reading.describe(out, ListOffsetsWait::describe);
+    }
+}
+
+impl ListOffsetsWait {
+    fn describe(&self, out: &mut Situation) {
+        for topic in &self.response.topics {
+            out.bytes(topic.name.as_bytes());
+            for partition in &topic.partitions {
+                out.number(i64::from(partition.partition_index));
+                out.number(partition.offset);
+            }
+        }
+        for lookup in self.lookups.values() {
+            out.count(lookup.topic);
+            out.count(lookup.partition);
+        }
+    }
+}
+
+impl Fallback {
+    fn or(
+        self,
+        version: i16,
+        index: PartitionIndex,
+        record: Option<FoundTimestamp>,
+    ) -> ListOffsetsPartitionResponse {
+        match record.filter(|record| record.offset < self.from) {
+            Some(record) => found(version, index, record),
+            None => nothing_found(index, self.error),
+        }
+    }
+}
+
+/// Replicas and debugging consumers also see uncommitted records.
+fn isolation_of(request: &ListOffsetsRequest) -> Isolation {
+    match (request.replica_id, request.isolation_level) {
+        (CONSUMER, READ_COMMITTED) => Isolation::LastStableOffset,
+        (CONSUMER, _) => Isolation::HighWatermark,
+        _ => Isolation::LogEnd,
+    }
+}
+
+fn list_offset(
+    cx: &mut Cx,
+    logs: &mut LocalLogs,
+    version: i16,
+    (isolation, replica_id): (Isolation, i32),
+    topic: &Str,
+    wanted: &ListOffsetsPartition,
+) -> Result<Found, ErrorCode> {
+    let (index, timestamp) = (PartitionIndex(wanted.partition_index), wanted.timestamp);
+    let special = SINCE.iter().find(|(special, _)| *special == timestamp);
+    if timestamp < 0 && special.is_none_or(|(_, since)| version < *since) {
+        return Err(ErrorCode::UNSUPPORTED_VERSION);
+    }
+    let log = logs.log_of(topic, index)?;
+    let Some(partition) = logs.partitions.of(log) else {
+        return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    };
+    let epoch = LeaderEpoch(wanted.current_leader_epoch);
+    let epoch = (epoch != LeaderEpoch::NONE).then_some(epoch);
+    match replica_id {
+        DEBUGGING_CONSUMER => partition.readable(epoch)?,
+        _ => partition.usable(epoch)?,
+    }
+    let view = logs.view(log)?;
+    let (committed, end) = (partition.high_watermark(), view.end);
+    let known = match isolation {
+        Isolation::LogEnd => end,
+        Isolation::HighWatermark | Isolation::LastStableOffset => committed,
+    };
+    let known = cx.mutants.instead(Mutant::ListLogEnd, known, || end);
+    let readable = match isolation {
+        Isolation::LastStableOffset => logs.store.last_stable_offset(log, known),
+        Isolation::LogEnd | Isolation::HighWatermark => known,
+    };
+    let consumer = isolation != Isolation::LogEnd;
+    // The end is not known while the high watermark is below where this leader's epoch began. KIP-207.
+    let error = if !(consumer && partition.epoch_start() > committed) {
+        ErrorCode::NONE
+    } else if version >= NOT_AVAILABLE_SINCE {
+        ErrorCode::OFFSET_NOT_AVAILABLE
+    } else {
+        ErrorCode::LEADER_NOT_AVAILABLE
+    };
+    let leader_epoch = partition.assignment().leader_epoch;
+    let at = |offset: Offset, epoch: Option<LeaderEpoch>| {
+        let record = FoundTimestamp {
+            timestamp: -1,
+            offset,
+            epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+        };
+        Ok(Found::Ready(found(version, index, record)))
+    };
+    let target = match timestamp {
+        LATEST if error != ErrorCode::NONE => return Err(error),
+        LATEST => return at(readable, Some(leader_epoch)),
+        EARLIEST | EARLIEST_LOCAL => {
+            return at(view.start, Some(logs.store.epoch_at(log, view.start)));
+        }
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return at(Offset(-1), None),
+        // The greatest timestamp may be in a record that is not yet known to be committed.
+        MAX_TIMESTAMP if error != ErrorCode::NONE => return Err(error),
+        MAX_TIMESTAMP => TimestampTarget::Max,
+        timestamp => TimestampTarget::AtLeast(timestamp),
+    };
+    let fallback = Fallback {
+        error,
+        from: match isolation {
+            Isolation::LastStableOffset => readable,
+            // The high watermark may move while the record is looked for.
+            Isolation::LogEnd | Isolation::HighWatermark => Offset(i64::MAX),
+        },
+    };
+    let query = TimestampQuery {
+        target,
+        below: known,
+    };
+    let outcome = logs.store.lookup_timestamp(cx, log, query);
+    match outcome.map_err(|error| ErrorCode(error.code()))? {
+        LookupOutcome::Ready(record) => Ok(Found::Ready(fallback.or(version, index, record))),
+        LookupOutcome::Later(read) => Ok(Found::Later(read, fallback)),
+    }
+}
+
+/// The same error for every requested partition.
+fn all_failed(request: ListOffsetsRequest, error: ErrorCode) -> ListOffsetsResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let indexes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
+        ListOffsetsTopicResponse {
+            name: topic.name,
+            partitions: indexes
+                .map(|index| nothing_found(PartitionIndex(index), error))
+                .collect(),
+            ..Default::default()
+        }
+    });
+    ListOffsetsResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+fn found(
+    version: i16,
+    index: PartitionIndex,
+    record: FoundTimestamp,
+) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse {
+        partition_index: index.0,
+        timestamp: record.timestamp,
+        offset: record.offset.0,
+        leader_epoch: if version >= EPOCH_SINCE {
+            record.epoch.0
+        } else {
+            -1
+        },
+        ..Default::default()
+    }
+}
+
+fn nothing_found(index: PartitionIndex, error_code: ErrorCode) -> ListOffsetsPartitionResponse {
+    ListOffsetsPartitionResponse {
+        partition_index: index.0,
+        error_code,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,56 @@
+//! OffsetForLeaderEpoch, versions 2 to 4: where an epoch of the log ends (KIP-101, KIP-279, KIP-320).
+
+use crate::ids::{LeaderEpoch, PartitionIndex};
+use crate::partition::LocalLogs;
+use crate::wire::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+use crate::wire::{ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, Str};
+
+pub fn handle(
+    request: OffsetForLeaderEpochRequest,
+    logs: &LocalLogs,
+) -> OffsetForLeaderEpochResponse {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let index = PartitionIndex(partition.partition);
+            let known = LeaderEpoch(partition.current_leader_epoch);
+            let known = (known != LeaderEpoch::NONE).then_some(known);
+            let wanted = LeaderEpoch(partition.leader_epoch);
+            let found = epoch_end(logs, &topic.topic, index, known, wanted);
+            EpochEndOffset {
+                partition: index.0,
+                ..found.unwrap_or_else(|error_code| EpochEndOffset {
+                    error_code,
+                    ..Default::default()
+                })
+            }
+        });
+        OffsetForLeaderTopicResult {
+            partitions: partitions.collect(),
+            topic: topic.topic.clone(),
+            ..Default::default()
+        }
+    });
+    OffsetForLeaderEpochResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+fn epoch_end(
+    logs: &LocalLogs,
+    topic: &Str,
+    index: PartitionIndex,
+    known: Option<LeaderEpoch>,
+    wanted: LeaderEpoch,
+) -> Result<EpochEndOffset, ErrorCode> {
+    let log = logs.log_of(topic, index)?;
+    let partition = logs.partitions.of(log);
+    let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    partition.usable(known)?;
+    let (epoch, end) = logs.store.epoch_end_offset(log, wanted);
+    Ok(EpochEndOffset {
+        leader_epoch: epoch.0,
+        end_offset: end.0,
+        ..Default::default()
+    })
+}

@@ -1,0 +1,193 @@
+//! Appends one validated batch, and maps each failure to the fields that Kafka returns for it.
+
+use crate::event::{Event, Flow};
+use crate::ids::{LogId, Offset};
+use crate::io::{Cx, Token};
+use crate::log::Origin;
+use crate::mark::Mark;
+use crate::mutant::Mutant;
+use crate::partition::append::{Refusal, append};
+use crate::partition::{Acks, LocalLogs};
+use crate::wire::ErrorCode;
+use crate::work::{RecordsFault, RecordsFaultKind, ValidBatch};
+
+/// The progress of one partition of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// The validation job with this token is running.
+    Checking(Token),
+    /// Validated, and waiting for earlier appends of the connection.
+    Checked(Box<Result<ValidBatch, RecordsFault>>),
+    /// Appended; everything below `end` must be acknowledged.
+    Appended {
+        end: Offset,
+        result: Outcome,
+    },
+    Done(Outcome),
+}
+
+/// The response for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Outcome {
+    pub error: ErrorCode,
+    pub base_offset: Offset,
+    pub log_append_time: i64,
+    pub log_start: Offset,
+    pub record_errors: Vec<(i32, String)>,
+    pub message: Option<String>,
+}
+
+impl Outcome {
+    pub fn failed(error: ErrorCode) -> Outcome {
+        Outcome {
+            error,
+            base_offset: Offset(-1),
+            log_append_time: -1,
+            log_start: Offset(-1),
+            record_errors: Vec::new(),
+            message: None,
+        }
+    }
+
+    pub fn because(error: ErrorCode, message: impl Into<String>) -> Outcome {
+        Outcome {
+            message: Some(message.into()),
+            ..Outcome::failed(error)
+        }
+    }
+
+    /// Kafka returns the log start offset only for errors of its log validator, not for those found before it.
+    fn invalid(fault: RecordsFault, log_start: Offset) -> Outcome {
+        let before_the_log = matches!(
+            fault.kind,
+            RecordsFaultKind::NotOneBatch | RecordsFaultKind::Corrupt | RecordsFaultKind::TooLarge
+        );
+        Outcome {
+            log_start: if before_the_log {
+                Offset(-1)
+            } else {
+                log_start
+            },
+            record_errors: fault.records,
+            ..Outcome::because(ErrorCode(fault.kind.code()), fault.message)
+        }
+    }
+}
+
+/// Appends a batch, or rejects it. With `verifies`, a coordinator must know the batch's transaction.
+pub(super) fn append_batch(
+    cx: &mut Cx,
+    logs: &mut LocalLogs,
+    log: LogId,
+    checked: Result<ValidBatch, RecordsFault>,
+    acks: Acks,
+    verifies: bool,
+) -> State {
+    match try_append(cx, logs, log, checked, acks, verifies) {
+        Ok(state) => state,
+        Err(outcome) => State::Done(*outcome),
+    }
+}
+
+fn try_append(
+    cx: &mut Cx,
+    logs: &mut LocalLogs,
+    log: LogId,
+    checked: Result<ValidBatch, RecordsFault>,
+    acks: Acks,
+    verifies: bool,
+) -> Result<State, Box<Outcome>> {
+    // Kafka rejects these before it checks the partition.
+    if let Err(fault) = &checked
+        && fault.kind == RecordsFaultKind::NotOneBatch
+        && logs.partitions.of(log).is_some()
+    {
+        return Err(Box::new(Outcome::invalid(fault.clone(), Offset(-1))));
+    }
+    if let Ok(batch) = &checked
+        && logs
+            .partitions
+            .of(log)
+            .is_some_and(|partition| partition.is_opening())
+    {
+        // Once it is open, the log must not take a later batch of this producer before the retry of this one.
+        logs.store.refuse(log, &batch.header);
+        let why = "the broker has not been able to create the partition's log yet";
+        return Err(Box::new(Outcome::because(
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            why,
+        )));
+    }
+    let log_start = logs.view(log).map_or(Offset(-1), |view| view.start);
+    // There is no transaction coordinator. Kafka returns this retriable code when it cannot reach one.
+    let checked = checked
+        .map_err(|fault| Outcome::invalid(fault, log_start))
+        .and_then(|batch| match verifies && batch.header.is_transactional() {
+            false => Ok(batch),
+            true => Err(Outcome::because(
+                ErrorCode::NOT_ENOUGH_REPLICAS,
+                "this release does not support transactional writes",
+            )),
+        });
+    let (bytes, records) = checked.as_ref().map_or((0, 0), |batch| {
+        (
+            batch.header.size() as u64,
+            u64::from(batch.header.last_offset_delta.unsigned_abs()) + 1,
+        )
+    });
+    let appended = append(
+        cx,
+        logs.store,
+        logs.partitions,
+        log,
+        acks,
+        Origin::Client,
+        checked,
+    );
+    let appended = appended.map_err(|error| {
+        Box::new(match error {
+            Refusal::Unusable(error) => Outcome::failed(error),
+            Refusal::TooFewReplicas => Outcome {
+                log_start,
+                ..Outcome::failed(ErrorCode::NOT_ENOUGH_REPLICAS)
+            },
+            Refusal::Batch(outcome) => outcome,
+            Refusal::Log(error) => {
+                let code = ErrorCode(error.code());
+                let unknown = matches!(
+                    code,
+                    ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::RECORD_LIST_TOO_LARGE
+                );
+                Outcome {
+                    log_start: if unknown { Offset(-1) } else { log_start },
+                    ..Outcome::because(code, error.to_string())
+                }
+            }
+        })
+    })?;
+    if appended.duplicate {
+        cx.out.mark(Mark::DuplicateBatch);
+    } else if let Some(partition) = logs.partitions.of(log) {
+        cx.out.event(Event::Traffic {
+            topic: partition.topic.clone(),
+            flow: Flow::Produced,
+            bytes,
+            records,
+        });
+    }
+    let result = Outcome {
+        error: ErrorCode::NONE,
+        base_offset: appended.base,
+        log_append_time: appended.log_append_time,
+        log_start,
+        record_errors: Vec::new(),
+        message: None,
+    };
+    if appended.duplicate && cx.mutants.has(Mutant::AcknowledgeDuplicateAtOnce) {
+        return Ok(State::Done(result));
+    }
+    Ok(State::Appended {
+        end: appended.last.next(),
+        result,
+    })
+}

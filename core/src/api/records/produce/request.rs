@@ -1,0 +1,361 @@
+//! The state of one Produce request, with a slot for each of its partitions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::append::{Outcome, State, append_batch};
+use crate::api::context::RequestContext;
+use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
+use crate::controller::is_internal_topic;
+use crate::ids::{LogId, Offset, PartitionIndex, RequestId, Uuid};
+use crate::io::{Cx, Effect};
+use crate::partition::{Acks, LocalLogs, Waiter};
+use crate::pending::Pending;
+use crate::situation::Situation;
+use crate::time::Instant;
+use crate::wire::batch::{BatchHeader, Compression};
+use crate::wire::{ErrorCode, ProduceRequest, Str};
+use crate::work::{Job, RecordsFault, RecordsFaultKind};
+
+/// The client id whose holder may write to internal topics.
+const ADMIN_CLIENT: &str = "__admin_client";
+/// The first version in which a batch may be compressed with zstd. KIP-110.
+const ZSTD_SINCE: i16 = 7;
+/// The first version in which the broker adds a partition to its transaction, so the coordinator is always involved. KIP-890.
+const ADDS_PARTITIONS_SINCE: i16 = 12;
+/// The first version that names topics by id. KIP-516.
+pub(super) const TOPIC_IDS_SINCE: i16 = 13;
+/// A batch this many times smaller than its frame is copied, because a slice in the log's cache keeps the entire frame alive.
+const COPY_RATIO: u64 = 4;
+
+#[derive(Clone, Debug)]
+pub(super) struct PendingProduce {
+    pub ctx: RequestContext,
+    pub acks: Acks,
+    pub deadline: Instant,
+    /// The end of its wait for new logs: at most half of its timeout, so that its other partitions are acknowledged before the producer
+    /// retries them.
+    pub logs_deadline: Instant,
+    /// The log whose creation it waits for.
+    pub awaited_log: Option<LogId>,
+    pub topics: Vec<Topic>,
+    pub slots: Vec<Slot>,
+    /// The number of slots that are being validated.
+    pub unchecked: usize,
+    /// The slots before this index are appended or rejected.
+    pub appended: usize,
+    /// The index of each slot that had to wait for its acks.
+    awaiting: BTreeMap<LogId, usize>,
+    /// The number of slots that still wait for their acks.
+    unacknowledged: usize,
+}
+
+/// A topic as the request named it, which the response repeats.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic {
+    pub name: Str,
+    pub id: Uuid,
+}
+
+/// One partition of the request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Slot {
+    /// An index into [`PendingProduce::topics`].
+    pub topic: usize,
+    pub index: PartitionIndex,
+    pub log: Option<LogId>,
+    pub state: State,
+}
+
+/// The slot that a validation job belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Validation {
+    pub request: RequestId,
+    pub slot: usize,
+}
+
+impl PendingProduce {
+    /// Resolves the partitions of a request, and starts a validation job for each batch.
+    pub fn start(
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        validations: &mut Pending<Validation>,
+        ctx: RequestContext,
+        request: ProduceRequest,
+    ) -> PendingProduce {
+        let (version, internal_allowed) = (ctx.version, ctx.client.id == ADMIN_CLIENT);
+        let acks = Acks::from_wire(request.acks);
+        let timeout = millis(request.timeout_ms);
+        let mut produce = PendingProduce {
+            ctx,
+            acks: acks.unwrap_or(Acks::Leader),
+            deadline: cx.now.mono + timeout,
+            logs_deadline: cx.now.mono + NEW_LOG_TIMEOUT.min(timeout / 2),
+            awaited_log: None,
+            topics: Vec::with_capacity(request.topic_data.len()),
+            slots: Vec::new(),
+            unchecked: 0,
+            appended: 0,
+            awaiting: BTreeMap::new(),
+            unacknowledged: 0,
+        };
+        let unnamed_transaction = request.transactional_id.is_none() && has_transactions(&request);
+        let mut repeated = repeated(&request);
+        let mut positions: BTreeMap<Topic, usize> = BTreeMap::new();
+        for topic in request.topic_data {
+            let (name, id) = (topic.name, topic.topic_id);
+            let (topic, partitions) = (Topic { name, id }, topic.partition_data);
+            if partitions.is_empty() {
+                continue;
+            }
+            // A repeated topic is merged into its first entry.
+            let position = *positions
+                .entry(topic.clone())
+                .or_insert(produce.topics.len());
+            if position == produce.topics.len() {
+                produce.topics.push(topic.clone());
+            }
+            for partition in partitions {
+                let index = PartitionIndex(partition.index);
+                if occurs_again(&mut repeated, &topic, index) {
+                    continue;
+                }
+                let target = target_log(logs, version, &topic, index, internal_allowed);
+                let target = match acks {
+                    // Kafka fails the entire request if a transactional batch comes without a transactional id.
+                    _ if unnamed_transaction => {
+                        Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+                    }
+                    Some(_) => target,
+                    None => target.and(Err(ErrorCode::INVALID_REQUIRED_ACKS)),
+                };
+                let state = produce.validate(cx, logs, validations, target, partition.records);
+                produce.unchecked += usize::from(matches!(state, State::Checking(_)));
+                produce.slots.push(Slot {
+                    topic: position,
+                    index,
+                    log: target.ok(),
+                    state,
+                });
+            }
+        }
+        produce
+    }
+
+    /// Starts the validation of the next slot, or rejects it at once.
+    fn validate(
+        &self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        validations: &mut Pending<Validation>,
+        target: Result<LogId, ErrorCode>,
+        records: Option<Bytes>,
+    ) -> State {
+        match (target, records) {
+            (Err(error), _) => State::Done(Outcome::failed(error)),
+            (Ok(_), None) => State::Done(Outcome::because(
+                ErrorCode::INVALID_RECORD,
+                "a produce request must have one record batch per partition",
+            )),
+            (Ok(_), Some(records)) if is_early_zstd(self.ctx.version, &records) => {
+                State::Done(Outcome::because(
+                    ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
+                    "produce requests before version 7 may not use zstd",
+                ))
+            }
+            (Ok(log), Some(records)) => match logs.view(log) {
+                Ok(view) => {
+                    let (request, slot) = (self.ctx.id, self.slots.len());
+                    let token = validations.wait(Validation { request, slot });
+                    let mut rules = view.config.rules(cx.now.wall);
+                    // The partitions of a request share the limit on record errors.
+                    rules.faults_told = (rules.faults_told / (slot + 1)).max(3);
+                    let job = Job::Validate { records, rules };
+                    cx.out.push(Effect::Work { token, job });
+                    State::Checking(token)
+                }
+                Err(error) => State::Done(Outcome::failed(error)),
+            },
+        }
+    }
+
+    /// A target log that is still being created.
+    pub fn opening(&self, logs: &LocalLogs) -> Option<LogId> {
+        let targets = self.slots.iter().filter_map(|slot| slot.log);
+        let partitions = targets.filter_map(|log| logs.partitions.of(log));
+        let mut opening = partitions.filter(|partition| partition.is_opening());
+        opening.next().map(|partition| partition.log)
+    }
+
+    pub fn is_appended(&self) -> bool {
+        self.appended == self.slots.len()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.unacknowledged == 0 && self.is_appended()
+    }
+
+    /// Ends the wait of the slot for `log` if `outcome` returns one, given the append's end offset and result. True if that completes
+    /// the request.
+    pub fn resolve(
+        &mut self,
+        log: LogId,
+        outcome: impl FnOnce(Offset, &Outcome) -> Option<Outcome>,
+    ) -> bool {
+        if let Some(slot) = self.awaiting.get(&log).map(|index| &mut self.slots[*index])
+            && let State::Appended { end, result } = &slot.state
+            && let Some(outcome) = outcome(*end, result)
+        {
+            slot.state = State::Done(outcome);
+            self.unacknowledged -= 1;
+        }
+        self.is_complete()
+    }
+
+    /// Appends the batches of up to `limit` further slots.
+    pub fn append_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs, limit: usize) {
+        let mut left = limit;
+        let verifies = self.ctx.version >= ADDS_PARTITIONS_SINCE
+            || logs
+                .config
+                .flag("transaction.partition.verification.enable");
+        for (at, slot) in self.slots.iter_mut().enumerate().skip(self.appended) {
+            if left == 0 {
+                return;
+            }
+            self.appended += 1;
+            let (State::Checked(checked), Some(log)) = (&mut slot.state, slot.log) else {
+                continue;
+            };
+            left -= 1;
+            let placeholder = RecordsFault {
+                kind: RecordsFaultKind::Corrupt,
+                message: String::new(),
+                records: Vec::new(),
+            };
+            let mut checked = std::mem::replace(checked.as_mut(), Err(placeholder));
+            if let Ok(batch) = &mut checked
+                && (batch.body.len() as u64) < u64::from(self.ctx.size_bytes) / COPY_RATIO
+            {
+                batch.body = Bytes::copy_from_slice(&batch.body);
+            }
+            slot.state = append_batch(cx, logs, log, checked, self.acks, verifies);
+            if let State::Appended { end, .. } = slot.state
+                && let Some(partition) = logs.partitions.of_mut(log)
+                && partition.await_acks(self.acks, end, Waiter::Request(self.ctx.id), cx.mutants)
+            {
+                self.unacknowledged += 1;
+                self.awaiting.insert(log, at);
+            } else if let State::Appended { result, .. } = &slot.state {
+                slot.state = State::Done(result.clone());
+            }
+        }
+    }
+
+    pub fn describe(&self, out: &mut Situation) {
+        out.moment(self.deadline);
+        out.number(self.acks as i64);
+        for slot in &self.slots {
+            let topic = &self.topics[slot.topic];
+            out.bytes(topic.name.as_bytes());
+            out.bytes(&topic.id.0);
+            out.number(i64::from(slot.index.0));
+            match &slot.state {
+                State::Checking(_) => out.number(0),
+                State::Checked(checked) => out.number(1 + i64::from(checked.is_ok())),
+                State::Appended { end, .. } => {
+                    out.number(3);
+                    out.number(end.0);
+                }
+                State::Done(outcome) => {
+                    out.number(4);
+                    out.number(i64::from(outcome.error.0));
+                    out.number(outcome.base_offset.0);
+                }
+            }
+        }
+    }
+}
+
+/// The log that a partition of the request is appended to.
+fn target_log(
+    logs: &LocalLogs,
+    version: i16,
+    topic: &Topic,
+    index: PartitionIndex,
+    internal_allowed: bool,
+) -> Result<LogId, ErrorCode> {
+    let named_by_id = version >= TOPIC_IDS_SINCE;
+    let (known, unknown) = if named_by_id {
+        let known = logs.image.topics.by_id(topic.id);
+        (known, ErrorCode::UNKNOWN_TOPIC_ID)
+    } else {
+        let known = logs.image.topics.by_name(&topic.name);
+        (known, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    };
+    let known = known.ok_or(unknown)?;
+    if is_internal_topic(&known.name) && !internal_allowed {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
+    logs.log_by_id(known.id, index)
+}
+
+/// How often each partition occurs, if any occurs twice. As in Kafka, only the last occurrence counts.
+type Repeated = BTreeMap<(Topic, PartitionIndex), usize>;
+
+/// Duplicates are rare, so this first looks for them without building a key for each partition.
+fn repeated(request: &ProduceRequest) -> Repeated {
+    let mut topics: BTreeMap<(&str, Uuid), usize> = BTreeMap::new();
+    let mut named: Vec<(usize, i32)> = Vec::new();
+    for topic in &request.topic_data {
+        let next = topics.len();
+        let position = *topics.entry((&*topic.name, topic.topic_id)).or_insert(next);
+        let partitions = topic.partition_data.iter();
+        named.extend(partitions.map(|partition| (position, partition.index)));
+    }
+    named.sort_unstable();
+    if named.windows(2).all(|pair| pair[0] != pair[1]) {
+        return Repeated::new();
+    }
+    let mut repeated = Repeated::new();
+    for topic in &request.topic_data {
+        let (name, id) = (topic.name.clone(), topic.topic_id);
+        let topic_key = Topic { name, id };
+        for partition in &topic.partition_data {
+            let key = (topic_key.clone(), PartitionIndex(partition.index));
+            *repeated.entry(key).or_insert(0) += 1;
+        }
+    }
+    repeated
+}
+
+/// True if the partition occurs again later in the request.
+fn occurs_again(repeated: &mut Repeated, topic: &Topic, index: PartitionIndex) -> bool {
+    if repeated.is_empty() {
+        return false;
+    }
+    let left = repeated.get_mut(&(topic.clone(), index));
+    left.is_some_and(|left| {
+        *left -= 1;
+        *left > 0
+    })
+}
+
+/// Does a partition's first batch belong to a transaction?
+fn has_transactions(request: &ProduceRequest) -> bool {
+    let topics = request.topic_data.iter();
+    let mut records = topics
+        .flat_map(|topic| &topic.partition_data)
+        .filter_map(|partition| partition.records.as_ref());
+    records.any(|records| {
+        let header = BatchHeader::decode(records);
+        header.is_ok_and(|header| header.size() <= records.len() && header.is_transactional())
+    })
+}
+
+/// True if the batch uses zstd in a version that predates it. This is checked before anything else.
+fn is_early_zstd(version: i16, records: &Bytes) -> bool {
+    let codec = || BatchHeader::decode(records).ok()?.compression();
+    version < ZSTD_SINCE && codec() == Some(Compression::Zstd)
+}

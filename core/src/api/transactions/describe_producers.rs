@@ -1,0 +1,67 @@
+//! DescribeProducers: the producer state of partitions, including open transactions (KIP-664).
+//!
+//! Followers respond too, so that administrators can compare replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::{Offset, PartitionIndex};
+use crate::partition::LocalLogs;
+use crate::wire::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
+use crate::wire::{DescribeProducersRequest, DescribeProducersResponse, ErrorCode, Str};
+
+/// A partition that occurs twice in the request is described once.
+pub fn handle(request: &DescribeProducersRequest, logs: &LocalLogs) -> DescribeProducersResponse {
+    let mut named: BTreeMap<&Str, BTreeSet<i32>> = BTreeMap::new();
+    for topic in &request.topics {
+        let partitions = topic.partition_indexes.iter().copied();
+        named.entry(&topic.name).or_default().extend(partitions);
+    }
+    let topics = named.into_iter().map(|(name, partitions)| {
+        let is_unknown = logs.image.topics.id(name).is_none();
+        let error_message = is_unknown.then(|| Str::from_static("There is no such topic."));
+        let partitions = partitions.into_iter().map(|index| {
+            let found = active_producers(logs, name, PartitionIndex(index));
+            let (error_code, active_producers) = match found {
+                Ok(producers) => (ErrorCode::NONE, producers),
+                Err(error) => (error, Vec::new()),
+            };
+            PartitionResponse {
+                partition_index: index,
+                error_code,
+                error_message: error_message.clone(),
+                active_producers,
+                ..Default::default()
+            }
+        });
+        TopicResponse {
+            partitions: partitions.collect(),
+            name: name.clone(),
+            ..Default::default()
+        }
+    });
+    DescribeProducersResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}
+
+fn active_producers(
+    logs: &LocalLogs,
+    topic: &Str,
+    index: PartitionIndex,
+) -> Result<Vec<ProducerState>, ErrorCode> {
+    let log = logs.log_of(topic, index)?;
+    if !logs.view(log)?.online {
+        return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
+    let producers = logs.store.producers(log).map(|producer| ProducerState {
+        producer_id: producer.id.0,
+        producer_epoch: i32::from(producer.epoch),
+        last_sequence: producer.last_sequence,
+        last_timestamp: producer.last_timestamp,
+        coordinator_epoch: producer.coordinator_epoch,
+        current_txn_start_offset: producer.transaction.unwrap_or(Offset(-1)).0,
+        ..Default::default()
+    });
+    Ok(producers.collect())
+}

@@ -1,0 +1,200 @@
+//! InitProducerId: ids for idempotent producers (KIP-98), from blocks that the controller allocates (KIP-730).
+//!
+//! A transactional id gets NOT_COORDINATOR, as from any broker that leads no partition of the transaction log.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::api::connection::Connections;
+use crate::api::context::RequestContext;
+use crate::api::controller::Purpose;
+use crate::config::Config;
+use crate::controller_client::ControllerClient;
+use crate::io::Cx;
+use crate::metadata::Image;
+use crate::mutant::Mutant;
+use crate::time::Instant;
+use crate::wire::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ErrorCode, InitProducerIdRequest,
+    InitProducerIdResponse,
+};
+
+/// A request waits this long for a block, then gets COORDINATOR_LOAD_IN_PROGRESS. Kafka returns that error without waiting.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// This broker's block of producer ids, and the requests that wait for the next one.
+#[derive(Clone, Debug, Default)]
+pub struct ProducerIds {
+    /// The unused ids. Their allocation is committed, so no other broker or incarnation can have them.
+    block: Range<i64>,
+    /// Requests with their deadlines and validation results, oldest first. Only a mutant lets an invalid one wait.
+    waiting: VecDeque<(Instant, RequestContext, Result<(), ErrorCode>)>,
+    is_allocating: bool,
+    retry_at: Instant,
+}
+
+impl ProducerIds {
+    pub fn handle(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        config: &Config,
+        ctx: RequestContext,
+        request: &InitProducerIdRequest,
+    ) {
+        let valid = validate(request, config.int("transaction.max.timeout.ms"));
+        if self.block.is_empty()
+            && (valid.is_ok() || cx.mutants.has(Mutant::AwaitIdsBeforeValidation))
+        {
+            self.waiting
+                .push_back((cx.now.mono + WAIT_TIMEOUT, ctx, valid));
+        } else {
+            conns.respond(cx, &ctx, &self.response(valid));
+        }
+    }
+
+    /// Takes the next id for a valid request.
+    fn response(&mut self, valid: Result<(), ErrorCode>) -> InitProducerIdResponse {
+        let id = valid.and_then(|()| {
+            self.block
+                .next()
+                .ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        });
+        let (error_code, producer_id, producer_epoch) = match id {
+            Ok(id) => (ErrorCode::NONE, id, 0),
+            Err(error) => (error, -1, -1),
+        };
+        InitProducerIdResponse {
+            error_code,
+            producer_id,
+            producer_epoch,
+            ..Default::default()
+        }
+    }
+
+    /// Requests a block if producers wait for one.
+    pub fn allocate(
+        &mut self,
+        now: Instant,
+        client: &mut ControllerClient<Purpose>,
+        image: &Image,
+    ) {
+        if self.waiting.is_empty() || self.is_allocating || self.retry_at > now {
+            return;
+        }
+        self.is_allocating = true;
+        let request = AllocateProducerIdsRequest {
+            broker_id: client.node().0,
+            broker_epoch: image.broker_epoch(client.node()),
+            ..Default::default()
+        };
+        client.send(Purpose::ProducerIds, request, ALLOCATION_TIMEOUT);
+    }
+
+    /// Takes the controller's response; `None` if the request failed.
+    pub fn on_allocated(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        response: Option<AllocateProducerIdsResponse>,
+    ) {
+        self.is_allocating = false;
+        if let Some(block) = response.filter(|block| block.error_code == ErrorCode::NONE) {
+            let start = block.producer_id_start;
+            self.block = start..start.saturating_add(block.producer_id_len.into());
+        }
+        if self.block.is_empty() {
+            self.retry_at = cx.now.mono + RETRY_BACKOFF;
+        }
+        while !self.block.is_empty()
+            && let Some((_, ctx, valid)) = self.waiting.pop_front()
+        {
+            conns.respond(cx, &ctx, &self.response(valid));
+        }
+    }
+
+    /// Fails the requests that have waited too long.
+    pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections) {
+        let now = cx.now.mono;
+        while let Some((_, ctx, valid)) =
+            self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now)
+        {
+            if cx.mutants.has(Mutant::AwaitProducerIdsForever) {
+                self.waiting.push_back((now + WAIT_TIMEOUT, ctx, valid));
+            } else {
+                conns.respond(
+                    cx,
+                    &ctx,
+                    &self.response(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
+                );
+            }
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Instant> {
+        let &(deadline, ..) = self.waiting.front()?;
+        Some(if self.is_allocating {
+            deadline
+        } else {
+            deadline.min(self.retry_at)
+        })
+    }
+}
+
+fn validate(request: &InitProducerIdRequest, timeout_ms_max: i64) -> Result<(), ErrorCode> {
+    let timeout_ms = i64::from(request.transaction_timeout_ms);
+    if (request.producer_id == -1) != (request.producer_epoch == -1) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    match request.transactional_id.as_deref() {
+        None => Ok(()),
+        Some("") => Err(ErrorCode::INVALID_REQUEST),
+        Some(_) if timeout_ms < 1 || timeout_ms > timeout_ms_max => {
+            Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)
+        }
+        Some(_) => Err(ErrorCode::NOT_COORDINATOR),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_valid_requests_use_up_an_id() {
+        let cases = [
+            (Some(""), 1, -1, -1, ErrorCode::INVALID_REQUEST),
+            (Some("t"), 1000, -1, -1, ErrorCode::NOT_COORDINATOR),
+            (
+                Some("t"),
+                1001,
+                -1,
+                -1,
+                ErrorCode::INVALID_TRANSACTION_TIMEOUT,
+            ),
+            (Some("t"), 0, -1, -1, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
+            (Some("t"), 0, 5, -1, ErrorCode::INVALID_REQUEST),
+            (None, 0, 5, -1, ErrorCode::INVALID_REQUEST),
+            (None, 0, -1, 0, ErrorCode::INVALID_REQUEST),
+            (None, 0, 5, 0, ErrorCode::NONE),
+        ];
+        for (transactional_id, transaction_timeout_ms, producer_id, producer_epoch, code) in cases {
+            let request = InitProducerIdRequest {
+                transaction_timeout_ms,
+                transactional_id: transactional_id.map(Into::into),
+                producer_id,
+                producer_epoch,
+                ..Default::default()
+            };
+            let mut ids = ProducerIds {
+                block: 7..8,
+                ..Default::default()
+            };
+            assert_eq!(ids.response(validate(&request, 1000)).error_code, code);
+            assert_eq!(ids.block.is_empty(), code == ErrorCode::NONE);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! How a node of a cluster steps aside while its disk is full.
+//!
+//! The broker reports the replicas in a full log directory as offline (KIP-858), so the controller removes them from their ISRs and elects
+//! other leaders. Their logs stay open, and the broker reports them online again when it has space. If even the metadata log cannot be
+//! written, the node also resigns as the active controller and stops its heartbeats, because it would serve stale metadata for ever.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::event::{Event, Level};
+use crate::ids::{LogId, NodeId, Offset, Uuid};
+use crate::io::Cx;
+use crate::log::LogStore;
+use crate::metadata::{Partition, Resource};
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::quorum::Quorum;
+use crate::time::Instant;
+use crate::wire::Str;
+
+/// While a directory is full, metadata changes cause a review of all replicas at most this often. The store's retry timer wakes the node.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// The last review of the replicas.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DiskSpace {
+    /// The number of log directories.
+    log_dirs: usize,
+    /// The log directories that were full.
+    full: Vec<usize>,
+    /// The offset of the metadata image.
+    reviewed: Option<Offset>,
+    next_review_at: Instant,
+    /// Replicas that were reported online again while their disk was full. Followers whose disks fill together leave the ISR together,
+    /// and would do so over and over. These leave only by lagging, which keeps them eligible to lead.
+    returned: BTreeSet<LogId>,
+}
+
+impl DiskSpace {
+    pub fn new(log_dirs: usize) -> DiskSpace {
+        DiskSpace {
+            log_dirs,
+            ..Default::default()
+        }
+    }
+
+    pub fn is_any_full(&self) -> bool {
+        !self.full.is_empty()
+    }
+
+    /// Updates the list of full directories. True if all replicas must be reviewed.
+    pub fn needs_review(&mut self, cx: &mut Cx, logs: &LocalLogs) -> bool {
+        let full: Vec<usize> = (0..self.log_dirs)
+            .filter(|dir| logs.store.is_full(*dir))
+            .collect();
+        // A lower min.insync.replicas can release a replica without any change to its partition.
+        let reviewed = Some(logs.image.offset);
+        let is_due = self.reviewed != reviewed && self.next_review_at <= cx.now.mono;
+        if full == self.full && (full.is_empty() || !is_due) {
+            return false;
+        }
+        if full.is_empty() {
+            self.returned.clear();
+        }
+        (self.full, self.reviewed) = (full, reviewed);
+        self.next_review_at = cx.now.mono + REVIEW_INTERVAL;
+        self.is_any_full() || !cx.mutants.has(Mutant::StayOfflineWithSpace)
+    }
+
+    /// The broker reports an offline replica as online again.
+    pub fn on_reported_online(&mut self, log: LogId) {
+        if self.is_any_full() {
+            self.returned.insert(log);
+        }
+    }
+
+    /// Should this broker's replica in a full directory be reported as offline?
+    ///
+    /// An offline replica is not eligible to lead. So it leaves only an ISR that still meets `min.insync.replicas` without it, and it
+    /// returns if the partition has no leader or its ISR is too small after all.
+    pub fn should_go_offline(
+        &self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        log: LogId,
+        topic: &Str,
+        partition: &Partition,
+    ) -> bool {
+        let node = NodeId(logs.config.node_id());
+        if partition.leader == NodeId::NONE {
+            return false;
+        }
+        let configs = logs.image.config(&Resource::topic(topic.clone()));
+        let min_isr = configs
+            .get(MIN_ISR)
+            .and_then(|value| value.trim().parse().ok());
+        let min_isr = min_isr.unwrap_or_else(|| logs.config.int(MIN_ISR));
+        let min_isr = usize::try_from(min_isr).unwrap_or(1);
+        if partition.directory(node) == Some(Uuid::LOST) {
+            return partition.isr.len() >= min_isr;
+        }
+        if self.returned.contains(&log) && partition.leader != node {
+            return false;
+        }
+        let mutant = match partition.leader == node {
+            true => Mutant::LeadOnFullDisk,
+            false => Mutant::FollowOnFullDisk,
+        };
+        partition.isr.contains(&node.0) && partition.isr.len() > min_isr && !cx.mutants.has(mutant)
+    }
+}
+
+/// Resigns the quorum leadership if the metadata log cannot be written. True if the broker must also suspend its heartbeats.
+pub(super) fn check_metadata_log(
+    cx: &mut Cx,
+    store: &LogStore,
+    quorum: &mut Quorum,
+    node: NodeId,
+) -> bool {
+    let view = quorum.log().and_then(|log| store.view(log));
+    let is_stalled = !quorum.is_alone() && view.is_some_and(|view| store.is_exhausted(view.dir));
+    let leads = quorum.leader() == Some(node);
+    if is_stalled && leads && !cx.mutants.has(Mutant::ControlOnFullDisk) {
+        quorum.resign(cx);
+        let message = "This node resigns as the active controller: the disk of its metadata log is full. Free space there.";
+        cx.out.event(Event::Note {
+            level: Level::Error,
+            message: message.to_owned(),
+        });
+    }
+    is_stalled && !cx.mutants.has(Mutant::HeartbeatOnFullDisk)
+}

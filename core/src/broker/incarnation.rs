@@ -1,0 +1,232 @@
+//! The identity under which this process registers, and the evidence that it has the data of the previous one.
+
+use super::conflict::Conflict;
+use super::previous_epoch::{PreviousEpoch, has_kept_directories, previous_epoch};
+use crate::config::{Config, Listener};
+use crate::controller::Registration;
+use crate::event::{Event, Level};
+use crate::ids::{NodeId, PartitionIndex, Uuid};
+use crate::io::{Boot, Cx};
+use crate::log::{LogStore, Missing};
+use crate::mark::Mark;
+use crate::metadata::Image;
+use crate::mutant::Mutant;
+use crate::partition::LocalLogs;
+use crate::quorum::Quorum;
+use crate::rng::Purpose;
+
+#[derive(Clone, Debug)]
+pub struct Incarnation {
+    /// The store has opened every log on disk.
+    pub logs_recovered: bool,
+    boot: Boot,
+    /// Fixed at its first use, when the log directories are known.
+    identity: Option<Registration>,
+    /// The log directories have been checked for lost data, and the result is being written to them.
+    is_verified: bool,
+    conflict: Conflict,
+}
+
+impl Incarnation {
+    pub(super) fn new(boot: Boot) -> Incarnation {
+        Incarnation {
+            logs_recovered: false,
+            boot,
+            identity: None,
+            is_verified: false,
+            conflict: Conflict::default(),
+        }
+    }
+
+    /// How this process registers, as a broker and as a controller.
+    pub fn identity(
+        &mut self,
+        cx: &Cx,
+        config: &Config,
+        store: &LogStore,
+        quorum: &Quorum,
+    ) -> &Registration {
+        let identity = self
+            .identity
+            .take()
+            .unwrap_or_else(|| self.create(cx, config, store, quorum));
+        self.identity.insert(identity)
+    }
+
+    fn create(&self, cx: &Cx, config: &Config, store: &LogStore, quorum: &Quorum) -> Registration {
+        let node = NodeId(config.node_id());
+        let nth = cx.now.wall.0.unsigned_abs();
+        let incarnation = cx.rng.bits(Purpose::Incarnation, cx.now.mono.0, nth);
+        let bound = |listener: Listener| {
+            let mut boots = self.boot.listeners.iter();
+            match boots.find(|boot| boot.name == listener.name) {
+                Some(boot) => listener.bound_to(&boot.host, boot.port),
+                None => listener,
+            }
+        };
+        let controller = config
+            .listeners()
+            .iter()
+            .filter(|l| config.is_controller_listener(&l.name));
+        // Tools cannot connect to a wildcard address: they get the host that the other nodes use.
+        let reachable = |mut listener: Listener| {
+            let voter = quorum.address(node);
+            if let Some((host, _)) =
+                voter.filter(|_| ["0.0.0.0", "::"].contains(&listener.host.as_str()))
+            {
+                host.clone_into(&mut listener.host);
+            }
+            listener
+        };
+        Registration {
+            node_id: node,
+            incarnation: Uuid::random_from(incarnation),
+            broker_listeners: config
+                .advertised_listeners()
+                .iter()
+                .cloned()
+                .map(bound)
+                .collect(),
+            controller_listeners: controller.cloned().map(bound).map(reachable).collect(),
+            rack: config.rack().map(str::to_owned),
+            log_dirs: self.online_directories(store),
+            features: Registration::supported(),
+        }
+    }
+
+    /// The previous epoch is known once the logs are recovered and the result is on disk for later starts. An error is fatal.
+    pub(super) fn previous_epoch(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        quorum: &Quorum,
+    ) -> Result<PreviousEpoch, String> {
+        let incarnation = self
+            .identity(cx, logs.config, logs.store, quorum)
+            .incarnation;
+        let known = logs.image.brokers.get(&logs.config.node_id());
+        if known.is_some_and(|known| known.incarnation_id == incarnation) {
+            return Ok(PreviousEpoch::Unknown);
+        }
+        // The quorum's leader has all committed metadata, and the voters have confirmed it as the owner of its node id.
+        if !quorum.is_leading()
+            && (!quorum.is_caught_up() || self.waits_for_other_process(cx, logs, quorum)?)
+        {
+            return Ok(PreviousEpoch::Unknown);
+        }
+        if !self.logs_recovered {
+            return Ok(PreviousEpoch::Reading);
+        }
+        let online = self.online_directories(logs.store);
+        if !std::mem::replace(&mut self.is_verified, true) {
+            let since = intact_incarnation(cx, logs, &online);
+            logs.store.remember(cx, incarnation, since);
+            return Ok(PreviousEpoch::Reading);
+        }
+        Ok(match logs.store.remembers(incarnation) {
+            true => PreviousEpoch::Known(previous_epoch(known, &online, |id| {
+                logs.store.remembers(id)
+            })),
+            false => PreviousEpoch::Reading,
+        })
+    }
+
+    /// True if the registered incarnation may still be running elsewhere. Then this one neither fences nor replaces it.
+    fn waits_for_other_process(
+        &mut self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        quorum: &Quorum,
+    ) -> Result<bool, String> {
+        let LocalLogs {
+            store,
+            image,
+            config,
+            ..
+        } = logs;
+        let (Some(me), Some(registered)) = (&self.identity, image.brokers.get(&config.node_id()))
+        else {
+            return Ok(false);
+        };
+        if registered.fenced {
+            return Ok(self.conflict.yields(cx.now.mono, config)
+                && !store.remembers(registered.incarnation_id));
+        }
+        let has_stopped = store.clean_epoch() == Some(registered.broker_epoch);
+        let is_copy = store.has_copied_directory() && !has_stopped;
+        if !is_copy && me.has_addresses_of(registered) {
+            return Ok(false);
+        }
+        self.conflict.wait(cx, config, quorum.epoch(), registered)?;
+        Ok(true)
+    }
+
+    /// Fails if the committed metadata shows that another process serves under this node's id.
+    pub fn check_not_replaced(&mut self, cx: &Cx, image: &Image) -> Result<(), String> {
+        if let Some(me) = &self.identity
+            && let Some(registered) = image.brokers.get(&me.node_id.0)
+        {
+            self.conflict
+                .observe(cx.now.mono, me.incarnation, registered)?;
+        }
+        Ok(())
+    }
+
+    /// The ids of the log directories that work.
+    pub fn online_directories(&self, store: &LogStore) -> Vec<Uuid> {
+        let online = (0..self.boot.log_dirs.len()).filter(|at| store.directory_online(*at));
+        online.filter_map(|at| store.directory_id(at)).collect()
+    }
+
+    /// The ids of the log directories that have failed since the start.
+    pub(super) fn offline_directories(&self, store: &LogStore) -> Vec<Uuid> {
+        let Some(me) = &self.identity else {
+            return Vec::new();
+        };
+        let online = self.online_directories(store);
+        let known = me.log_dirs.iter().copied();
+        known.filter(|id| !online.contains(id)).collect()
+    }
+}
+
+/// The registered incarnation, if the directories `online` still have all its synced data.
+fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<Uuid> {
+    let (store, image, node) = (&*logs.store, logs.image, logs.config.node_id());
+    let known = image.brokers.get(&node);
+    let found = store.found_everything(|log| is_assigned(store, image, node, log));
+    let found = cx.mutants.instead(Mutant::ClaimFormerEpoch, found, || true);
+    let listed = known.is_some_and(|known| {
+        let epoch = store.clean_epoch();
+        let is_copy = store.has_copied_directory() && !cx.mutants.has(Mutant::TrustCopiedDirectory);
+        has_kept_directories(known, online, |id| !is_copy && store.remembers(id), epoch)
+    });
+    let rule = Mutant::TrustWholeLogs;
+    let listed = cx.mutants.instead(rule, listed, || known.is_some());
+    let is_intact = found && listed;
+    if is_intact {
+        cx.out.mark(Mark::NothingLost);
+    } else if known.is_some() {
+        cx.out.mark(Mark::MayHaveLost);
+        let message = "This broker cannot verify that it kept all its synced data. It must catch up before it leads partitions that have other in-sync replicas.";
+        cx.out.event(Event::Note {
+            level: Level::Info,
+            message: message.to_owned(),
+        });
+    }
+    known
+        .filter(|_| is_intact)
+        .map(|known| known.incarnation_id)
+}
+
+/// True if the metadata assigns this missing log to broker `node`.
+fn is_assigned(store: &LogStore, image: &Image, node: i32, log: &Missing) -> bool {
+    let (topic, index) = match log {
+        Missing::OfTopic(id, index) => (image.topics.by_id(*id), *index),
+        Missing::Named(name, index) => (image.topics.by_name(name), *index),
+    };
+    topic.is_some_and(|topic| {
+        let partition = topic.partitions.get(&index.0);
+        partition.is_some_and(|partition| partition.replicas.contains(&node))
+            && store.find(topic.id, PartitionIndex(index.0)).is_none()
+    })
+}

@@ -1,0 +1,365 @@
+//! Decides when the broker registers and sends heartbeats, and what they contain (KIP-631).
+
+use std::time::Duration;
+
+use super::previous_epoch::PreviousEpoch;
+use crate::config::Config;
+use crate::ids::{NodeId, Uuid};
+use crate::metadata::Image;
+use crate::time::Instant;
+use crate::wire::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, ErrorCode,
+    RegisterBrokerRecord,
+};
+
+/// The interval between requests while the broker waits for a change of state.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// If recovery takes longer, the broker has its previous incarnation fenced, so that other brokers lead meanwhile.
+const FENCE_PREVIOUS_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum LifecycleRequest {
+    Registration(BrokerRegistrationRequest),
+    Heartbeat(BrokerHeartbeatRequest),
+}
+
+/// The state that the next request reports.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Status<'a> {
+    /// The committed metadata.
+    pub image: &'a Image,
+    /// Every partition of this broker is open or offline.
+    pub settled: bool,
+    /// Log directories that work.
+    pub online: &'a [Uuid],
+    /// Log directories that have failed since the start.
+    pub offline: &'a [Uuid],
+    pub previous: PreviousEpoch,
+}
+
+/// In the methods, `alone` means that this node is the entire cluster. Its broker needs no heartbeats once it is unfenced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lifecycle {
+    /// `broker.heartbeat.interval.ms`.
+    pub(super) interval: Duration,
+    /// The broker cannot follow the metadata log, and lets its session expire. A controlled shutdown still sends heartbeats.
+    pub(super) is_suspended: bool,
+    node: NodeId,
+    /// `None` until the log directories are known.
+    registration: Option<BrokerRegistrationRequest>,
+    /// The last known active controller.
+    controller: Option<NodeId>,
+    in_flight: bool,
+    /// When the next request is due.
+    next_at: Instant,
+    /// Since when the registration has waited for the previous epoch.
+    waits_since: Option<Instant>,
+    /// The last error, so that each is logged once.
+    last_error: Option<ErrorCode>,
+    /// The broker has requested to be unfenced, and the metadata does not show it yet. Taking that back would look like a restart.
+    wants_unfence: bool,
+    wants_shutdown: bool,
+    /// The controller has moved this broker's leaderships and permitted the shutdown.
+    may_stop: bool,
+}
+
+impl Lifecycle {
+    pub(super) fn new(config: &Config) -> Lifecycle {
+        let interval = config.int("broker.heartbeat.interval.ms");
+        Lifecycle {
+            interval: Duration::from_millis(u64::try_from(interval).unwrap_or(0).max(1)),
+            registration: None,
+            is_suspended: false,
+            node: NodeId(config.node_id()),
+            controller: None,
+            in_flight: false,
+            next_at: Instant(0),
+            waits_since: None,
+            last_error: None,
+            wants_unfence: false,
+            wants_shutdown: false,
+            may_stop: false,
+        }
+    }
+
+    pub(super) fn begin(&mut self, registration: BrokerRegistrationRequest) {
+        self.registration = Some(registration);
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.registration.is_some()
+    }
+
+    /// A new controller gets a heartbeat at once, so that it need not wait to learn which brokers are alive.
+    pub(super) fn follow(&mut self, now: Instant, controller: NodeId) {
+        if self.controller.replace(controller) != Some(controller) {
+            self.expedite(now);
+        }
+    }
+
+    /// Makes the next request due now.
+    pub fn expedite(&mut self, now: Instant) {
+        self.next_at = self.next_at.min(now);
+    }
+
+    /// The registration of this incarnation in the metadata.
+    pub fn entry<'a>(&self, image: &'a Image) -> Option<&'a RegisterBrokerRecord> {
+        let incarnation = self.registration.as_ref()?.incarnation_id;
+        let broker = image.brokers.get(&self.node.0)?;
+        (broker.incarnation_id == incarnation).then_some(broker)
+    }
+
+    /// True if the broker is registered and no heartbeat is due. This is the fast path of every step.
+    pub(super) fn is_idle(&mut self, now: Instant, image: &Image, alone: bool) -> bool {
+        let entry = self.entry(image);
+        self.wants_unfence &= entry.is_some_and(|entry| entry.fenced);
+        entry.is_some_and(|entry| (alone && !entry.fenced) || self.in_flight || self.next_at > now)
+    }
+
+    /// The request to send now, if any. Its result must be reported.
+    pub(super) fn next_request(
+        &mut self,
+        now: Instant,
+        status: Status<'_>,
+        alone: bool,
+    ) -> Option<LifecycleRequest> {
+        if matches!(status.previous, PreviousEpoch::Known(_)) && self.waits_since.take().is_some() {
+            self.expedite(now);
+        }
+        if self.in_flight || self.next_at > now {
+            return None;
+        }
+        if self.is_suspended && !self.wants_shutdown {
+            self.next_at = now + RETRY_BACKOFF;
+            return None;
+        }
+        let request = match (self.entry(status.image), status.previous) {
+            (Some(entry), _) if alone && !(entry.fenced && status.settled) => return None,
+            (Some(entry), _) => LifecycleRequest::Heartbeat(self.heartbeat(now, entry, status)),
+            (None, PreviousEpoch::Known(previous_broker_epoch)) => {
+                // In a cluster the response may arrive before the record does.
+                if !alone {
+                    self.next_at = now + RETRY_BACKOFF;
+                }
+                LifecycleRequest::Registration(BrokerRegistrationRequest {
+                    log_dirs: status.online.to_vec(),
+                    previous_broker_epoch,
+                    ..self.registration.clone()?
+                })
+            }
+            (None, _) if alone => return None,
+            (None, _) => LifecycleRequest::Heartbeat(self.fence_previous(now, status)?),
+        };
+        self.in_flight = true;
+        Some(request)
+    }
+
+    fn heartbeat(
+        &mut self,
+        now: Instant,
+        entry: &RegisterBrokerRecord,
+        status: Status<'_>,
+    ) -> BrokerHeartbeatRequest {
+        self.wants_unfence |= entry.fenced && status.settled;
+        let is_urgent =
+            self.wants_unfence || self.wants_shutdown || is_any_shutting_down(status.image);
+        self.next_at = now
+            + if is_urgent {
+                RETRY_BACKOFF
+            } else {
+                self.interval
+            };
+        BrokerHeartbeatRequest {
+            // An unfenced broker keeps serving while it opens the logs of new partitions.
+            want_fence: entry.fenced && !self.wants_unfence,
+            want_shut_down: self.wants_shutdown,
+            offline_log_dirs: status.offline.to_vec(),
+            ..fence_request(entry, status.image)
+        }
+    }
+
+    /// While the controller takes the previous incarnation for alive, its partitions have no working leader.
+    fn fence_previous(
+        &mut self,
+        now: Instant,
+        status: Status<'_>,
+    ) -> Option<BrokerHeartbeatRequest> {
+        self.next_at = now + RETRY_BACKOFF;
+        let since = *self.waits_since.get_or_insert(now);
+        let previous = status.image.brokers.get(&self.node.0)?;
+        let is_ours = previous
+            .log_dirs
+            .iter()
+            .any(|dir| status.online.contains(dir));
+        let is_due =
+            status.previous == PreviousEpoch::Reading && now.since(since) >= FENCE_PREVIOUS_AFTER;
+        (is_due && is_ours && !previous.fenced).then(|| fence_request(previous, status.image))
+    }
+
+    /// The heartbeat of a broker that is closing its logs.
+    pub(super) fn last_heartbeat(&mut self, image: &Image) -> Option<BrokerHeartbeatRequest> {
+        let entry = self.entry(image)?;
+        self.in_flight = true;
+        Some(BrokerHeartbeatRequest {
+            want_shut_down: true,
+            ..fence_request(entry, image)
+        })
+    }
+
+    /// The metadata has changed. A controlled shutdown waits until every broker reports that it has seen the change.
+    pub fn on_metadata(&mut self, now: Instant, image: &Image) {
+        if image
+            .brokers
+            .values()
+            .any(|broker| broker.in_controlled_shutdown)
+        {
+            self.expedite(now);
+        }
+    }
+
+    pub(super) fn request_shutdown(&mut self, now: Instant) {
+        self.wants_shutdown = true;
+        self.expedite(now);
+    }
+
+    /// True if the broker has requested a controlled shutdown that the controller has not permitted yet.
+    pub fn awaits_shutdown(&self) -> bool {
+        self.wants_shutdown && !self.may_stop
+    }
+
+    /// As [`Lifecycle::on_result`].
+    pub(super) fn on_heartbeat_response(
+        &mut self,
+        now: Instant,
+        response: Option<BrokerHeartbeatResponse>,
+    ) -> Option<ErrorCode> {
+        self.may_stop |= self.wants_shutdown
+            && response
+                .as_ref()
+                .is_some_and(|response| response.should_shut_down);
+        self.on_result(now, response.map(|response| response.error_code))
+    }
+
+    /// Takes the error code of a response; `None` if the request failed. Returns a rejection that differs from the last one.
+    pub(super) fn on_result(&mut self, now: Instant, code: Option<ErrorCode>) -> Option<ErrorCode> {
+        self.in_flight = false;
+        match code {
+            Some(ErrorCode::NONE) => self.last_error = None,
+            None | Some(ErrorCode::NOT_CONTROLLER) => self.next_at = now + RETRY_BACKOFF,
+            Some(code) => {
+                self.next_at = now + RETRY_BACKOFF * 5;
+                return (self.last_error.replace(code) != Some(code)).then_some(code);
+            }
+        }
+        None
+    }
+
+    /// When the next request is due. A single node needs a timer only for a backoff; otherwise its disk wakes it.
+    pub(super) fn next_deadline(
+        &self,
+        now: Instant,
+        image: &Image,
+        alone: bool,
+    ) -> Option<Instant> {
+        let needs_timer =
+            !alone || (self.next_at > now && self.entry(image).is_none_or(|entry| entry.fenced));
+        (needs_timer && self.has_begun() && !self.in_flight).then_some(self.next_at)
+    }
+}
+
+fn is_any_shutting_down(image: &Image) -> bool {
+    image
+        .brokers
+        .values()
+        .any(|broker| broker.in_controlled_shutdown && !broker.fenced)
+}
+
+fn fence_request(entry: &RegisterBrokerRecord, image: &Image) -> BrokerHeartbeatRequest {
+    BrokerHeartbeatRequest {
+        broker_id: entry.broker_id,
+        broker_epoch: entry.broker_epoch,
+        current_metadata_offset: image.offset.0,
+        want_fence: true,
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fenced_broker_requests_to_stay_fenced() {
+        let config = Config::single(1, &["/data"], &[]).expect("valid");
+        for fenced in [true, false] {
+            let mut lifecycle = Lifecycle::new(&config);
+            lifecycle.begin(BrokerRegistrationRequest::default());
+            let mut image = Image::default();
+            let entry = RegisterBrokerRecord {
+                fenced,
+                ..Default::default()
+            };
+            image.brokers.insert(1, entry);
+            let status = Status {
+                image: &image,
+                settled: false,
+                online: &[],
+                offline: &[],
+                previous: PreviousEpoch::Known(-1),
+            };
+            let request = lifecycle.next_request(Instant(1), status, false);
+            let Some(LifecycleRequest::Heartbeat(heartbeat)) = request else {
+                panic!("{request:?}");
+            };
+            assert_eq!(heartbeat.want_fence, fenced);
+        }
+    }
+
+    /// A long recovery must not leave the broker's partitions without a leader.
+    #[test]
+    fn the_previous_incarnation_is_fenced_during_recovery() {
+        let config = Config::single(1, &["/data"], &[]).expect("valid");
+        let directory = [Uuid([8; 16])];
+        let mut lifecycle = Lifecycle::new(&config);
+        lifecycle.begin(BrokerRegistrationRequest {
+            incarnation_id: Uuid([2; 16]),
+            ..Default::default()
+        });
+        let mut image = Image::default();
+        let former = RegisterBrokerRecord {
+            broker_epoch: 7,
+            fenced: false,
+            log_dirs: directory.to_vec(),
+            ..Default::default()
+        };
+        image.brokers.insert(1, former);
+        let mut at = |ms: u64, previous| {
+            let status = Status {
+                image: &image,
+                settled: false,
+                online: &directory,
+                offline: &[],
+                previous,
+            };
+            let now = Instant(0) + Duration::from_millis(ms);
+            lifecycle.on_result(now, Some(ErrorCode::NONE));
+            lifecycle.next_request(now, status, false)
+        };
+        assert_eq!(at(0, PreviousEpoch::Unknown), None);
+        assert_eq!(at(500, PreviousEpoch::Reading), None);
+        assert_eq!(
+            at(2000, PreviousEpoch::Unknown),
+            None,
+            "the epoch may be an old one"
+        );
+        let Some(LifecycleRequest::Heartbeat(heartbeat)) = at(2200, PreviousEpoch::Reading) else {
+            panic!("no heartbeat");
+        };
+        assert!(heartbeat.want_fence && heartbeat.broker_epoch == 7);
+        let Some(LifecycleRequest::Registration(registration)) = at(2201, PreviousEpoch::Known(7))
+        else {
+            panic!("it does not register at once");
+        };
+        assert_eq!(registration.previous_broker_epoch, 7);
+    }
+}

@@ -1,0 +1,116 @@
+//! Turns changes of the committed metadata into events for logs and metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Delta, Image, Resource};
+use crate::config::effective;
+use crate::event::{BrokerState, ClusterEvent, Event};
+use crate::ids::{NodeId, PartitionIndex};
+use crate::io::Cx;
+use crate::wire::{MetadataRecord, RegisterBrokerRecord, Str};
+
+/// `LeaderRecoveryState` after an unclean election (KIP-704).
+const RECOVERING: i8 = 1;
+
+/// Remembers what has been reported.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChangeReporter {
+    brokers: BTreeMap<i32, BrokerState>,
+}
+
+impl ChangeReporter {
+    /// Starts from the image of a node that has just become ready, so that replayed history is not reported. Reports each ignored
+    /// property once, however many topics set it.
+    pub fn start(cx: &mut Cx, image: &Image) -> ChangeReporter {
+        let mut seen = BTreeSet::new();
+        for resource in image.configs.keys() {
+            report_ignored(cx, image, resource, |name| {
+                seen.insert((resource.kind, name))
+            });
+        }
+        let brokers = image
+            .brokers
+            .iter()
+            .map(|(id, broker)| (*id, state(broker, None)));
+        ChangeReporter {
+            brokers: brokers.collect(),
+        }
+    }
+
+    pub fn report(&mut self, cx: &mut Cx, image: &Image, delta: &Delta) {
+        for resource in &delta.configs {
+            report_ignored(cx, image, resource, |_| true);
+        }
+        if !delta.cluster {
+            return;
+        }
+        let ids: BTreeSet<i32> = image
+            .brokers
+            .keys()
+            .chain(self.brokers.keys())
+            .copied()
+            .collect();
+        for id in ids {
+            let before = self.brokers.remove(&id);
+            let after = image.brokers.get(&id).map(|broker| state(broker, before));
+            self.brokers.extend(after.map(|state| (id, state)));
+            let (broker, state) = (NodeId(id), after.unwrap_or(BrokerState::Stopped));
+            if state != before.unwrap_or(BrokerState::Stopped) {
+                cx.out.event(Event::Cluster(ClusterEvent::BrokerChanged {
+                    broker,
+                    state,
+                }));
+            }
+        }
+    }
+}
+
+/// A broker registers as fenced, which is no failure. It keeps its previous state until it is unfenced.
+fn state(broker: &RegisterBrokerRecord, before: Option<BrokerState>) -> BrokerState {
+    match (broker.fenced, broker.in_controlled_shutdown, before) {
+        (false, false, _) => BrokerState::Active,
+        (false, true, _) => BrokerState::ShuttingDown,
+        (true, false, Some(BrokerState::Active | BrokerState::Fenced)) => BrokerState::Fenced,
+        (true, ..) => BrokerState::Stopped,
+    }
+}
+
+fn report_ignored<'a>(
+    cx: &mut Cx,
+    image: &'a Image,
+    resource: &Resource,
+    mut is_new: impl FnMut(&'a str) -> bool,
+) {
+    let kind = match resource.kind {
+        Resource::TOPIC => "topic",
+        Resource::BROKER => "broker",
+        Resource::GROUP => "group",
+        _ => "client-metrics",
+    };
+    for name in image.config(resource).keys() {
+        if !effective::is_effective_dynamically(name) && is_new(name) {
+            let (resource, property) = (resource.name.clone(), Str::from(name.to_string()));
+            cx.out.event(Event::PropertyIgnored {
+                kind,
+                resource,
+                property,
+            });
+        }
+    }
+}
+
+/// Reports the unclean elections among committed `records`.
+pub(crate) fn report_unclean_elections(cx: &mut Cx, image: &Image, records: &[MetadataRecord]) {
+    for record in records {
+        if let MetadataRecord::PartitionChange(change) = record
+            && change.leader_recovery_state == RECOVERING
+            && let Some(topic) = image.topics.by_id(change.topic_id)
+        {
+            cx.out.event(Event::Cluster(ClusterEvent::UncleanElection {
+                topic: topic.name.clone(),
+                partition: PartitionIndex(change.partition_id),
+                leader: NodeId(change.leader),
+            }));
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The API table: for each of Kafka's APIs, the listeners that serve it, where it is decided, and its handler.
+//!
+//! Dispatch, forwarding, ApiVersions and the API reference all derive from this table. An API gets a row once all its versions work.
+
+use super::Node;
+pub use crate::api::cluster::api_versions::served_versions;
+use crate::api::cluster::{api_versions, describe_cluster, describe_topic_partitions};
+use crate::api::configs::{alter, list_resources};
+use crate::api::context::Incoming;
+use crate::api::controller::commits::Decision;
+use crate::api::controller::heartbeat;
+use crate::api::groups::{find_coordinator, split};
+use crate::api::records::{describe_log_dirs, offset_for_leader_epoch};
+use crate::api::transactions::{describe_producers, list_transactions};
+use crate::api::{quorum, sasl};
+use crate::controller::list_partition_reassignments;
+use crate::io::Cx;
+use crate::wire::ApiKey;
+
+#[derive(Clone, Copy)]
+pub(super) struct Row {
+    listeners: Listeners,
+    pub route: Route,
+    /// Decodes the body, passes the request to [`Node::admit`], and runs the handler.
+    pub serve: fn(&mut Node, &mut Cx, Incoming),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listeners {
+    Broker,
+    Controller,
+    Both,
+}
+
+/// Where and when the handler runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// On this node, at once.
+    Local,
+    /// On this node, once its controller is free to change the metadata.
+    Write,
+    /// On the active controller, at once.
+    ForwardRead,
+    /// On the active controller, once it is free to change the metadata.
+    ForwardWrite,
+}
+
+/// Builds [`row`] from lines of the form `Api(listeners, route[, check]): handler [=> finish];`.
+///
+/// `check` may return a response that rejects the decoded request. `finish` is the method in `pipeline.rs` that takes the handler's
+/// result; a handler without one completes the request itself.
+macro_rules! api_table {
+    (
+        |$node:ident, $cx:ident, $ctx:ident, $request:ident|
+        served { $($api:ident($listeners:ident, $route:ident $(, $check:expr)?): $handler:expr $(=> $finish:ident)?;)* }
+        unsupported { $($unsupported:ident)* }
+    ) => {
+        /// The match is exhaustive, so a new API in the schemas does not compile until it is listed.
+        pub(super) fn row(api: ApiKey) -> Option<Row> {
+            match api {
+                $(ApiKey::$api => Some(Row {
+                    listeners: Listeners::$listeners,
+                    route: Route::$route,
+                    serve: |$node, $cx, incoming| {
+                        let Some($request) = $node.decode($cx, &incoming) else { return };
+                        let rejection = None$(.or({ let $ctx = &incoming.ctx; $check }))?;
+                        let Some($ctx) = $node.admit($cx, Route::$route, incoming, rejection) else { return };
+                        let _result = $handler;
+                        $($node.$finish($cx, $ctx, _result);)?
+                    },
+                }),)*
+                $(ApiKey::$unsupported)|* => None,
+            }
+        }
+    };
+}
+
+macro_rules! receiver {
+    ($node:ident, $ctx:ident) => {
+        alter::Receiver {
+            file: &$node.file,
+            config: &$node.config,
+            image: &$node.image,
+            as_controller: $ctx.on_controller_listener,
+            forwards: !$node.controller.is_active(),
+        }
+    };
+}
+
+api_table! {
+    |node, cx, ctx, request|
+    served {
+        // Records
+        Produce(Broker, Local): node.api.produce.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        Fetch(Both, Local): match ctx.on_controller_listener {
+            true => node.api.metadata_fetch.fetch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request),
+            false => node.fetch(cx, ctx, &request),
+        };
+        ListOffsets(Broker, Local): node.api.list_offsets.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        DeleteRecords(Broker, Local): node.api.delete_records.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        OffsetForLeaderEpoch(Broker, Local): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
+        DescribeLogDirs(Broker, Local): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
+
+        // Producers and transactions
+        InitProducerId(Broker, Local): node.api.producer_ids.handle(cx, &mut node.conns, &node.config, ctx, &request);
+        WriteTxnMarkers(Broker, Local): node.api.markers.handle(cx, &mut node.conns, &mut logs!(node), &mut node.groups, ctx, request);
+        DescribeProducers(Broker, Local): describe_producers::handle(&request, &logs!(node)) => respond;
+        ListTransactions(Broker, Local): list_transactions::handle(request) => respond;
+
+        // Groups
+        FindCoordinator(Broker, Local):
+            find_coordinator::handle(cx, &request, ctx.version, view!(node, ctx), &mut node.api.auto_creation) => respond;
+        JoinGroup(Broker, Local): split::join(request) => coordinate;
+        SyncGroup(Broker, Local): split::sync(request) => coordinate;
+        Heartbeat(Broker, Local): split::heartbeat(request) => coordinate;
+        LeaveGroup(Broker, Local): split::leave(request) => coordinate;
+        ConsumerGroupHeartbeat(Broker, Local): split::consumer_heartbeat(request) => coordinate;
+        OffsetCommit(Broker, Local): split::offset_commit(request) => coordinate;
+        OffsetFetch(Broker, Local): split::offset_fetch(request, ctx.version) => coordinate;
+        OffsetDelete(Broker, Local): split::offset_delete(request) => coordinate;
+        ListGroups(Broker, Local): split::list(request) => coordinate;
+        DescribeGroups(Broker, Local): split::describe(request) => coordinate;
+        ConsumerGroupDescribe(Broker, Local): split::consumer_describe(request) => coordinate;
+        DeleteGroups(Broker, Local): split::delete(request) => coordinate;
+
+        // Connection setup and cluster metadata
+        ApiVersions(Both, Local): {
+            let (controller, kraft_version) = (ctx.on_controller_listener, node.quorum.kraft_version());
+            api_versions::handle(&request, ctx.version, controller, view!(node, ctx), kraft_version, &apis(controller))
+        } => respond;
+        SaslHandshake(Both, Local): sasl::handshake(&request) => respond;
+        SaslAuthenticate(Both, Local): sasl::authenticate(&request) => respond;
+        Metadata(Broker, Local): node.api.listings.metadata(cx, &mut node.conns, view!(node, ctx), &mut node.api.auto_creation, ctx, request);
+        DescribeTopicPartitions(Broker, Local): describe_topic_partitions::handle(&request, view!(node, ctx)) => respond;
+        DescribeCluster(Both, Local): match ctx.on_controller_listener {
+            true => describe_cluster::handle_by_controller(&request, ctx.version, view!(node, ctx), node.quorum.leader()),
+            false => describe_cluster::handle(&request, ctx.version, view!(node, ctx)),
+        } => respond;
+
+        // Configuration
+        DescribeConfigs(Both, Local): node.api.listings.describe_configs(&mut node.conns, ctx, request);
+        ListConfigResources(Broker, Local): list_resources::handle(&request, ctx.version, &node.image) => respond;
+        AlterConfigs(Both, ForwardWrite, alter::check(cx, ctx, &request, receiver!(node, ctx))):
+            Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
+        IncrementalAlterConfigs(Both, ForwardWrite, alter::check_incremental(cx, ctx, &request, receiver!(node, ctx))):
+            Decision::admin(alter::handle_incremental(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
+
+        // Administration
+        CreateTopics(Both, ForwardWrite): Decision::new_topics(node.controller.create_topics(&request, ctx.version, cx.rng)) => commit;
+        CreatePartitions(Both, ForwardWrite): Decision::new_partitions(node.controller.create_partitions(&request, cx.rng)) => commit;
+        DeleteTopics(Both, ForwardWrite): Decision::admin(node.controller.delete_topics(&request, ctx.version)) => commit;
+        ElectLeaders(Both, ForwardWrite): Decision::admin(node.controller.elect_leaders(&request)) => commit;
+        AlterPartitionReassignments(Both, ForwardWrite): Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
+        ListPartitionReassignments(Both, ForwardRead): list_partition_reassignments(&node.image, &request) => respond;
+        UnregisterBroker(Both, ForwardWrite): Decision::admin(node.controller.unregister_broker(&request)) => commit;
+        UpdateFeatures(Both, ForwardWrite):
+            Decision::admin(node.controller.update_features(&request, ctx.version, node.quorum.kraft_version())) => commit;
+
+        // From brokers to the controller
+        Envelope(Controller, Local): node.open_envelope(cx, &ctx, request);
+        BrokerRegistration(Controller, Local): node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
+        BrokerHeartbeat(Controller, Local): Decision::heartbeat(heartbeat::handle(cx, &request, &mut node.controller, &node.image)) => commit;
+        AllocateProducerIds(Controller, Write): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
+        AlterPartition(Controller, Write): Decision::broker(node.controller.alter_partition(&request, cx.mutants)) => commit;
+        AssignReplicasToDirs(Controller, Write): Decision::broker(node.controller.assign_directories(&request)) => commit;
+
+        // The metadata quorum
+        Vote(Controller, Local): node.api.elections.vote(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        BeginQuorumEpoch(Controller, Local): node.api.elections.begin_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        EndQuorumEpoch(Controller, Local): node.api.elections.end_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        FetchSnapshot(Controller, Local):
+            node.api.metadata_fetch.fetch_snapshot(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request);
+        DescribeQuorum(Both, ForwardRead): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
+    }
+    unsupported {
+        AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeTransactions
+        DescribeAcls CreateAcls DeleteAcls DescribeClientQuotas AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
+        CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
+        AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
+        ControllerRegistration UnregisterController AddRaftVoter RemoveRaftVoter UpdateRaftVoter
+        ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets
+        DeleteShareGroupOffsets InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
+        ReadShareGroupStateSummary StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate
+    }
+}
+
+/// The APIs of a controller listener or of a broker listener, ordered by key.
+#[must_use]
+pub fn apis(controller: bool) -> Vec<ApiKey> {
+    let all = ApiKey::ALL.iter().copied();
+    all.filter(|api| is_served(controller, *api, api.latest_stable_version()))
+        .collect()
+}
+
+/// True if that kind of listener serves this version of `api`.
+#[must_use]
+pub fn is_served(controller: bool, api: ApiKey, version: i16) -> bool {
+    let on_listener = row(api).is_some_and(|row| match row.listeners {
+        Listeners::Broker => !controller,
+        Listeners::Controller => controller,
+        Listeners::Both => true,
+    });
+    on_listener && served_versions(api).contains(&version)
+}
+
+impl Route {
+    pub fn forwards(self) -> bool {
+        matches!(self, Route::ForwardRead | Route::ForwardWrite)
+    }
+
+    pub fn writes(self) -> bool {
+        matches!(self, Route::Write | Route::ForwardWrite)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_are_a_subset_of_kafkas() {
+        assert!(apis(false).iter().all(|api| api.on_broker()));
+        assert!(apis(true).iter().all(|api| api.on_controller()));
+    }
+
+    #[test]
+    fn the_controller_serves_what_brokers_forward() {
+        for api in ApiKey::ALL {
+            let forwarded = row(*api).filter(|row| row.route.forwards());
+            assert!(
+                forwarded.is_none_or(|row| row.listeners == Listeners::Both),
+                "{api:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Routes metadata: the controller's records to the log, committed records to the image, and the image's changes to the other modules.
+
+use std::collections::BTreeSet;
+
+use super::{Node, Phase};
+use crate::api::connection::Serving;
+use crate::ids::{LeaderEpoch, Offset, Uuid};
+use crate::io::{Cx, Halt};
+use crate::mark::Mark;
+use crate::metadata::{Delta, Image, Listing, ReplayError};
+use crate::mutant::Mutant;
+use crate::quorum::{QuorumEvent, SnapshotId, checkpoint};
+use crate::wire::{MetadataRecord, Str};
+
+/// A step replays no further batch after this many records.
+const RECORDS_PER_STEP: usize = 1_000;
+
+/// The progress of replay and snapshots.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replay {
+    /// The records that the current step has replayed.
+    pub records: usize,
+    /// A snapshot from the leader that is being loaded. It replaces the image once it is complete.
+    incoming: Option<Image>,
+    /// The position in the snapshot that is being written. The image must not change meanwhile.
+    outgoing: Option<Listing>,
+    /// The logs on disk have been compared with the metadata.
+    has_compared_logs: bool,
+}
+
+impl Replay {
+    pub fn is_step_full(&self) -> bool {
+        self.records >= RECORDS_PER_STEP
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.outgoing.is_some() || self.is_step_full()
+    }
+}
+
+impl Node {
+    pub(super) fn on_quorum_event(&mut self, cx: &mut Cx, event: QuorumEvent) {
+        match event {
+            QuorumEvent::Leads { epoch: _ } => {
+                let identity =
+                    self.broker
+                        .incarnation
+                        .identity(cx, &self.config, &self.store, &self.quorum);
+                self.controller.activate(identity, self.quorum.bootstrap());
+                if self.controller.image().in_transaction() {
+                    cx.out.mark(Mark::TransactionAborted);
+                }
+                // The broker of this node may have to wait until the other brokers have contacted the controller.
+                if self.phase == Phase::Starting && !self.is_only_node() {
+                    self.conns.serving = Serving::ControllerListeners;
+                }
+            }
+            QuorumEvent::Resigned => {
+                self.controller.deactivate(&self.image, cx.mutants);
+                self.api.commits.on_resigned(cx, &mut self.conns);
+                self.broker.client.on_resigned();
+                self.forwarding.on_resigned();
+            }
+            QuorumEvent::Anew => self.replay.incoming = Some(Image::default()),
+            QuorumEvent::Whole => self.install_snapshot(cx),
+            QuorumEvent::Loaded {
+                last,
+                epoch,
+                records,
+            } => {
+                if let Some(incoming) = &mut self.replay.incoming {
+                    self.replay.records += records.len();
+                    let mut unused = Delta::default();
+                    let read = incoming.replay(last, epoch, records, &mut unused, cx.mutants);
+                    if let Err(error) = read {
+                        self.halt(cx, unreadable(&error));
+                    }
+                    return;
+                }
+                let controller = &mut self.controller;
+                let replayed = controller.replay(last, epoch, records.clone(), cx.mutants);
+                if let Err(error) = replayed {
+                    return self.halt(cx, unreadable(&error));
+                }
+                self.apply(cx, last, epoch, records);
+            }
+            QuorumEvent::Committed {
+                last,
+                epoch,
+                records,
+            } => self.apply(cx, last, epoch, records),
+            QuorumEvent::Fatal(message) => self.halt(cx, Halt::Fatal(message)),
+        }
+    }
+
+    /// Applies committed records to the image.
+    fn apply(
+        &mut self,
+        cx: &mut Cx,
+        last: Offset,
+        epoch: LeaderEpoch,
+        records: Vec<MetadataRecord>,
+    ) {
+        self.replay.records += records.len();
+        if self.controller.is_active() {
+            crate::metadata::report_unclean_elections(cx, &self.image, &records);
+        }
+        let mut delta = Delta::default();
+        let image = &mut self.image;
+        if let Err(error) = image.replay(last, epoch, records, &mut delta, cx.mutants) {
+            return self.halt(cx, unreadable(&error));
+        }
+        self.on_changed(cx, delta);
+    }
+
+    /// Replaces the image with the leader's snapshot, because this node was too far behind.
+    fn install_snapshot(&mut self, cx: &mut Cx) {
+        let Some(incoming) = self.replay.incoming.take() else {
+            return;
+        };
+        let delta = Delta::between(&self.image, &incoming);
+        self.image = incoming;
+        let controller = &mut self.controller;
+        controller.deactivate(&self.image, cx.mutants);
+        self.on_changed(cx, delta);
+    }
+
+    fn on_changed(&mut self, cx: &mut Cx, delta: Delta) {
+        if delta.configures_brokers() {
+            self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
+            self.store
+                .expire_producers_after(self.config.int("producer.id.expiration.ms"));
+            self.conns.reconfigure(cx.now.mono, &self.config, cx.out);
+        }
+        if self.phase == Phase::Ready {
+            self.changes.report(cx, &self.image, &delta);
+        }
+        if !self.is_broker() {
+            return;
+        }
+        if let Err(message) = self.broker.incarnation.check_not_replaced(cx, &self.image) {
+            self.halt(cx, Halt::Fatal(message));
+        }
+        self.notify_groups(cx, &delta);
+        self.broker.lifecycle.on_metadata(cx.now.mono, &self.image);
+        self.followers.guard.note(self.id, &self.image, &delta);
+        self.replicas.note(&self.image, delta);
+        self.compare_logs();
+    }
+
+    /// Notifies the group coordinator of created, extended and deleted topics.
+    fn notify_groups(&mut self, cx: &mut Cx, delta: &Delta) {
+        let topics = &self.image.topics;
+        let single = delta.partitions_created.iter().map(|(id, _)| id);
+        let in_runs = delta.runs.iter().map(|(id, _)| id);
+        let changed: BTreeSet<&Uuid> = single.chain(in_runs).collect();
+        let changed = changed.into_iter().filter(|id| {
+            delta.topics_created.contains(*id) || !cx.mutants.has(Mutant::HideNewPartitions)
+        });
+        let changed = changed.filter_map(|id| topics.by_id(*id));
+        let changed: Vec<Str> = changed.map(|topic| topic.name.clone()).collect();
+        let removed = delta.topics_removed.iter();
+        let removed: Vec<Str> = removed.map(|topic| topic.name.clone()).collect();
+        if !changed.is_empty() || !removed.is_empty() {
+            self.groups
+                .on_topics(cx, &mut logs!(self), &changed, &removed);
+        }
+    }
+
+    /// Writes the next chunk of a snapshot, if one is due or in progress.
+    pub(super) fn write_snapshot(&mut self, cx: &mut Cx) {
+        let (quorum, image, store) = (&mut self.quorum, &self.image, &mut self.store);
+        if self.replay.outgoing.is_none() {
+            if !quorum.is_snapshot_due(cx.now.mono)
+                || (image.in_transaction() && !cx.mutants.has(Mutant::SnapshotInTransaction))
+            {
+                return;
+            }
+            let (end, next) = (image.offset.next(), quorum.next_offset());
+            let id = SnapshotId {
+                end: cx.mutants.instead(Mutant::NameSnapshotTooFar, end, || next),
+                epoch: image.epoch,
+            };
+            self.replay.outgoing = quorum.begin_snapshot(cx, id).then(Listing::default);
+        }
+        let Some(listing) = &mut self.replay.outgoing else {
+            return;
+        };
+        let mut records = image.list(listing, checkpoint::BATCH_RECORDS);
+        records.retain(|(record, _)| {
+            !matches!(record, MetadataRecord::ProducerIds(_))
+                || !cx.mutants.has(Mutant::LeaveProducerIdsOut)
+        });
+        quorum.add_to_snapshot(&records);
+        if *listing == Listing::Done {
+            quorum.finish_snapshot(cx, store);
+            self.replay.outgoing = None;
+        }
+        // The next step writes another chunk, or replays what was committed meanwhile.
+        self.more = true;
+    }
+
+    /// Starts the search for logs without a topic. The image must have this incarnation's registration, because only then does it have
+    /// everything that was committed before the start.
+    pub(super) fn compare_logs(&mut self) {
+        if self.broker.incarnation.logs_recovered
+            && !self.replay.has_compared_logs
+            && self.broker.lifecycle.entry(&self.image).is_some()
+        {
+            self.replay.has_compared_logs = true;
+            self.replicas.found(&self.store);
+        }
+    }
+
+    /// Applies a chunk of the image's changes to the local partitions.
+    pub(super) fn assign_partitions(&mut self, cx: &mut Cx) {
+        let released = self.replicas.go_on(
+            cx,
+            &self.config,
+            &mut self.store,
+            &self.image,
+            &mut self.partitions,
+        );
+        self.groups.note();
+        for (log, released) in released {
+            self.on_partition_changed(cx, log, released);
+        }
+    }
+
+    /// Appends the next chunk of the controller's registrations, fencings and elections. True if there was one.
+    pub(super) fn resume_controller_jobs(&mut self, cx: &mut Cx) -> bool {
+        if !self.controller.is_active() {
+            return false;
+        }
+        match self.controller.go_on(self.quorum.next_offset(), cx.mutants) {
+            Ok(Some(records)) => {
+                writer!(self).append(cx, &records);
+            }
+            Ok(None) => {
+                self.api
+                    .commits
+                    .finish_registrations(cx, &mut self.conns, &mut writer!(self));
+                return false;
+            }
+            Err(message) => self.halt(cx, Halt::Fatal(message)),
+        }
+        true
+    }
+
+    /// Appends the next chunk of a large topic creation, or of the changes after a directory failure. True if there was one.
+    pub(super) fn resume_large_changes(&mut self, cx: &mut Cx) -> bool {
+        if let Some(records) = self.controller.go_on_creating() {
+            let last = writer!(self).append(cx, &records);
+            if !self.controller.is_creating() {
+                cx.out.mark(Mark::LargeCreation);
+                self.api
+                    .commits
+                    .on_creation_appended(cx, &mut self.conns, last);
+            }
+        } else if let Some(records) = self.controller.go_on_with_directories() {
+            writer!(self).append(cx, &records);
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+fn unreadable(error: &ReplayError) -> Halt {
+    Halt::Fatal(format!("the metadata log cannot be replayed: {error}"))
+}

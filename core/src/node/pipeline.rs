@@ -1,0 +1,174 @@
+//! The path of every request: look up its row in the API table, decode it, admit it, run its handler, complete it.
+
+use super::Node;
+use super::api_table::{self, Route};
+use crate::api::cluster::api_versions;
+use crate::api::connection::{Response, Serving};
+use crate::api::context::{Incoming, RequestContext};
+use crate::api::controller::commits::Decision;
+use crate::api::controller::{Purpose, envelope};
+use crate::api::groups::split::Split;
+use crate::io::{CloseWhy, Cx};
+use crate::mark::Mark;
+use crate::wire::{
+    AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
+};
+
+/// The most requests that start in one round of a step.
+const REQUESTS_PER_ROUND: usize = 64;
+
+impl Node {
+    /// Starts a bounded number of requests. True if there were any.
+    pub(super) fn start_requests(&mut self, cx: &mut Cx) -> bool {
+        let mut started = 0;
+        while self.conns.serving != Serving::Nothing && started < REQUESTS_PER_ROUND {
+            let blocked = self
+                .blocked_writes
+                .pop_front_if(|_| !self.controller.is_busy());
+            let Some(incoming) = blocked.or_else(|| self.conns.next_request(cx)) else {
+                break;
+            };
+            self.dispatch(cx, incoming);
+            started += 1;
+        }
+        started > 0
+    }
+
+    /// A request that the listener does not serve closes its connection. ApiVersions instead gets the supported versions, in version 0,
+    /// so that a newer client can retry (KIP-511).
+    pub(super) fn dispatch(&mut self, cx: &mut Cx, incoming: Incoming) {
+        let ctx = &incoming.ctx;
+        if let Some(row) = api_table::row(ctx.api)
+            && api_table::is_served(ctx.on_controller_listener, ctx.api, ctx.version)
+        {
+            (row.serve)(self, cx, incoming);
+        } else if ctx.api == ApiKey::ApiVersions {
+            let ctx = RequestContext {
+                version: 0,
+                ..incoming.ctx
+            };
+            self.respond(cx, ctx, api_versions::unsupported_version());
+        } else {
+            cx.out.mark(Mark::FrameRejected);
+            let why = CloseWhy::Unsupported {
+                key: ctx.api.code(),
+                version: ctx.version,
+            };
+            self.conns.complete(cx, ctx, Response::Close(why));
+        }
+    }
+
+    /// Decodes the body. If it is malformed, completes the request and returns `None`.
+    pub(super) fn decode<R: Request>(&mut self, cx: &mut Cx, incoming: &Incoming) -> Option<R> {
+        let ctx = &incoming.ctx;
+        assert_eq!(R::API, ctx.api, "the row has the handler of another API");
+        match R::decode(&mut incoming.body.clone(), ctx.version) {
+            Ok(request) => return Some(request),
+            Err(_) if ctx.envelope.is_some() => {
+                envelope::reject(cx, &mut self.conns, ctx, ErrorCode::INVALID_REQUEST)
+            }
+            Err(error) => {
+                let response = Response::malformed(cx, &error);
+                self.conns.complete(cx, ctx, response);
+            }
+        }
+        None
+    }
+
+    /// The admission point, which every decoded request passes. Returns the context if the handler may run now; otherwise the request is
+    /// rejected, forwarded or queued. A queued or retried request passes again. `rejection` is the result of the row's check.
+    pub(super) fn admit(
+        &mut self,
+        cx: &mut Cx,
+        route: Route,
+        incoming: Incoming,
+        rejection: Option<Response>,
+    ) -> Option<RequestContext> {
+        let (ctx, is_controller) = (&incoming.ctx, self.controller.is_active());
+        if ctx.envelope.is_some() && !is_controller {
+            envelope::reject(cx, &mut self.conns, ctx, ErrorCode::NOT_CONTROLLER);
+        } else if let Some(response) = rejection {
+            self.conns.complete(cx, ctx, response);
+        } else if route.forwards() && !is_controller {
+            self.api
+                .forwards
+                .forward(cx, &mut self.conns, &mut self.forwarding, incoming);
+        } else if route.writes() && self.controller.is_busy() {
+            self.blocked_writes.push_back(incoming);
+        } else {
+            return Some(incoming.ctx);
+        }
+        None
+    }
+
+    /// Finishes a row whose handler returns the response.
+    pub(super) fn respond<M: Message>(&mut self, cx: &mut Cx, ctx: RequestContext, response: M) {
+        self.conns.respond(cx, &ctx, &response);
+    }
+
+    /// Finishes a row whose handler returns a decision of the controller.
+    pub(super) fn commit<M: Message>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: RequestContext,
+        decision: Decision<M>,
+    ) {
+        self.api
+            .commits
+            .submit(cx, &mut self.conns, &mut writer!(self), ctx, decision);
+    }
+
+    /// Finishes a row whose handler returns requests for the group coordinator.
+    pub(super) fn coordinate(&mut self, cx: &mut Cx, ctx: RequestContext, split: Split) {
+        self.api.groups.handle(
+            cx,
+            &mut self.conns,
+            &mut logs!(self),
+            &mut self.groups,
+            ctx,
+            split,
+        );
+    }
+
+    /// Sends the request inside an Envelope through the pipeline, as if its client had sent it here.
+    pub(super) fn open_envelope(
+        &mut self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        request: EnvelopeRequest,
+    ) {
+        let is_forwardable = |inner: &Incoming| {
+            api_table::row(inner.ctx.api).is_some_and(|row| row.route.forwards())
+        };
+        let error = match envelope::open(ctx, request).filter(is_forwardable) {
+            _ if !self.controller.is_active() => ErrorCode::NOT_CONTROLLER,
+            Some(inner) => return self.dispatch(cx, inner),
+            None => ErrorCode::INVALID_REQUEST,
+        };
+        envelope::reject(cx, &mut self.conns, ctx, error);
+    }
+
+    /// Exchanges requests and replies between the handlers and the controller. True if anything happened.
+    pub(super) fn poll_forwarding(&mut self, cx: &mut Cx) -> bool {
+        let (api, conns, client) = (&mut self.api, &mut self.conns, &mut self.forwarding);
+        client.locate(cx, &self.quorum, &self.controller);
+        api.auto_creation.flush(client);
+        api.producer_ids.allocate(cx.now.mono, client, &self.image);
+        let progressed = client.poll(cx, &mut writer!(self), self.image.offset);
+        while let Some((purpose, reply)) = client.next_reply() {
+            match purpose {
+                Purpose::Forward(id) => {
+                    api.forwards
+                        .on_response(cx, conns, id, reply.decode::<EnvelopeRequest>())
+                }
+                Purpose::ProducerIds => api.producer_ids.on_allocated(
+                    cx,
+                    conns,
+                    reply.decode::<AllocateProducerIdsRequest>(),
+                ),
+                Purpose::Topics(names) => api.auto_creation.on_response(&names),
+            }
+        }
+        progressed
+    }
+}
