@@ -6,7 +6,7 @@ use trialog_core::log::Sizes;
 use trialog_core::time::Now;
 
 use crate::Options;
-use crate::world::World;
+use crate::world::{RunOptions, World};
 
 /// One node process, from its start to its end.
 #[derive(Clone, Debug)]
@@ -26,5 +26,5 @@ pub struct Incarnation {
 /// Runs a seed and returns every incarnation of every node.
 #[must_use]
 pub fn incarnations(seed: u64, options: &Options) -> Vec<Incarnation> {
-    World::new(seed, options).capture()
+    World::new(&options.plan(seed), RunOptions::default()).capture()
 }

@@ -1,25 +1,84 @@
-//! Every random choice of a run, keyed by what it is about.
+//! Keyed randomness. No two subjects share a stream, so removing a fault or client leaves the draws of the others unchanged.
 //!
-//! A choice is a function of (seed, subsystem, subject, nth): the nth time that this subsystem asks about this subject.
-//! There is no shared stream, so one fault or operation more or less leaves every other choice as it was. Each machine has choices of
-//! its own about its disk, its threads and its clocks. Owns the seed and the occurrence counters; never the meaning of a choice.
+//! [`Draws`] is the stream of one element of a plan. [`Choices`] holds the streams of a running network, disk or client.
 
 use std::collections::BTreeMap;
 
 use trialog_core::rng::{keyed, scale};
 
-/// Which part of the simulated world asks.
+/// The random stream of one fault, client, topic or property.
+#[derive(Clone, Debug)]
+pub(crate) struct Draws {
+    seed: u64,
+    subject: u64,
+    count: u64,
+}
+
+impl Draws {
+    /// The stream of the element `id` among those called `label`.
+    pub fn new(seed: u64, label: &str, id: u64) -> Draws {
+        let subject = label
+            .bytes()
+            .fold(0, |hash, byte| keyed(hash, id, [u64::from(byte)]));
+        Draws {
+            seed,
+            subject,
+            count: 0,
+        }
+    }
+
+    pub fn word(&mut self) -> u64 {
+        self.count += 1;
+        keyed(self.seed, self.subject, [self.count])
+    }
+
+    /// A number below `bound`; 0 if `bound` is 0.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        scale(self.word(), bound)
+    }
+
+    pub fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    /// A number in `low..=high`.
+    pub fn between(&mut self, low: u64, high: u64) -> u64 {
+        low + self.below(high - low + 1)
+    }
+
+    /// A whole number of milliseconds in `low..=high`, in nanoseconds.
+    pub fn millis(&mut self, low: u64, high: u64) -> u64 {
+        self.between(low, high) * 1_000_000
+    }
+
+    /// A number in `-max..=max`.
+    pub fn around_zero(&mut self, max: i64) -> i64 {
+        self.below(2 * max.unsigned_abs() + 1) as i64 - max
+    }
+
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    /// One of `options`, which must not be empty.
+    pub fn pick<T: Copy>(&mut self, options: &[T]) -> T {
+        options[self.index(options.len())]
+    }
+
+    /// One of `options`, if there are any.
+    pub fn choose<T>(&mut self, options: impl IntoIterator<Item = T>) -> Option<T> {
+        let options = Vec::from_iter(options);
+        let index = self.index(options.len());
+        options.into_iter().nth(index)
+    }
+}
+
+/// The part of the running world that draws. The numbers key the draws: changing one changes every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u64)]
 pub enum Subsystem {
-    /// Which faults and knobs a seed draws at all.
-    Swarm = 1,
-    /// When a planned fault strikes.
-    FaultTime,
-    /// What a fault does when it strikes.
-    FaultShape,
     /// How long a disk operation takes.
-    DiskLatency,
+    DiskLatency = 4,
     /// Whether a disk operation fails.
     DiskFault,
     /// What a killed process leaves of operations in flight.
@@ -32,21 +91,19 @@ pub enum Subsystem {
     NetChunk,
     /// How long a job of work takes.
     WorkLatency,
-    /// The clocks of a machine.
-    Clock,
+
     /// What a client does next.
-    Client,
-    /// Topics, partitions and clients of a run.
-    Workload,
+    Client = 12,
     /// The seed that the node is given.
-    NodeSeed,
+    NodeSeed = 14,
 }
 
 /// The source of all choices of one run.
 #[derive(Clone, Debug)]
 pub struct Choices {
     keys: [u64; 2],
-    asked: BTreeMap<(Subsystem, u64), u64>,
+    /// The number of draws so far, by subsystem and subject.
+    counts: [BTreeMap<u64, u64>; Subsystem::NodeSeed as usize + 1],
 }
 
 impl Choices {
@@ -61,13 +118,13 @@ impl Choices {
     pub fn of_machine(seed: u64, machine: usize) -> Choices {
         Choices {
             keys: [seed, seed ^ 0x7472_6961_6c6f_6721 ^ (machine as u64) << 56],
-            asked: BTreeMap::new(),
+            counts: Default::default(),
         }
     }
 
     /// 64 uniform bits for the next time that `subsystem` asks about `subject`.
     pub fn word(&mut self, subsystem: Subsystem, subject: u64) -> u64 {
-        let nth = self.asked.entry((subsystem, subject)).or_default();
+        let nth = self.counts[subsystem as usize].entry(subject).or_default();
         *nth += 1;
         keyed(
             self.keys[0],
@@ -140,11 +197,11 @@ mod tests {
         assert!((0..1000).all(|n| (3..=5).contains(&choices.between(
             3,
             5,
-            Subsystem::Swarm,
+            Subsystem::Client,
             n % 3
         ))));
-        assert!((0..100).all(|_| !choices.happens(0, Subsystem::Swarm, 0)));
-        assert!((0..100).all(|_| choices.happens(1_000_000, Subsystem::Swarm, 0)));
-        assert_eq!(choices.pick(&[9], Subsystem::Swarm, 0), 9);
+        assert!((0..100).all(|_| !choices.happens(0, Subsystem::Client, 0)));
+        assert!((0..100).all(|_| choices.happens(1_000_000, Subsystem::Client, 0)));
+        assert_eq!(choices.pick(&[9], Subsystem::Client, 0), 9);
     }
 }

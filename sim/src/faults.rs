@@ -1,461 +1,256 @@
-//! Which faults a seed draws, how often they strike, and how slow its world is: the swarm.
-//!
-//! Every seed turns each kind of fault on or off and draws its rate, so that some runs see one kind only and others all of
-//! them. Owns the draw; the world carries the faults out.
+//! The catalogue of fault kinds: names, families, targets and rates. A plan schedules faults, and the world injects them.
 
-use std::ops::Range;
+use std::collections::BTreeSet;
 
-use crate::choice::{Choices, Subsystem};
-use crate::client::{MILLISECOND, SECOND};
-use crate::net::{Link, MachineId};
+use crate::choice::Draws;
+use crate::text::{Nanos, lookup, serde_as_text};
 
-/// A kind of fault that the world is told to carry out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(u64)]
-pub enum Fault {
-    /// The process is killed; the page cache survives.
-    ProcessCrash = 1,
-    /// The machine loses power.
-    PowerCut,
-    /// The process is asked to stop, and starts again.
-    CleanRestart,
-    /// The process stands still for a while.
-    Pause,
-    /// Nothing of one client's traffic in one direction arrives for a while.
-    Clog,
-    /// A connection is reset.
-    Reset,
-    /// A client's process ends without a word and starts again; its connection stays half open.
-    ClientVanishes,
-    /// The wall clock is set.
-    ClockJump,
-    /// The disk is slow for a while.
-    SlowDisk,
-    /// An operation of the disk fails.
-    DiskError,
-    /// The disk is full for a while.
-    DiskFull,
-    /// The threads that do the jobs of work are starved for a while, and long work waits for its next piece.
-    SlowWork,
-    /// A bit of a record that was synced long ago turns over on the medium.
-    Rot,
-    /// A sector of a record that was synced long ago cannot be read any more.
-    LatentError,
-    /// A sector that was written long ago had gone where another one belongs.
-    MisdirectedWrite,
-    /// A sector of an index, a snapshot or a small file of a partition cannot be read any more.
-    LatentErrorBeside,
-    /// A bit of an index or of a snapshot of producers turns over.
-    RotBeside,
-    /// A sector of a file that the node itself lives by cannot be read until an operator puts back a copy: of the metadata log, a
-    /// snapshot of it, a checkpoint, the log of the groups.
-    LatentErrorOfNode,
-    /// Nothing passes between two machines for a while, in one direction or in both.
-    LinkClog,
-    /// What passes between two machines takes its time for a while, and some of it very long.
-    SlowLink,
-    /// A connection between nodes is reset, or forgotten by what is between them.
-    LinkReset,
-    /// Nothing passes between one machine and all others for a while; clients still reach it.
-    Isolation,
-    /// Several machines lose power at once, or all.
-    PowerCuts,
-    /// Of the two controllers that have a change of the metadata one loses power before it has synced, and the other one is cut off: those who
-    /// know least are a majority.
-    WorstMajority,
-    /// A machine loses power, and comes back with new disks that somebody has formatted. Never where the others lack something.
-    DisksReplaced,
-    /// A leader's request to add a follower to the ISR reaches the controller late, and that follower restarts meanwhile.
-    LateExpansion,
-    /// A leader dies, and its successor, which lags behind a third replica, is cut off as soon as it is elected.
-    TwoElections,
-    /// A follower gets a batch of a later leader epoch than it asked in. A leader of Apache Kafka sends one if it truncates while it sends.
-    LaterBatch,
-    /// A bit of the metadata log, of a snapshot of it or of the log of the groups is wrong until an operator puts back a copy.
-    RotOfNode,
-    /// The next node that truncates a segment dies in the middle of that.
-    DeathInTruncation,
-    /// A bit of a log start offset or of a time index turns over, and the file still looks sound.
-    RotOfNumber,
-    /// A broker restarts 20 to 300 ms away from the others, and must rejoin its ISRs under load.
-    DistantRestart,
-    /// A machine loses its outgoing connections, and for a while its DNS lookups take seconds.
-    SlowConnect,
-    /// After the final read, a broker is wiped and formatted, even if it holds the only replica of a partition.
-    DisksWiped,
-    /// After the final read, all nodes crash, and one broker is restored from a file copy.
-    DisksRestored,
-    /// After the final read, all nodes crash, and one broker is rolled back to a block-level snapshot, which it cannot detect.
-    DisksRolledBack,
-    /// A clone of a running broker tries to register.
-    ClonedBroker,
-    /// An outdated copy of a log appears in the node's other log directory.
-    DuplicateLog,
-    /// A node crashes while it deletes a topic, and the log that is left is unreadable.
-    UnreadableLeftover,
+/// A group of related kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    /// Crashes, pauses and clocks.
+    Process,
+    /// Connections and links.
+    Network,
+    /// I/O errors and corruption.
+    Disk,
+    /// Mistakes of operators.
+    Operator,
+    /// Faults that wait for a particular protocol step.
+    Targeted,
+    /// Faults that last until the other nodes have taken over.
+    Lasting,
 }
 
-impl Fault {
-    /// All of them.
-    pub const ALL: [Fault; 39] = [
-        Fault::ProcessCrash,
-        Fault::PowerCut,
-        Fault::CleanRestart,
-        Fault::Pause,
-        Fault::Clog,
-        Fault::Reset,
-        Fault::ClientVanishes,
-        Fault::ClockJump,
-        Fault::SlowDisk,
-        Fault::DiskError,
-        Fault::DiskFull,
-        Fault::SlowWork,
-        Fault::Rot,
-        Fault::LatentError,
-        Fault::MisdirectedWrite,
-        Fault::LatentErrorBeside,
-        Fault::RotBeside,
-        Fault::LatentErrorOfNode,
-        Fault::LinkClog,
-        Fault::SlowLink,
-        Fault::SlowConnect,
-        Fault::LinkReset,
-        Fault::Isolation,
-        Fault::PowerCuts,
-        Fault::WorstMajority,
-        Fault::DisksReplaced,
-        Fault::LateExpansion,
-        Fault::TwoElections,
-        Fault::LaterBatch,
-        Fault::RotOfNode,
-        Fault::RotOfNumber,
-        Fault::DeathInTruncation,
-        Fault::DistantRestart,
-        Fault::DisksWiped,
-        Fault::DisksRestored,
-        Fault::DisksRolledBack,
-        Fault::ClonedBroker,
-        Fault::DuplicateLog,
-        Fault::UnreadableLeftover,
-    ];
-
-    /// Its name in reports.
+impl Family {
+    /// Its name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Fault::ProcessCrash => "process-crash",
-            Fault::PowerCut => "power-cut",
-            Fault::CleanRestart => "clean-restart",
-            Fault::Pause => "pause",
-            Fault::Clog => "clog",
-            Fault::Reset => "reset",
-            Fault::ClientVanishes => "client-vanishes",
-            Fault::ClockJump => "clock-jump",
-            Fault::SlowDisk => "slow-disk",
-            Fault::DiskError => "disk-error",
-            Fault::DiskFull => "disk-full",
-            Fault::SlowWork => "slow-work",
-            Fault::Rot => "rot",
-            Fault::LatentError => "latent-error",
-            Fault::MisdirectedWrite => "misdirected-write",
-            Fault::LatentErrorBeside => "latent-error-beside",
-            Fault::RotBeside => "rot-beside",
-            Fault::LatentErrorOfNode => "latent-error-of-node",
-            Fault::LinkClog => "link-clog",
-            Fault::SlowLink => "slow-link",
-            Fault::SlowConnect => "slow-connect",
-            Fault::LinkReset => "link-reset",
-            Fault::Isolation => "isolation",
-            Fault::PowerCuts => "power-cuts",
-            Fault::WorstMajority => "worst-majority",
-            Fault::DisksReplaced => "disks-replaced",
-            Fault::DisksWiped => "disks-wiped",
-            Fault::DisksRestored => "disks-restored",
-            Fault::DisksRolledBack => "disks-rolled-back",
-            Fault::ClonedBroker => "cloned-broker",
-            Fault::DuplicateLog => "duplicate-log",
-            Fault::UnreadableLeftover => "unreadable-leftover",
-            Fault::LateExpansion => "late-expansion",
-            Fault::TwoElections => "two-elections",
-            Fault::LaterBatch => "later-batch",
-            Fault::DistantRestart => "distant-restart",
-            Fault::RotOfNode => "rot-of-node",
-            Fault::RotOfNumber => "rot-of-number",
-            Fault::DeathInTruncation => "death-in-truncation",
-        }
-    }
-
-    /// Does it take several machines?
-    #[must_use]
-    pub fn is_between_machines(self) -> bool {
-        matches!(
-            self,
-            Fault::LinkClog
-                | Fault::SlowLink
-                | Fault::SlowConnect
-                | Fault::LinkReset
-                | Fault::Isolation
-                | Fault::PowerCuts
-                | Fault::WorstMajority
-                | Fault::DisksReplaced
-                | Fault::DisksWiped
-                | Fault::DisksRestored
-                | Fault::DisksRolledBack
-                | Fault::ClonedBroker
-                | Fault::LateExpansion
-                | Fault::TwoElections
-                | Fault::DistantRestart
-                | Fault::LaterBatch
-                | Fault::DeathInTruncation
-        )
-    }
-
-    /// In how many of a hundred seeds it is on, and the typical seconds between two of them then.
-    fn habit(self) -> (u64, u64) {
-        match self {
-            Fault::ProcessCrash => (60, 12),
-            Fault::PowerCut => (70, 12),
-            Fault::CleanRestart => (35, 20),
-            Fault::Pause => (40, 10),
-            Fault::Clog => (50, 8),
-            Fault::Reset => (50, 5),
-            Fault::ClientVanishes => (40, 10),
-            Fault::ClockJump => (30, 15),
-            Fault::SlowDisk => (40, 12),
-            Fault::DiskError => (20, 12),
-            Fault::DiskFull => (12, 25),
-            Fault::SlowWork => (40, 8),
-            Fault::Rot => (8, 25),
-            Fault::LatentError | Fault::MisdirectedWrite => (6, 30),
-            Fault::LatentErrorBeside => (8, 25),
-            Fault::RotBeside | Fault::RotOfNumber => (12, 10),
-            Fault::LatentErrorOfNode | Fault::RotOfNode | Fault::LaterBatch => (12, 20),
-            Fault::DisksWiped
-            | Fault::DisksRestored
-            | Fault::DisksRolledBack
-            | Fault::ClonedBroker
-            | Fault::DuplicateLog
-            | Fault::UnreadableLeftover => (30, 8),
-            Fault::LinkClog => (60, 8),
-            Fault::DistantRestart => (30, 20),
-            Fault::SlowConnect => (20, 25),
-            Fault::SlowLink => (40, 10),
-            Fault::LinkReset => (50, 5),
-            Fault::Isolation => (50, 12),
-            Fault::PowerCuts => (30, 20),
-            Fault::WorstMajority | Fault::DeathInTruncation => (30, 15),
-            Fault::DisksReplaced | Fault::LateExpansion | Fault::TwoElections => (30, 10),
+            Family::Process => "process",
+            Family::Network => "network",
+            Family::Disk => "disk",
+            Family::Operator => "operator",
+            Family::Targeted => "targeted",
+            Family::Lasting => "lasting",
         }
     }
 }
 
-/// How slow and how uneven a machine is.
+/// What a plan names as the target of a kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// A node.
+    Node,
+    /// A node and a peer.
+    Link,
+    /// A client.
+    Client,
+    /// Nothing: the fault selects its target when it is injected.
+    Any,
+}
+
+/// A row of the catalogue.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
-    /// Typical nanoseconds of a read, write or entry operation.
-    pub disk: u64,
-    /// Typical nanoseconds of a sync.
-    pub sync: u64,
-    /// Typical nanoseconds of a job of work.
-    pub work: u64,
-    /// Typical nanoseconds before the next piece of long work, in which other inputs come.
-    pub piece: u64,
+pub struct Spec {
+    name: &'static str,
+    /// What the fault does.
+    pub effect: &'static str,
+    /// Its family.
+    pub family: Family,
+    /// Its target.
+    pub scope: Scope,
+    /// The smallest cluster in which it can occur.
+    pub nodes_min: usize,
+    /// The percentage of seeds that enable it, and the typical seconds between two. `None`: it belongs to a later phase.
+    pub rate: Option<(u64, u64)>,
+    /// The range of drawn durations, if it has one.
+    pub duration_ms: Option<(u64, u64)>,
+    /// The simpler faults among its steps. Excluding one of them excludes this kind too.
+    pub involves: &'static [Fault],
 }
 
-/// What kind of machine a node has.
-#[derive(Clone, Copy, Debug)]
-pub struct Hardware {
-    /// How fast things are.
-    pub pace: Pace,
-    /// How far its wall clock is off, in milliseconds.
-    pub skew_ms: i64,
-    /// The drift of its clocks in parts per million.
-    pub drift_ppm: i64,
-}
-
-/// What a seed drew.
-#[derive(Clone, Debug)]
-pub struct Swarm {
-    /// When which fault strikes, in order of time.
-    pub plan: Vec<(u64, Fault)>,
-    /// What kinds of machine there are, one a node.
-    pub hardware: Vec<Hardware>,
-}
-
-/// Before this nothing fails: topics are created and clients connect.
-const WARM_UP: u64 = SECOND;
-/// Kinds of fault that every seed draws at least.
-const KINDS_MIN: usize = 4;
-
-impl Swarm {
-    /// Draws for a safety phase of `duration` nanoseconds. Each machine is drawn from its own choices.
-    #[must_use]
-    pub fn draw(choices: &mut Choices, machines: &mut [Choices], duration: u64) -> Swarm {
-        let mut kinds: Vec<Fault> = Fault::ALL
-            .into_iter()
-            .filter(|fault| machines.len() > 1 || !fault.is_between_machines())
-            .filter(|fault| choices.below(100, Subsystem::Swarm, *fault as u64) < fault.habit().0)
-            .collect();
-        // A seed that drew hardly any fault would not count: it gets ordinary ones.
-        for fault in [
-            Fault::Reset,
-            Fault::ProcessCrash,
-            Fault::Clog,
-            Fault::PowerCut,
-            Fault::Pause,
-        ] {
-            if kinds.len() < KINDS_MIN && !kinds.contains(&fault) {
-                kinds.push(fault);
-            }
+macro_rules! catalogue {
+    ($(#[doc = $effect:literal] $kind:ident $name:literal: $family:ident, on $scope:ident, nodes $nodes:literal
+        $(, seeds $percent:literal every $gap:literal)? $(, lasts $low:literal to $high:literal)? $(, involves [$($step:ident),+])?;)+) => {
+        /// A kind of fault. Its position keys its random draws, so new kinds go last.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Fault {
+            $(#[doc = $effect] $kind,)+
         }
-        let mut plan = Vec::new();
-        for fault in kinds {
-            let subject = fault as u64;
-            let typical = fault.habit().1 * SECOND;
-            // From a third of the typical gap to twice.
-            let gap = choices.between(typical / 3, typical * 2, Subsystem::Swarm, subject);
-            let mut at = WARM_UP;
-            loop {
-                at += choices.between(gap / 4, gap * 7 / 4, Subsystem::FaultTime, subject);
-                if at >= duration {
-                    break;
-                }
-                plan.push((at, fault));
-            }
+
+        impl Fault {
+            /// Every kind.
+            pub const ALL: [Fault; [$($name),+].len()] = [$(Fault::$kind),+];
         }
-        plan.sort_unstable();
-        Swarm {
-            plan,
-            hardware: machines.iter_mut().map(Hardware::draw).collect(),
-        }
-    }
 
-    /// How many of the first machines are brokers, and which machines are the voters. Every node has a role, and a cluster has two brokers at least.
-    pub fn roles(choices: &mut Choices, nodes: usize) -> (usize, Range<MachineId>) {
-        let voters = match nodes {
-            1 | 3 => return (nodes, 0..nodes),
-            2 => 1,
-            4 => choices.pick(&[1, 3, 3], Subsystem::Swarm, 96),
-            _ => choices.pick(&[1, 3, 3, 3, 5], Subsystem::Swarm, 96),
-        };
-        let combined = choices.pick(&[0, 1, voters], Subsystem::Swarm, 97);
-        ((nodes - voters + combined).max(2), nodes - voters..nodes)
-    }
-
-    /// How one client's link behaves.
-    pub fn link(choices: &mut Choices, client: u64) -> Link {
-        Swarm::any_link(choices, 1000 + client)
-    }
-
-    /// How the link between two machines behaves.
-    pub fn link_between(choices: &mut Choices, [one, other]: [MachineId; 2]) -> Link {
-        Swarm::any_link(choices, 10_000 + (one * 100 + other) as u64)
-    }
-
-    fn any_link(choices: &mut Choices, subject: u64) -> Link {
-        let doublings = choices.below(9, Subsystem::Swarm, subject);
-        let cut = choices.pick(&[0, 10_000, 100_000, 500_000], Subsystem::Swarm, subject);
-        let buffer = choices.pick(&[4 << 10, 64 << 10, 1 << 20], Subsystem::Swarm, subject);
-        Link {
-            latency: 30_000 << doublings,
-            per_kib: choices.between(100, 20_000, Subsystem::Swarm, subject),
-            cut_per_million: cut,
-            buffer,
-        }
-    }
-}
-
-impl Hardware {
-    /// Draws a machine from its own choices.
-    #[must_use]
-    pub fn draw(choices: &mut Choices) -> Hardware {
-        let mut log_scale = |what: u64, low: u64, doublings: u64| {
-            let word = choices.below(doublings * 16, Subsystem::Swarm, 100 + what);
-            (low << (word / 16)) + (low << (word / 16)) * (word % 16) / 16
-        };
-        let pace = Pace {
-            disk: log_scale(0, 10_000, 7),
-            sync: log_scale(1, 150_000, 7),
-            work: log_scale(2, 5_000, 9),
-            piece: log_scale(3, 1_000, 14),
-        };
-        // Where it is none, a node that never ends with its pieces is told from a slow one.
-        let pace = match choices.below(4, Subsystem::Swarm, 98) {
-            0 => Pace { piece: 0, ..pace },
-            _ => pace,
-        };
-        let skew = choices.below(1_200_000, Subsystem::Clock, 0);
-        let drift = choices.below(1001, Subsystem::Clock, 1);
-        Hardware {
-            pace,
-            skew_ms: i64::try_from(skew).unwrap_or(0) - 600_000,
-            drift_ppm: i64::try_from(drift).unwrap_or(0) - 500,
-        }
-    }
-}
-
-/// How long a fault lasts, in nanoseconds.
-pub fn lasts(choices: &mut Choices, fault: Fault) -> u64 {
-    let (low, high) = match fault {
-        Fault::ProcessCrash | Fault::CleanRestart => (20 * MILLISECOND, 3 * SECOND),
-        Fault::PowerCut => (300 * MILLISECOND, 8 * SECOND),
-        Fault::SlowConnect => (3 * SECOND, 12 * SECOND),
-        Fault::Pause => (50 * MILLISECOND, 4 * SECOND),
-        Fault::Clog | Fault::LinkClog | Fault::SlowLink | Fault::Isolation => {
-            (100 * MILLISECOND, 12 * SECOND)
-        }
-        Fault::SlowDisk | Fault::SlowWork => (200 * MILLISECOND, 4 * SECOND),
-        Fault::DiskError | Fault::LatentErrorOfNode | Fault::RotOfNode => (SECOND, 4 * SECOND),
-        Fault::DistantRestart => (10 * SECOND, 16 * SECOND),
-        Fault::DiskFull => (300 * MILLISECOND, 4 * SECOND),
-        Fault::Reset
-        | Fault::ClientVanishes
-        | Fault::ClockJump
-        | Fault::Rot
-        | Fault::LatentError
-        | Fault::MisdirectedWrite
-        | Fault::LatentErrorBeside
-        | Fault::RotBeside
-        | Fault::LinkReset
-        | Fault::PowerCuts
-        | Fault::WorstMajority
-        | Fault::DisksReplaced
-        | Fault::DisksWiped
-        | Fault::DisksRestored
-        | Fault::DisksRolledBack
-        | Fault::ClonedBroker
-        | Fault::DuplicateLog
-        | Fault::UnreadableLeftover
-        | Fault::LateExpansion
-        | Fault::TwoElections
-        | Fault::LaterBatch
-        | Fault::DeathInTruncation
-        | Fault::RotOfNumber => (0, 0),
+        static SPECS: [Spec; Fault::ALL.len()] = [$(Spec {
+            name: $name,
+            effect: $effect.trim_ascii(),
+            family: Family::$family,
+            scope: Scope::$scope,
+            nodes_min: $nodes,
+            rate: [$(($percent, $gap))?].first().copied(),
+            duration_ms: [$(($low, $high))?].first().copied(),
+            involves: &[$($(Fault::$step),+)?],
+        }),+];
     };
-    choices.between(low, high, Subsystem::FaultShape, fault as u64)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+catalogue! {
+    /// The process is killed. The page cache survives.
+    ProcessCrash "process-crash": Process, on Node, nodes 1, seeds 60 every 12, lasts 20 to 3000;
+    /// The machine loses power. Unsynced writes and directory entries may be lost, torn or reordered.
+    PowerCut "power-cut": Process, on Node, nodes 1, seeds 70 every 12, lasts 300 to 8000;
+    /// Several machines, or all, lose power at once.
+    PowerCuts "power-cuts": Process, on Any, nodes 2, seeds 30 every 20, involves [PowerCut];
+    /// The node shuts down and starts again.
+    CleanRestart "clean-restart": Process, on Node, nodes 1, seeds 35 every 20, lasts 0 to 0;
+    /// The process freezes for a while.
+    Pause "pause": Process, on Node, nodes 1, seeds 40 every 10, lasts 50 to 4000;
+    /// Worker threads are starved.
+    SlowWork "slow-work": Process, on Node, nodes 1, seeds 40 every 8, lasts 200 to 4000;
+    /// The wall clock jumps.
+    ClockJump "clock-jump": Process, on Node, nodes 1, seeds 30 every 15;
+    /// A member of a stable group dies without leaving it.
+    MemberDies "member-dies": Process, on Client, nodes 1;
+    /// One client's traffic stalls in one direction.
+    Clog "clog": Network, on Client, nodes 1, seeds 50 every 8, lasts 100 to 12000;
+    /// A connection is reset.
+    Reset "reset": Network, on Any, nodes 1, seeds 50 every 5;
+    /// A client dies and restarts, leaving a half-open connection.
+    ClientVanishes "client-vanishes": Network, on Client, nodes 1, seeds 40 every 10;
+    /// Traffic between two nodes stalls in one or both directions.
+    LinkClog "link-clog": Network, on Link, nodes 2, seeds 60 every 8, lasts 100 to 12000;
+    /// Latency between two nodes rises.
+    SlowLink "slow-link": Network, on Link, nodes 2, seeds 40 every 10, lasts 100 to 12000;
+    /// A connection between nodes is reset or silently dropped.
+    LinkReset "link-reset": Network, on Any, nodes 2, seeds 50 every 5;
+    /// A node loses its outgoing connections, and its DNS lookups take 1 to 6 s.
+    SlowConnect "slow-connect": Network, on Node, nodes 2, seeds 20 every 25, lasts 3000 to 12000;
+    /// A broker restarts with 20 to 300 ms of extra latency, and must rejoin its ISRs under load.
+    DistantRestart "distant-restart": Network, on Node, nodes 2, seeds 30 every 20, lasts 10000 to 16000, involves [CleanRestart, SlowLink];
+    /// A node is isolated from the other nodes. Clients still reach it.
+    Isolation "isolation": Network, on Node, nodes 2, seeds 50 every 12, lasts 100 to 12000;
+    /// Disk operations are slow for a while.
+    SlowDisk "slow-disk": Disk, on Node, nodes 1, seeds 40 every 12, lasts 200 to 4000;
+    /// One disk operation fails.
+    DiskError "disk-error": Disk, on Node, nodes 1, seeds 8 every 12, lasts 1000 to 4000, involves [ProcessCrash];
+    /// The disk is full for a while.
+    DiskFull "disk-full": Disk, on Node, nodes 1, seeds 12 every 25, lasts 300 to 4000;
+    /// A bit flips in a synced record.
+    Rot "rot": Disk, on Node, nodes 1, seeds 8 every 25;
+    /// A bit flips in an index or producer snapshot.
+    RotBeside "rot-beside": Disk, on Node, nodes 1, seeds 12 every 10;
+    /// A bit flips in a log start offset or time index, and the file still looks valid.
+    RotOfNumber "rot-of-number": Disk, on Node, nodes 1, seeds 12 every 10, involves [ProcessCrash];
+    /// A bit is wrong in the metadata log, a metadata snapshot or the offsets log, until the file is restored.
+    RotOfNode "rot-of-node": Disk, on Node, nodes 1, seeds 12 every 20, lasts 1000 to 4000, involves [ProcessCrash];
+    /// A sector of synced records becomes unreadable.
+    LatentError "latent-error": Disk, on Node, nodes 1, seeds 6 every 30;
+    /// A sector of an index, snapshot or other small partition file becomes unreadable.
+    LatentErrorBeside "latent-error-beside": Disk, on Node, nodes 1, seeds 8 every 25;
+    /// A sector of the metadata log, a snapshot, a checkpoint or the offsets log is unreadable, until the file is restored.
+    LatentErrorOfNode "latent-error-of-node": Disk, on Node, nodes 1, seeds 12 every 20, lasts 1000 to 4000, involves [ProcessCrash];
+    /// A sector was written to the wrong position.
+    MisdirectedWrite "misdirected-write": Disk, on Node, nodes 1, seeds 6 every 30;
+    /// A node crashes while it deletes a topic, and the remaining log is unreadable.
+    UnreadableLeftover "unreadable-leftover": Disk, on Any, nodes 1, seeds 30 every 8, involves [ProcessCrash];
+    /// A clone of a running broker sends a registration request.
+    ClonedBroker "cloned-broker": Operator, on Node, nodes 2, seeds 30 every 8;
+    /// An outdated copy of a log appears in another log directory.
+    DuplicateLog "duplicate-log": Operator, on Node, nodes 1, seeds 30 every 8, involves [ProcessCrash];
+    /// After the final read, a broker is wiped and formatted, even if it has a partition's only replica.
+    DisksWiped "disks-wiped": Operator, on Node, nodes 2, seeds 66 every 8, involves [ProcessCrash];
+    /// After the final read, all nodes crash, and one broker is restored from a file copy.
+    DisksRestored "disks-restored": Operator, on Node, nodes 2, seeds 66 every 8, involves [ProcessCrash];
+    /// After the final read, all nodes crash, and one broker is rolled back to a snapshot, which it cannot detect.
+    DisksRolledBack "disks-rolled-back": Operator, on Node, nodes 2, seeds 66 every 8, involves [ProcessCrash, Pause];
+    /// A node returns with newly formatted disks, while the others have all the data.
+    DisksReplaced "disks-replaced": Operator, on Node, nodes 2, seeds 30 every 10, involves [PowerCut];
+    /// Two voters have a metadata change. One loses power before its sync, and the other is isolated.
+    WorstMajority "worst-majority": Targeted, on Any, nodes 2, seeds 30 every 15, involves [PowerCut, Isolation, LinkClog, SlowDisk];
+    /// A request to add a follower to the ISR is delayed, and that follower restarts meanwhile.
+    LateExpansion "late-expansion": Targeted, on Any, nodes 2, seeds 30 every 10, lasts 1000 to 5000, involves [ProcessCrash, CleanRestart, LinkClog];
+    /// A leader dies. Its successor, which lags a third replica, is isolated as soon as it is elected.
+    TwoElections "two-elections": Targeted, on Any, nodes 2, seeds 30 every 10, involves [ProcessCrash, Isolation, LinkClog];
+    /// A follower receives a batch of a later leader epoch than it requested, as a Kafka leader can send.
+    LaterBatch "later-batch": Targeted, on Any, nodes 2, seeds 12 every 20;
+    /// A node crashes while it truncates a segment.
+    DeathInTruncation "death-in-truncation": Targeted, on Any, nodes 2, seeds 30 every 15, involves [ProcessCrash, PowerCut];
+    /// The process is killed, so its connections reset.
+    LastingCrash "lasting-crash": Lasting, on Node, nodes 2, involves [ProcessCrash];
+    /// The machine is off, so its connections hang.
+    LastingPowerCut "lasting-power-cut": Lasting, on Node, nodes 2, involves [PowerCut];
+    /// Clients reach the node, but other nodes do not.
+    LastingIsolation "lasting-isolation": Lasting, on Node, nodes 2, involves [Isolation];
+    /// A node's disk and its links to other nodes are slow.
+    LastingSlowness "lasting-slowness": Lasting, on Node, nodes 2, involves [SlowDisk, SlowLink];
+    /// The disk is full.
+    LastingDiskFull "lasting-disk-full": Lasting, on Node, nodes 2, involves [DiskFull];
+    /// The disk is full, and another process takes any space that the node frees.
+    LastingReserveGone "lasting-reserve-gone": Lasting, on Node, nodes 2, involves [DiskFull];
+    /// The node is shut down cleanly.
+    LastingStop "lasting-stop": Lasting, on Node, nodes 2, involves [CleanRestart];
+    /// The machine loses power and boots at once.
+    QuickReboot "quick-reboot": Lasting, on Node, nodes 2, involves [PowerCut];
+    /// The active controller is lost for good, if it is no broker and a majority of voters remains.
+    ControllerLoss "controller-loss": Lasting, on Any, nodes 4, involves [PowerCut];
+}
 
-    #[test]
-    fn seeds_draw_different_subsets_in_order() {
-        let mut seen = std::collections::BTreeSet::new();
-        for seed in 0..50 {
-            let mut machines = [Choices::new(seed)];
-            let swarm = Swarm::draw(&mut Choices::new(seed), &mut machines, 60 * SECOND);
-            assert!(swarm.plan.is_sorted());
-            assert!(
-                swarm
-                    .plan
-                    .iter()
-                    .all(|(at, _)| (WARM_UP..60 * SECOND).contains(at))
-            );
-            let kinds: std::collections::BTreeSet<Fault> =
-                swarm.plan.iter().map(|(_, fault)| *fault).collect();
-            seen.insert(kinds);
+impl Fault {
+    /// Its row of the catalogue.
+    #[must_use]
+    pub fn spec(self) -> &'static Spec {
+        &SPECS[self as usize]
+    }
+
+    /// Its name in plans and reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.spec().name
+    }
+
+    /// The kind of this name, or all kinds of this family.
+    ///
+    /// # Errors
+    /// The name is neither. The message lists the valid ones.
+    pub fn select(name: &str) -> Result<BTreeSet<Fault>, String> {
+        let family: BTreeSet<Fault> = Fault::ALL
+            .into_iter()
+            .filter(|kind| kind.spec().family.name() == name)
+            .collect();
+        if !family.is_empty() {
+            return Ok(family);
         }
-        assert!(seen.len() > 30, "{} subsets", seen.len());
+        name.parse()
+            .map(|kind| BTreeSet::from([kind]))
+            .map_err(|why| {
+                let families = BTreeSet::from(Fault::ALL.map(|kind| kind.spec().family.name()));
+                format!(
+                    "{why}; or a family: {}",
+                    Vec::from_iter(families).join(", ")
+                )
+            })
+    }
+
+    pub(crate) fn draw_duration(self, draws: &mut Draws) -> Option<Nanos> {
+        let (low, high) = self.spec().duration_ms?;
+        Some(Nanos(draws.millis(low, high)))
     }
 }
+
+impl std::str::FromStr for Fault {
+    type Err = String;
+    fn from_str(name: &str) -> Result<Fault, String> {
+        lookup(&Fault::ALL.map(|kind| (kind.name(), kind)), name)
+    }
+}
+
+impl std::fmt::Display for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+serde_as_text!(Fault);

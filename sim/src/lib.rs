@@ -12,26 +12,28 @@ pub mod clock;
 pub mod coverage;
 pub mod disk;
 pub mod faults;
+pub mod hardware;
 pub mod hash;
+mod limits;
 mod machine;
 pub mod mutants;
 pub mod net;
+pub mod plan;
 pub mod report;
 pub mod script;
+pub mod shrink;
+mod text;
 mod trace;
-pub mod workload;
 mod world;
 
 pub use check::{About, Invariant, Violation};
+pub use plan::{NODES_MAX, Plan, Template};
 pub use report::{Report, Verdict};
+pub use text::Nanos;
 pub use trace::LINES_MAX as STORY_LINES_MAX;
-
-use std::collections::BTreeMap;
+pub use world::RunOptions;
 
 use trialog_core::mutant::Mutant;
-
-/// The most nodes of a world.
-pub const NODES_MAX: usize = 7;
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug)]
@@ -60,33 +62,50 @@ impl Default for Options {
     }
 }
 
-/// Why the nodes of such a run would not take their configuration, if they would not.
-#[must_use]
-pub fn refusal(options: &Options) -> Option<String> {
-    let names = machine::names(options.nodes);
-    let seat = machine::Seat {
-        place: 0,
-        names: &names,
-        voters: 0..options.nodes,
-        is_broker: true,
-    };
-    let config = seat.config(&BTreeMap::new(), 1);
-    config.err().map(|errors| errors.to_string())
+impl Options {
+    /// The plan that `seed` draws.
+    ///
+    /// # Panics
+    /// If the duration or the number of nodes is out of range.
+    #[must_use]
+    pub fn plan(&self, seed: u64) -> Plan {
+        let template = Template {
+            duration: Some(Nanos(self.duration_ms * client::MILLISECOND)),
+            nodes: Some(self.nodes),
+            mutant: self.mutant,
+            ..Template::default()
+        };
+        template
+            .draw(seed)
+            .unwrap_or_else(|error| panic!("{error}"))
+    }
 }
 
-/// Runs one seed to its end. The same seed and options give the same report, in every build and on every machine.
+/// Runs the plan that `seed` draws.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
-    world::World::new(seed, options).run(seed)
+    let run_options = RunOptions {
+        probes: options.probes,
+        keep_log: options.keep_log,
+        stop_at: None,
+    };
+    run_with(&options.plan(seed), run_options)
 }
 
-/// Runs a seed once more to tell how the violation came about that its report has: a sentence a line, at most
-/// [`STORY_LINES_MAX`] of them.
+/// Runs a plan to its end. Within a release, a plan gives the same report in every build and on every machine.
 #[must_use]
-pub fn story(seed: u64, options: &Options, violation: &Violation) -> Vec<String> {
-    let options = Options {
-        keep_log: false,
-        ..*options
-    };
-    world::World::new(seed, &options).tell(violation)
+pub fn run_plan(plan: &Plan) -> Report {
+    run_with(plan, RunOptions::default())
+}
+
+/// [`run_plan`] with options.
+#[must_use]
+pub fn run_with(plan: &Plan, options: RunOptions) -> Report {
+    world::World::new(plan, options).run(plan)
+}
+
+/// Runs a plan again and returns the trace of its violation, in at most [`STORY_LINES_MAX`] lines.
+#[must_use]
+pub fn story(plan: &Plan, violation: &Violation) -> Vec<String> {
+    world::World::new(plan, RunOptions::default()).tell(violation)
 }

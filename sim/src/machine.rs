@@ -23,7 +23,7 @@ use crate::capture::Incarnation;
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
-use crate::faults::{Fault, Hardware, Pace};
+use crate::hardware::{Hardware, Pace};
 use crate::net::{MachineId, PORTS};
 
 /// The listeners of a node, in the order of their ports.
@@ -60,8 +60,6 @@ pub struct Failing {
     pub passes: u64,
     /// With this.
     pub error: DiskError,
-    /// What strikes about when it fails.
-    pub then: Option<Fault>,
 }
 
 /// The path of a log directory.
@@ -125,8 +123,8 @@ pub struct Machine {
     pub hurt: bool,
     /// The process was asked to stop.
     pub stopping: bool,
-    /// Somebody will put new disks into it before the next start, if the others can spare the old ones within so many seconds.
-    pub new_disks: u32,
+    /// How long the node stays down after a clean shutdown, in nanoseconds.
+    pub restart_delay: u64,
     /// When the node's wakeup is scheduled.
     pub wakeup: Option<u64>,
     /// When the node goes on with long work that it does in pieces.
@@ -274,7 +272,7 @@ impl Machine {
             held: None,
             hurt: false,
             stopping: false,
-            new_disks: 0,
+            restart_delay: 0,
             disks_replaced: 0,
             wakeup: None,
             piece: None,
@@ -355,6 +353,12 @@ impl Machine {
         self.config.int(name)
     }
 
+    /// The configuration of its node.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// `process.roles` of its node.
     #[must_use]
     pub fn roles(&self) -> Roles {
@@ -380,6 +384,7 @@ impl Machine {
             self.clock.boot(now);
         }
         self.stopping = false;
+        self.restart_delay = 0;
         self.ready_at = 0;
         self.halted = false;
         self.hurt = self.disk.is_spoiled();

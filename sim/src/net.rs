@@ -223,11 +223,6 @@ impl Net {
         }
     }
 
-    /// A further client joins.
-    pub fn add_client(&mut self, link: Link) {
-        self.clients.push(link);
-    }
-
     /// How two machines are linked, in both directions.
     pub fn join(&mut self, [a, b]: [MachineId; 2], link: Link) {
         self.nodes.insert((a.min(b), a.max(b)), link);
@@ -559,6 +554,12 @@ impl Net {
         }
     }
 
+    /// Who opened one of the [`Net::open`] connections.
+    #[must_use]
+    pub fn opener(&self, conn: ConnId) -> Party {
+        self.conns[&conn].opener.party
+    }
+
     /// Open connections, for faults to choose from: all of them, or those between nodes.
     pub fn open(&self, between_nodes: bool) -> impl Iterator<Item = ConnId> {
         self.conns
@@ -566,14 +567,6 @@ impl Net {
             .filter(move |(_, connection)| connection.joins_nodes() || !between_nodes)
             .filter(|(_, connection)| connection.listener.open && connection.opener.open)
             .map(|(conn, _)| *conn)
-    }
-
-    /// The connections that the node of a machine opened and has not closed, as it names them.
-    #[cfg(test)]
-    pub(crate) fn opened_by(&self, machine: MachineId) -> impl Iterator<Item = ConnId> {
-        let openers = self.conns.values().map(|connection| &connection.opener);
-        let of_node = openers.filter(move |end| end.open && end.party == Party::Node(machine));
-        of_node.map(|end| end.conn)
     }
 
     /// Bytes set out from this side.

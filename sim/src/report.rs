@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use trialog_core::mark::Mark;
 use trialog_core::mutant::Mutant;
 
-use crate::check::Violation;
+use crate::check::{Risk, Violation};
 use crate::coverage::Coverage;
+use crate::plan::Minimum;
 
 /// The outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +31,6 @@ impl Verdict {
         }
     }
 }
-
-/// A run with fewer acknowledged operations is inconclusive.
-pub const OPERATIONS_MIN: u64 = 200;
-/// A run in which fewer fault types took effect is inconclusive.
-pub const FAULT_KINDS_MIN: usize = 3;
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +57,10 @@ pub struct Report {
     pub reached: Vec<Mutant>,
     /// Did the liveness phase come to its end?
     pub live: bool,
+    /// What the run had to do to count.
+    pub minimum: Minimum,
+    /// The losses, outages and redeliveries that violate no invariant.
+    pub risk: Risk,
     /// The outcome.
     pub verdict: Verdict,
     /// The first violation.
@@ -74,17 +74,19 @@ impl Report {
     #[must_use]
     pub fn lacking(&self) -> Vec<String> {
         let kinds = self.faults.len();
+        let Minimum {
+            operations,
+            fault_kinds,
+        } = self.minimum;
         let mut lacking = Vec::new();
-        if self.operations < OPERATIONS_MIN {
+        if self.operations < operations {
             lacking.push(format!(
-                "{} operations of at least {OPERATIONS_MIN}",
+                "{} operations of at least {operations}",
                 self.operations
             ));
         }
-        if kinds < FAULT_KINDS_MIN {
-            lacking.push(format!(
-                "{kinds} kinds of fault of at least {FAULT_KINDS_MIN}"
-            ));
+        if kinds < fault_kinds {
+            lacking.push(format!("{kinds} kinds of fault of at least {fault_kinds}"));
         }
         if !self.live {
             lacking.push("no liveness phase".to_owned());

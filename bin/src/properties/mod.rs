@@ -3,7 +3,7 @@
 
 mod directories;
 mod environment;
-mod text;
+pub mod text;
 
 use std::collections::BTreeMap;
 use std::fmt;

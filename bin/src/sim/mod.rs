@@ -2,16 +2,22 @@
 //!
 //! Owns threads, progress and wall time of the runs; a run itself is data from `trialog_sim`. stdout carries results only.
 
+mod faults;
+mod merge;
 mod mutants;
 mod pool;
+mod record;
 mod replay;
 mod run;
 mod script;
+mod shrink;
+mod source;
+mod summary;
 
 use std::str::FromStr;
 
 use clap::Subcommand;
-use trialog_sim::{NODES_MAX, Options, Report};
+use trialog_sim::{NODES_MAX, Report};
 
 use crate::exit::Failure;
 
@@ -20,8 +26,14 @@ use crate::exit::Failure;
 pub enum Command {
     /// Run one simulation per seed: inject faults into the broker code and check invariants.
     Run(run::Args),
-    /// Run a seed again with its event log, or re-execute a recording of a real node.
+    /// Run a seed or plan again with its event log, or re-execute a recording of a real node.
     Replay(replay::Args),
+    /// Remove faults, clients, topics and time from a failing run while the same invariant fails.
+    Shrink(shrink::Args),
+    /// Combine the results of several shards, and group their failures by invariant.
+    Merge(merge::Args),
+    /// List and explain the kinds of fault.
+    Faults(faults::Args),
     /// Run scripted scenarios on a simulated node or cluster, and compare with their expected output.
     Script(script::Args),
     /// Enable known bugs (mutants) one at a time, and count the seeds needed to find each.
@@ -33,6 +45,9 @@ pub fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Run(args) => run::run(&args),
         Command::Replay(args) => replay::run(&args),
+        Command::Shrink(args) => shrink::run(&args),
+        Command::Merge(args) => merge::run(&args),
+        Command::Faults(args) => faults::run(&args),
         Command::Script(args) => script::run(&args),
         Command::Mutants(args) => mutants::run(&args),
     }
@@ -100,105 +115,24 @@ fn nodes(text: &str) -> Result<usize, String> {
     nodes.ok_or_else(|| format!("a simulation has 1 to {NODES_MAX} nodes"))
 }
 
-/// How to run one seed again.
-fn replay_line(seed: u64, options: &Options) -> String {
-    let nodes = match options.nodes {
-        1 => String::new(),
-        many => format!(" --nodes {many}"),
-    };
-    let mutant = options.mutant.map_or(String::new(), |mutant| {
-        format!(" --mutant {}", mutant.name())
-    });
-    format!(
-        "trialog sim replay {seed} --duration {}ms{nodes}{mutant}",
-        options.duration_ms
-    )
-}
-
-/// How a violation came about, and the line that shows it again; nothing if there is none. Runs the seed once more.
-fn story(report: &Report, options: &Options) -> Vec<String> {
+/// The trace of a violation and its replay command; nothing if there is none. Runs the plan again.
+fn failure_trace(loaded: &source::Loaded, report: &Report) -> Vec<String> {
     let Some(violation) = &report.violation else {
         return Vec::new();
     };
-    let mut story = trialog_sim::story(report.seed, options, violation);
-    story.push(again(&replay_line(report.seed, options)));
-    story
+    let mut trace = trialog_sim::story(&loaded.plan, violation);
+    trace.push(again(&loaded.replay));
+    trace
 }
 
 fn again(replay: &str) -> String {
     format!("  replay with: {replay}")
 }
 
-/// The options of a run, if nodes take the configuration that they would have in it.
-fn accepted(options: Options) -> Result<Options, Failure> {
-    trialog_sim::refusal(&options).map_or(Ok(options), |why| Err(Failure::config(why)))
-}
-
-/// A violation as one object, with the line that shows it again.
-fn violation_json(
-    violation: Option<&trialog_sim::Violation>,
-    replay: impl FnOnce() -> String,
-) -> serde_json::Value {
-    violation.map_or(serde_json::Value::Null, |violation| {
-        serde_json::json!({
-            "invariant": violation.invariant.name(),
-            "at_ms": violation.at / 1_000_000,
-            "message": violation.message,
-            "replay": replay(),
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use trialog_core::mutant::Mutant;
 
     use super::*;
-
-    /// A member of a group loses its partition, and its commit is accepted all the same.
-    #[test]
-    fn a_story_has_the_promise_the_fault_and_the_line_that_replays_it() {
-        let options = Options {
-            duration_ms: 40_000,
-            mutant: Some(Mutant::AcceptCommitOfFormerMember),
-            ..Options::default()
-        };
-        // A seed takes seconds without optimization, so the search begins at one that is known to show it.
-        let told = (31..200).find_map(|seed| {
-            let report = trialog_sim::run(seed, &options);
-            let lines = story(&report, &options);
-            let has = |words: &str| lines.iter().any(|line| line.contains(words));
-            (has(" s  FAULT ") && has(" has committed offset ")).then_some((report, lines))
-        });
-        let (report, lines) = told.expect("some seed shows it after a fault");
-        let replay = format!(
-            "trialog sim replay {} --duration 40000ms --mutant AcceptCommitOfFormerMember",
-            report.seed
-        );
-        let last = lines.last().expect("it has lines");
-        assert!(last.ends_with(&replay), "{lines:#?}");
-        assert!(
-            lines.iter().any(|line| line.contains(" s  VIOLATED ")),
-            "{lines:#?}"
-        );
-        assert!(
-            lines[0].starts_with("What happened to group-"),
-            "{lines:#?}"
-        );
-        assert!(lines.len() < 40, "{lines:#?}");
-        assert_eq!(story(&report, &options), lines, "it is the same each time");
-    }
-
-    #[test]
-    fn a_run_without_a_violation_has_no_story() {
-        let options = Options {
-            duration_ms: 5_000,
-            ..Options::default()
-        };
-        let report = trialog_sim::run(1, &options);
-        assert_eq!(report.violation, None);
-        assert!(story(&report, &options).is_empty());
-    }
 
     #[test]
     fn spans_and_seeds_are_read_as_people_write_them() {

@@ -7,8 +7,9 @@ use comfy_table::{Table, presets};
 use trialog_core::mutant::Mutant;
 use trialog_sim::{Options, Report, Verdict, mutants};
 
+use super::Span;
 use super::pool::{self, Timed};
-use super::{Span, replay_line, violation_json};
+use super::record::ViolationRecord;
 use crate::exit::{self, Failure};
 
 /// What `trialog sim mutants` takes.
@@ -16,7 +17,7 @@ use crate::exit::{self, Failure};
 #[command(after_help = bank())]
 pub struct Args {
     /// Only these mutants, separated by commas; the default set is listed below.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::replay::mutant)]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = super::source::mutant)]
     only: Vec<Mutant>,
     /// Maximum number of seeds from each starting point.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
@@ -73,7 +74,7 @@ struct Search {
 /// Runs the bank; fails if a mutant lives, or if the healthy node fails on one of the same seeds.
 pub fn run(args: &Args) -> Result<(), Failure> {
     pool::silence_panics();
-    let jobs = args.jobs.map_or_else(pool::cores, usize::from);
+    let jobs = pool::jobs(args.jobs);
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(vec![
         "mutant",
@@ -149,6 +150,21 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
+/// How to run one seed again.
+fn replay_line(seed: u64, options: &Options) -> String {
+    let nodes = match options.nodes {
+        1 => String::new(),
+        many => format!(" --nodes {many}"),
+    };
+    let mutant = options.mutant.map_or(String::new(), |mutant| {
+        format!(" --mutant {}", mutant.name())
+    });
+    format!(
+        "trialog sim replay {seed} --duration {}ms{nodes}{mutant}",
+        options.duration_ms
+    )
+}
+
 /// The worlds in which a mutant is searched for.
 fn options(mutant: Mutant, duration: Span) -> Options {
     Options {
@@ -175,7 +191,7 @@ impl Healthy {
             probes: true,
             ..*options
         };
-        let report = pool::timed(seed, &probe).report;
+        let report = pool::timed(seed, || trialog_sim::run(seed, &probe)).report;
         reports().insert(key, report.clone());
         report
     }
@@ -193,7 +209,7 @@ fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Health
     let run = |seed| {
         let report = healthy.run(seed, &options);
         match report.reached.contains(&mutant) && report.verdict != Verdict::Violated {
-            true => pool::timed(seed, &options),
+            true => pool::timed(seed, || trialog_sim::run(seed, &options)),
             false => Timed {
                 report,
                 wall_ms: 0.0,
@@ -201,7 +217,7 @@ fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Health
         }
     };
     let last = start.saturating_add(args.seeds - 1);
-    pool::seeds(start, last, jobs, run, |Timed { report, wall_ms }| {
+    pool::ordered(start..=last, jobs, run, |Timed { report, wall_ms }| {
         search.seeds += 1;
         search.mattered.0 += u64::from(report.mattered > 0);
         search.mattered.1 += report.mattered;
@@ -225,7 +241,7 @@ struct Line {
     invariants: BTreeSet<&'static str>,
     expected: bool,
     replay: Option<String>,
-    violation: serde_json::Value,
+    violation: Option<ViolationRecord>,
 }
 
 impl Line {
@@ -264,10 +280,11 @@ impl Line {
             replay: found
                 .first()
                 .map(|report| replay_line(report.seed, &options)),
-            violation: found.first().map_or(serde_json::Value::Null, |report| {
-                violation_json(report.violation.as_ref(), || {
-                    replay_line(report.seed, &options)
-                })
+            violation: found.first().and_then(|report| {
+                Some(ViolationRecord::new(
+                    report.violation.as_ref()?,
+                    replay_line(report.seed, &options),
+                ))
             }),
         }
     }

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, mpsc};
 use std::time::Instant;
 
-use trialog_sim::{Options, Report};
+use indicatif::{ProgressBar, ProgressStyle};
+use trialog_sim::Report;
 
 use crate::exit;
 
@@ -41,65 +42,67 @@ pub fn or_exit<T>(place: &str, run: impl FnOnce() -> T) -> T {
 }
 
 /// One run.
-pub fn timed(seed: u64, options: &Options) -> Timed {
+pub fn timed(seed: u64, run: impl FnOnce() -> Report) -> Timed {
     let from = Instant::now();
-    let run = || trialog_sim::run(seed, options);
+
     let report = or_exit(&format!("with seed {seed}"), run);
     let wall_ms = from.elapsed().as_secs_f64() * 1000.0;
     Timed { report, wall_ms }
 }
 
-/// Runs the seeds `first..=last` on `jobs` threads and hands each result to `done` in the order of the seeds, until
-/// `done` says that it is enough.
-pub fn seeds(
-    first: u64,
-    last: u64,
+/// Maps `inputs` on `jobs` threads, and passes the results to `receive` in input order until it returns false.
+pub fn ordered<I, T: Send>(
+    inputs: impl Iterator<Item = I> + Send,
     jobs: usize,
-    run: impl Fn(u64) -> Timed + Sync,
-    mut done: impl FnMut(Timed) -> bool,
+    run: impl Fn(I) -> T + Sync,
+    mut receive: impl FnMut(T) -> bool,
 ) {
-    let next = Mutex::new(Some(first));
-    let enough = AtomicBool::new(false);
+    if jobs == 1 {
+        inputs.map(run).all(receive);
+        return;
+    }
+    let inputs = Mutex::new(inputs.enumerate());
+    let stopped = AtomicBool::new(false);
+    let next = || {
+        inputs
+            .lock()
+            .ok()
+            .filter(|_| !stopped.load(Ordering::Relaxed))?
+            .next()
+    };
     std::thread::scope(|scope| {
         let (sender, results) = mpsc::channel();
-        for _ in 0..jobs.max(1) {
-            let sender = sender.clone();
-            let (next, enough, run) = (&next, &enough, &run);
+        for _ in 0..jobs {
+            let (sender, next, run) = (sender.clone(), &next, &run);
             scope.spawn(move || {
-                while !enough.load(Ordering::Relaxed) {
-                    let Some(seed) = take(next, last) else {
-                        return;
-                    };
-                    if sender.send(run(seed)).is_err() {
-                        return;
-                    }
-                }
+                std::iter::from_fn(next)
+                    .all(|(index, input)| sender.send((index, run(input))).is_ok())
             });
         }
         drop(sender);
-        let mut early: BTreeMap<u64, Timed> = BTreeMap::new();
-        let mut wanted = Some(first);
-        for timed in results {
-            early.insert(timed.report.seed, timed);
-            while let Some(timed) = wanted.and_then(|seed| early.remove(&seed)) {
-                wanted = timed.report.seed.checked_add(1);
-                if !enough.load(Ordering::Relaxed) && !done(timed) {
-                    enough.store(true, Ordering::Relaxed);
+        let (mut early, mut expected) = (BTreeMap::new(), 0);
+        for (index, result) in results {
+            early.insert(index, result);
+            while let Some(result) = early.remove(&expected) {
+                expected += 1;
+                if !receive(result) {
+                    return stopped.store(true, Ordering::Relaxed);
                 }
             }
         }
     });
 }
 
-/// The next seed that nobody has taken, up to `last`.
-fn take(next: &Mutex<Option<u64>>, last: u64) -> Option<u64> {
-    let mut next = next.lock().expect("nothing panics while it is held");
-    let seed = next.filter(|seed| *seed <= last)?;
-    *next = seed.checked_add(1);
-    Some(seed)
+/// The value of `--jobs`, or the number of cores.
+pub fn jobs(flag: Option<u16>) -> usize {
+    flag.map_or_else(
+        || std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        usize::from,
+    )
 }
 
-/// As many as the machine has cores.
-pub fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+/// A progress line on stderr, if that is a terminal.
+pub fn progress(len: u64, template: &str) -> ProgressBar {
+    ProgressBar::new(len)
+        .with_style(ProgressStyle::with_template(template).expect("a valid template"))
 }

@@ -5,58 +5,45 @@ use std::io::{self, BufReader, IsTerminal, Write};
 use std::path::Path;
 
 use trialog_core::config::Config;
-use trialog_core::mutant::Mutant;
+
 use trialog_core::node::Node;
 use trialog_net::recorder;
 use trialog_net::recorder::replay::{ReplayError, replay};
-use trialog_sim::{Options, Verdict};
+use trialog_sim::{RunOptions, Verdict};
 
-use super::{Span, pool, story};
+use super::source::{Source, is_simulation};
+use super::{failure_trace, pool};
 use crate::exit::{self, Failure};
 
 /// What `trialog sim replay` takes.
 #[derive(clap::Args)]
 pub struct Args {
-    /// A seed, or the directory of a recording that `trialog start --record` made.
-    #[arg(value_name = "SEED|DIR")]
+    /// A seed with the options of its run, a plan file, or the directory of a recording that `trialog start --record` made.
+    #[arg(value_name = "SEED|PLAN|DIR")]
     what: String,
-    /// Simulated time during which faults are injected. Must match the original run.
-    #[arg(long, default_value = "60s")]
-    duration: Span,
-    /// Number of nodes. Must match the original run.
-    #[arg(long, default_value = "1", value_parser = super::nodes)]
-    nodes: usize,
-    /// The mutant that was enabled in the original run, if any.
-    #[arg(long, value_parser = mutant)]
-    mutant: Option<Mutant>,
-}
-
-/// The mutant of this name.
-pub fn mutant(name: &str) -> Result<Mutant, String> {
-    let known = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
-    known.ok_or_else(|| {
-        let names = Mutant::ALL.map(Mutant::name).join(", ");
-        format!("unknown mutant; expected one of {names}")
-    })
+    #[command(flatten)]
+    source: Source,
 }
 
 /// Runs it again.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let Ok(seed) = args.what.parse::<u64>() else {
+    if !is_simulation(&args.what) {
         return recording(args);
-    };
+    }
+    let loaded = args.source.open(&args.what)?;
+    let seed = loaded.plan.seed;
     pool::silence_panics();
     // Nobody reads so many lines on a terminal.
     let keep_log = !io::stdout().is_terminal();
-    let options = super::accepted(Options {
-        duration_ms: args.duration.ms,
-        nodes: args.nodes,
-        mutant: args.mutant,
-        keep_log,
-        probes: false,
-    })?;
-    let report = trialog_sim::run(seed, &options);
-    let story = story(&report, &options);
+    let report = trialog_sim::run_with(
+        &loaded.plan,
+        RunOptions {
+            keep_log,
+            ..RunOptions::default()
+        },
+    );
+    loaded.compare(&report);
+    let story = failure_trace(&loaded, &report);
     let story: Vec<String> = story.iter().map(|line| format!("{line}\n")).collect();
     let mut out = io::BufWriter::new(io::stdout().lock());
     let written = report

@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long)]
     write: bool,
     /// Enable this known bug in the nodes (see `sim mutants --help`).
-    #[arg(long, value_name = "NAME", value_parser = super::replay::mutant, conflicts_with = "write")]
+    #[arg(long, value_name = "NAME", value_parser = super::source::mutant, conflicts_with = "write")]
     mutant: Option<Mutant>,
     /// One JSON object per scenario on stdout.
     #[arg(long, conflicts_with = "write")]

@@ -47,12 +47,13 @@ impl Tp {
 impl Checker {
     /// A promise about something is broken; the first one counts.
     pub fn violate_of(&mut self, about: impl Into<About>, invariant: Invariant, message: String) {
-        if self.violation.is_none() {
+        let about = about.into();
+        if self.violation.is_none() && !self.rollbacks.exempt(about, invariant) {
             self.violation = Some(Violation {
                 invariant,
                 at: self.now,
                 message,
-                about: about.into(),
+                about,
             });
         }
     }

@@ -354,6 +354,15 @@ impl Checker {
         progress.read_to = progress.read_to.max(offset);
     }
 
+    /// A member receives `offsets`. Those that its group has received before are redeliveries.
+    pub fn count_redeliveries(&mut self, group: GroupNo, tp: Tp, offsets: std::ops::Range<i64>) {
+        let read_to = self.group(group).progress.entry(tp).or_default().read_to;
+        if !self.is_rolled_back(tp) {
+            self.ledger.risk.redeliveries +=
+                u64::try_from(read_to.min(offsets.end) - offsets.start).unwrap_or(0);
+        }
+    }
+
     /// A member has read everything up to `next`.
     pub fn reads_on(&mut self, group: GroupNo, tp: Tp, next: i64) {
         let progress = self.group(group).progress.entry(tp).or_default();

@@ -40,6 +40,8 @@ pub enum Invariant {
     Protocol,
     NodeInvariant,
     Boundary,
+    /// With `--expect no-loss`: no acknowledged record is lost, even where the configuration permits it.
+    PermittedLoss,
 }
 
 impl Invariant {
@@ -81,6 +83,7 @@ impl Invariant {
             Invariant::Protocol => "protocol",
             Invariant::NodeInvariant => "node-invariant",
             Invariant::Boundary => "boundary",
+            Invariant::PermittedLoss => "permitted-loss",
         }
     }
 
@@ -88,6 +91,9 @@ impl Invariant {
     #[must_use]
     pub fn rule(self) -> &'static str {
         match self {
+            Invariant::PermittedLoss => {
+                "No acknowledged record is lost, even where the configuration permits it (--expect no-loss)."
+            }
             Invariant::Lost => {
                 "An acknowledged or consumed record survives. Every replica that can be elected has synced all committed records."
             }

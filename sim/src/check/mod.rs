@@ -27,6 +27,8 @@ mod reads;
 pub(crate) mod replicas;
 mod responses;
 mod retained;
+mod risk;
+mod rollback;
 pub mod stored;
 mod topics;
 mod traffic;
@@ -40,6 +42,7 @@ pub use partition::{Lookup, Target};
 pub use reads::{Poll, Polled};
 pub use responses::{FORWARDED, Sight};
 pub use retained::Checks;
+pub use risk::{Cause, Outage, Risk};
 pub use topics::{TopicRules, TopicState, name_of, next_of_name};
 
 use trialog_core::wire::batch::Compression;
@@ -164,6 +167,10 @@ pub struct Checker {
     /// The greatest wall-clock time that the broker ever had, in milliseconds: retention may go by it.
     broker_wall_ms: i64,
     operations: u64,
+    /// The topic properties that the brokers' configuration sets for all topics.
+    topic_defaults: BTreeMap<String, String>,
+    ledger: risk::Ledger,
+    rollbacks: rollback::Rollbacks,
     violation: Option<Violation>,
 }
 
@@ -306,7 +313,7 @@ impl Checker {
         self.operations += 1;
         let acks = if self.rules(tp.topic).loose { 1 } else { acks };
         // The next leader may lack an acks=1 write. `check_leader_ack` covers it within its leader epoch.
-        if self.is_gone(tp.topic) || (acks != -1 && self.is_copied(tp)) {
+        if self.is_gone(tp.topic) || self.is_rolled_back(tp) || (acks != -1 && self.is_copied(tp)) {
             return self.gave_up(ids);
         }
         for (delta, id) in (0_i64..).zip(ids) {
@@ -360,7 +367,8 @@ impl Checker {
     #[must_use]
     pub fn standing_end(&self, tp: Tp) -> i64 {
         self.partitions.get(&tp).map_or(0, |partition| {
-            partition.known().last().map_or(0, |(offset, _)| offset + 1)
+            let known = partition.known().last().map_or(0, |(offset, _)| offset + 1);
+            known.max(self.ledger.final_end(tp))
         })
     }
 
@@ -458,6 +466,7 @@ impl Checker {
 
     /// The power of a machine failed: what was promised survives.
     pub fn power_failed(&mut self, machine: MachineId) {
+        self.roll_back_single_node();
         self.door_closes(machine);
         let there = self.partitions.keys();
         let there: Vec<Tp> = there

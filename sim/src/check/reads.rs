@@ -42,6 +42,10 @@ impl Checker {
     /// A fetch brought an answer without error for one partition. `consumer` is for the sentence.
     pub fn polled(&mut self, consumer: &str, poll: &Poll) {
         let tp = poll.tp;
+        self.ledger.polled(poll);
+        if self.is_rolled_back(tp) {
+            return;
+        }
         if self.is_gone(tp.topic) {
             return;
         }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
-use trialog_core::metadata::{Image, OFFSETS_TOPIC, Resource};
+use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{About, Checker, Invariant};
+use super::{About, Cause, Checker, Invariant};
 use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -35,6 +35,8 @@ struct Seen {
 
 #[derive(Clone, Debug, Default)]
 struct History {
+    /// The name of the partition.
+    name: String,
     /// The leader epoch of each committed offset; NONE where the record was deleted before the checker saw it.
     epochs: Vec<LeaderEpoch>,
     /// ISR and ELR by the newest metadata.
@@ -69,14 +71,6 @@ fn log<'a>(node: &'a Node, replica: &Partition) -> Option<LogView<'a>> {
     view.filter(|view| view.online && replica.is_open() && !replica.is_truncating())
 }
 
-/// May the topic commit records before they are synced?
-pub(super) fn is_loose(image: &Image, topic: Uuid) -> bool {
-    image.topics.by_id(topic).is_some_and(|topic| {
-        let own = image.config(&Resource::topic(topic.name.clone()));
-        own.contains_key("flush.messages") || own.contains_key("flush.ms")
-    })
-}
-
 impl History {
     fn end(&self) -> Offset {
         Offset(self.epochs.len() as i64)
@@ -94,7 +88,10 @@ impl History {
 
     fn check_electable(&mut self, key: Key, machines: &[Machine], checker: &mut Checker) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
-        self.is_forfeited |= self.is_loose && electable.all(|at| self.unflushed.contains(&at));
+        if !self.is_forfeited && self.is_loose && electable.all(|at| self.unflushed.contains(&at)) {
+            self.is_forfeited = true;
+            checker.roll_back(&self.name, Cause::Flush);
+        }
         if self.is_forfeited {
             return;
         }
@@ -129,9 +126,20 @@ impl Replicas {
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
             let history = self.histories.entry(key).or_insert_with(|| History {
-                is_loose: is_loose(image, topic),
+                is_loose: checker.rules_in(image, topic).loose,
+                name: image
+                    .topics
+                    .by_id(topic)
+                    .map_or_else(String::new, |topic| format!("{}-{index}", topic.name)),
                 ..History::default()
             });
+            let is_unclean = partition.leader.0 >= 0
+                && !history.epochs.is_empty()
+                && !history.electable.contains(&partition.leader.0);
+            if is_unclean && checker.rules_in(image, topic).unclean {
+                history.is_forfeited = true;
+                checker.roll_back(&history.name, Cause::UncleanElection);
+            }
             history.electable = [partition.isr.as_slice(), &partition.elr].concat();
             history.check_electable(key, machines, checker);
         }

@@ -26,7 +26,7 @@ use trialog_core::wire::{
 };
 
 use super::medium::{self, Place};
-use super::replicas::is_loose;
+
 use super::{About, Checker, Invariant, TopicNo, Tp, name_of};
 use crate::client::{MILLISECOND, SECOND, number_in};
 use crate::disk::Disk;
@@ -200,7 +200,7 @@ impl<'a> Sight<'a> {
     /// The most nanoseconds that this node needs for work without a sync.
     fn local_prompt(&self) -> u64 {
         let pace = self.machines.get(self.machine).map(|machine| machine.pace);
-        30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.piece))
+        30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.chunk))
     }
 
     /// The most nanoseconds that this node needs for a request that waits for nobody else.
@@ -208,7 +208,7 @@ impl<'a> Sight<'a> {
         let pace = self.machines.get(self.machine).map(|machine| machine.pace);
         2 * SECOND
             + pace.map_or(0, |pace| {
-                100 * (pace.disk + pace.sync + pace.work + pace.piece)
+                100 * (pace.disk + pace.sync + pace.work + pace.chunk)
             })
     }
 
@@ -522,9 +522,10 @@ impl Checker {
         if known.ends.last() >= end {
             return;
         }
-        if is_loose(sight.image, log.topic) {
+        if self.rules_in(sight.image, log.topic).loose {
             return;
         }
+        let known = self.door.logs.entry(log).or_default();
         known.ends.advance(now, end);
         let Some((root, dir)) = sight.place(log) else {
             return;

@@ -7,14 +7,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::wire::batch::Compression;
 
-use trialog_core::ids::Offset;
-use trialog_core::metadata::Image;
+use trialog_core::config::{Config, log, table};
+use trialog_core::ids::{Offset, Uuid};
+use trialog_core::metadata::{Image, Resource};
 
 use super::{About, Checker, Invariant, TopicNo, Tp};
 use crate::client::topic_name;
 
 /// Numbers of topics that have one name, one after the other, are so far apart.
 const INCARNATION: TopicNo = 1000;
+
+/// No record of a run gets this old, even by a wrong clock.
+const RETENTION_MS_MAX: i64 = 48 * 3_600_000;
 
 /// Topics of one name have this number in common.
 #[must_use]
@@ -45,15 +49,28 @@ pub struct TopicRules {
     pub copied: bool,
     /// `flush.ms` or `flush.messages` is set: a power cut may take committed records.
     pub loose: bool,
+    /// `unclean.leader.election.enable`.
+    pub unclean: bool,
 }
 
 impl TopicRules {
     /// The rules that a topic's properties make.
     #[must_use]
     pub fn of(configs: &[(String, String)]) -> TopicRules {
-        let value = |name: &str| {
-            let found = configs.iter().find(|(known, _)| known == name);
-            found.map(|(_, value)| value.as_str())
+        TopicRules::from_lookup(|name| {
+            configs
+                .iter()
+                .find(|(known, _)| known == name)
+                .map(|(_, value)| value.as_str())
+        })
+    }
+
+    fn from_lookup<'a>(value: impl Fn(&str) -> Option<&'a str>) -> TopicRules {
+        let number = |name: &str| {
+            value(name)?
+                .parse::<i64>()
+                .ok()
+                .filter(|number| *number < i64::MAX)
         };
         TopicRules {
             compression: value("compression.type").and_then(|name| match name {
@@ -66,10 +83,13 @@ impl TopicRules {
             }),
             log_append_time: value("message.timestamp.type") == Some("LogAppendTime"),
             max_message_bytes: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
-            retention_ms: value("retention.ms").and_then(|ms| ms.parse().ok()),
+            retention_ms: number("retention.ms").filter(|ms| (0..RETENTION_MS_MAX).contains(ms)),
             retention_bytes: value("retention.bytes").and_then(|bytes| bytes.parse().ok()),
             copied: false,
-            loose: value("flush.ms").or(value("flush.messages")).is_some(),
+            loose: number("flush.ms").is_some()
+                || number("flush.messages").is_some_and(|count| count > 1),
+            unclean: value("unclean.leader.election.enable")
+                .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
         }
     }
 
@@ -115,6 +135,40 @@ pub(super) struct Spread {
 }
 
 impl Checker {
+    /// Takes the defaults of topic properties from the brokers' configuration.
+    pub fn set_topic_defaults(&mut self, config: &Config) {
+        let inherited = table::TOPIC.iter().filter(|row| {
+            row.fallbacks
+                .iter()
+                .any(|fallback| config.set().contains_key(fallback.name))
+        });
+        self.topic_defaults = inherited
+            .map(|row| (row.name.to_owned(), log::inherited(config, row).to_string()))
+            .collect();
+    }
+
+    /// The rules of a topic that sets `configs`.
+    #[must_use]
+    pub fn rules_with(&self, configs: &BTreeMap<String, String>) -> TopicRules {
+        TopicRules::from_lookup(|name| {
+            configs
+                .get(name)
+                .or(self.topic_defaults.get(name))
+                .map(String::as_str)
+        })
+    }
+
+    /// The rules of any topic in `image`, including internal ones.
+    #[must_use]
+    pub fn rules_in(&self, image: &Image, topic: Uuid) -> TopicRules {
+        image
+            .topics
+            .by_id(topic)
+            .map_or_else(TopicRules::default, |topic| {
+                self.rules_with(image.config(&Resource::topic(topic.name.clone())))
+            })
+    }
+
     /// The image of some node of a cluster goes up to `newest`, and those of all nodes go up to `everywhere`.
     pub fn metadata_spreads(&mut self, newest: Offset, everywhere: Offset) {
         self.spread = Some(Spread { newest, everywhere });

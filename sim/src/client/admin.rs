@@ -3,9 +3,12 @@
 //! Owns what it still has to do; one request at a time. What it was told goes to the checker; an answer that never came
 //! leaves the checker in doubt, and it tries again.
 
+mod settings;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -24,24 +27,12 @@ use trialog_core::wire::{
 };
 
 use super::leaders::Leaders;
-use super::session::{Happened, Profile, Session};
+use super::session::{Happened, Session};
 use super::{Cx, MILLISECOND, SECOND, number_in, topic_name};
 use crate::check::{FORWARDED, Invariant, TopicNo, TopicRules, TopicState, Tp, next_of_name};
+use crate::limits;
 use crate::net::ToClient;
-use crate::workload::limits;
-
-/// A topic to create.
-#[derive(Clone, Debug)]
-pub struct NewTopic {
-    /// Its number.
-    pub topic: TopicNo,
-    /// How many partitions.
-    pub partitions: i32,
-    /// How many replicas of each.
-    pub copies: i16,
-    /// Its configuration.
-    pub configs: Vec<(String, String)>,
-}
+pub use settings::{NewTopic, Settings, TaskKind};
 
 /// One thing to do.
 #[derive(Clone, Debug)]
@@ -116,18 +107,18 @@ fn alteration(
 }
 
 /// A topic that nobody can have: without partitions, with an impossible property, or with the name of one that lasts.
-fn wrong(cx: &mut Cx<'_>) -> Task {
+fn wrong(cx: &mut Cx<'_>, existing: TopicNo) -> Task {
     let (topic, partitions, config) = match cx.below(4, 13) {
         0 => (NOBODYS, 0, None),
         1 => (NOBODYS, 1, Some(("retention.ms", "-2"))),
         2 => (NOBODYS, 1, Some(("no.such.property", "1"))),
-        _ => (0, 1, None),
+        _ => (existing, 1, None),
     };
     let config = config.map(|(name, value)| (name.to_owned(), value.to_owned()));
     Task::Wrong(NewTopic {
-        topic,
+        id: topic,
         partitions,
-        copies: 1,
+        replication_factor: 1,
         configs: config.into_iter().collect(),
     })
 }
@@ -135,41 +126,20 @@ fn wrong(cx: &mut Cx<'_>) -> Task {
 /// No topic of a run has this number.
 const NOBODYS: TopicNo = 999;
 
-/// What kind of admin.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Created first, before anything else.
-    pub topics: Vec<NewTopic>,
-    /// Typical nanoseconds between two tasks.
-    pub interval: u64,
-    /// Topics whose records it may delete.
-    pub trims: Vec<Tp>,
-    /// Topics that it deletes at some time.
-    pub doomed: Vec<TopicNo>,
-    /// Does it create further topics, from this number on?
-    pub creates_from: Option<TopicNo>,
-    /// Is it yet to give the offsets topic small segments?
-    pub shrinks_offsets: bool,
-}
+/// The topics that the admin adds during a run have numbers above this.
+pub const EXTRA_TOPICS: TopicNo = 100;
 
-impl Settings {
-    /// A topic that was deleted, once more under its name, with other rules.
-    fn reborn(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
-        let doomed = self.doomed.iter().find_map(|doomed| {
-            let newest = cx.checker.newest_of_name(*doomed)?;
-            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*doomed, newest))
-        });
-        let (first, newest) = doomed?;
-        let old = self.topics.iter().find(|new| new.topic == first)?;
-        let configs = match cx.below(2, 8) {
-            0 => old.configs.clone(),
-            _ => Vec::new(),
-        };
-        Some(NewTopic {
-            topic: next_of_name(newest),
-            partitions: old.partitions,
-            copies: old.copies,
-            configs,
+impl Task {
+    fn kind(&self) -> Option<TaskKind> {
+        Some(match self {
+            Task::Create(_) | Task::List => return None,
+            Task::Grow(..) => TaskKind::AddPartitions,
+            Task::Delete(_) => TaskKind::DeleteTopics,
+            Task::DeleteRecords(..) => TaskKind::DeleteRecords,
+            Task::Configure(..) => TaskKind::AlterConfigs,
+            Task::ShrinkOffsets => TaskKind::RollOffsets,
+            Task::Move(..) => TaskKind::Reassign,
+            Task::Wrong(_) => TaskKind::InvalidRequests,
         })
     }
 }
@@ -184,6 +154,12 @@ struct Asked {
 #[derive(Clone, Debug)]
 pub struct Admin {
     settings: Settings,
+    /// The topics of the plan, which it creates first.
+    topics: Vec<NewTopic>,
+    /// The partitions whose records it may delete.
+    trims: Vec<Tp>,
+    /// It has yet to give the offsets topic small segments.
+    shrinks_offsets: bool,
     session: Session<Asked>,
     tasks: VecDeque<Task>,
     /// How often the first task was sent: an earlier attempt may have done it already.
@@ -202,11 +178,21 @@ pub struct Admin {
 impl Admin {
     /// An admin that starts at once.
     #[must_use]
-    pub fn new(settings: Settings, profile: Profile) -> Admin {
+    pub fn new(settings: Settings, topics: Vec<NewTopic>) -> Admin {
+        let is_trimmed = |topic: &&NewTopic| {
+            settings.does(TaskKind::DeleteRecords) && settings.trimmed_topics.contains(&topic.id)
+        };
         Admin {
-            tasks: settings.topics.iter().cloned().map(Task::Create).collect(),
+            tasks: topics.iter().cloned().map(Task::Create).collect(),
+            trims: topics
+                .iter()
+                .filter(is_trimmed)
+                .flat_map(NewTopic::all_partitions)
+                .collect(),
+            shrinks_offsets: settings.does(TaskKind::RollOffsets),
+            session: Session::new(settings.connection),
             settings,
-            session: Session::new(profile),
+            topics,
             tried: 0,
             strays_until: 0,
             partitions: BTreeMap::new(),
@@ -235,18 +221,20 @@ impl Admin {
         self.stopped = true;
         self.next = now;
         // Groups must learn of partitions that come when nothing else happens.
-        let lasting = self.settings.topics.iter().map(|new| new.topic);
+        let lasting = self.topics.iter().map(|new| new.id);
         let is_growing = |topic: TopicNo| {
             let mut tasks = self.tasks.iter();
             tasks.any(|task| matches!(task, Task::Grow(of, _) if *of == topic))
         };
-        let lasting =
-            lasting.filter(|topic| !self.settings.doomed.contains(topic) && !is_growing(*topic));
+        let lasting = lasting
+            .filter(|topic| !self.settings.deleted_topics.contains(topic) && !is_growing(*topic));
         let grown = lasting.filter_map(|topic| Some((topic, self.partitions.get(&topic)? + 1)));
         let grown: Vec<Task> = grown
             .map(|(topic, count)| Task::Grow(topic, count))
             .collect();
-        self.tasks.extend(grown);
+        if self.settings.does(TaskKind::AddPartitions) {
+            self.tasks.extend(grown);
+        }
         self.tasks.push_back(Task::List);
     }
 
@@ -263,11 +251,27 @@ impl Admin {
         self.busy = false;
     }
 
+    /// A topic that was deleted, once more under its name, with other rules.
     fn reborn(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
-        match self.strays_until > cx.now {
-            true => None,
-            false => self.settings.reborn(cx),
+        if self.strays_until > cx.now {
+            return None;
         }
+        let doomed = self.settings.deleted_topics.iter().find_map(|doomed| {
+            let newest = cx.checker.newest_of_name(*doomed)?;
+            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*doomed, newest))
+        });
+        let (first, newest) = doomed?;
+        let old = self.topics.iter().find(|new| new.id == first)?;
+        let configs = match cx.below(2, 8) {
+            0 => old.configs.clone(),
+            _ => BTreeMap::new(),
+        };
+        Some(NewTopic {
+            id: next_of_name(newest),
+            partitions: old.partitions,
+            replication_factor: old.replication_factor,
+            configs,
+        })
     }
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
@@ -308,7 +312,9 @@ impl Admin {
     fn work(&mut self, cx: &mut Cx<'_>) {
         if self.tasks.is_empty() && !self.stopped {
             let task = self.choose(cx);
-            self.tasks.push_back(task);
+            let is_enabled = task.kind().is_none_or(|kind| self.settings.does(kind));
+            self.tasks
+                .push_back(if is_enabled { task } else { Task::List });
         }
         let Some(mut task) = self.tasks.front().cloned() else {
             return;
@@ -341,7 +347,7 @@ impl Admin {
     }
 
     fn choose(&mut self, cx: &mut Cx<'_>) -> Task {
-        if std::mem::take(&mut self.settings.shrinks_offsets) {
+        if std::mem::take(&mut self.shrinks_offsets) {
             return Task::ShrinkOffsets;
         }
         if cx.nodes > 1
@@ -352,13 +358,16 @@ impl Admin {
         }
         match cx.below(10, 2) {
             0 | 1 if self.created < 6 => {
-                if let Some(from) = self.settings.creates_from {
+                if self.settings.does(TaskKind::CreateTopics) {
                     self.created += 1;
                     return Task::Create(NewTopic {
-                        topic: from + self.created,
+                        id: EXTRA_TOPICS + self.created,
                         partitions: 1 + i32::try_from(cx.below(3, 3)).unwrap_or(0),
-                        copies: self.settings.topics.first().map_or(1, |first| first.copies),
-                        configs: Vec::new(),
+                        replication_factor: self
+                            .topics
+                            .first()
+                            .map_or(1, |first| first.replication_factor),
+                        configs: BTreeMap::new(),
                     });
                 }
                 self.configure(cx)
@@ -379,13 +388,11 @@ impl Admin {
                 Task::Grow(topic, count + 1)
             }
             3 | 4 => {
-                let doomed = self.settings.doomed.iter();
+                let doomed = self.settings.deleted_topics.iter();
                 let mut candidates: Vec<TopicNo> = doomed
                     .filter_map(|doomed| cx.checker.newest_of_name(*doomed))
                     .collect();
-                if let Some(from) = self.settings.creates_from {
-                    candidates.extend(from + 1..=from + self.created);
-                }
+                candidates.extend(EXTRA_TOPICS + 1..=EXTRA_TOPICS + self.created);
                 candidates.retain(|topic| cx.checker.topic(*topic) == Some(TopicState::Exists));
                 match candidates.is_empty() {
                     true => Task::List,
@@ -395,9 +402,9 @@ impl Admin {
                 }
             }
             7 => self.reborn(cx).map_or(Task::List, Task::Create),
-            5 | 6 if !self.settings.trims.is_empty() => {
-                let nth = cx.below(self.settings.trims.len() as u64, 6) as usize;
-                let tp = self.settings.trims[nth];
+            5 | 6 if !self.trims.is_empty() => {
+                let nth = cx.below(self.trims.len() as u64, 6) as usize;
+                let tp = self.trims[nth];
                 let (from, to) = (cx.checker.kept_from(tp), cx.checker.promised_end(tp));
                 // Mostly a little, so that something is left to judge.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
@@ -405,7 +412,13 @@ impl Admin {
                 Task::DeleteRecords(tp, offset.min(to))
             }
             8 => self.configure(cx),
-            9 => wrong(cx),
+            9 => {
+                let kept = self
+                    .topics
+                    .iter()
+                    .find(|topic| !self.settings.deleted_topics.contains(&topic.id));
+                kept.map_or(Task::List, |topic| wrong(cx, topic.id))
+            }
             _ => Task::List,
         }
     }
@@ -478,16 +491,16 @@ impl Admin {
             Task::Create(new) | Task::Wrong(new) => {
                 if matches!(asked.task, Task::Create(_)) {
                     let rules = TopicRules {
-                        copied: new.copies > 1,
-                        ..TopicRules::of(&new.configs)
+                        copied: new.replication_factor > 1,
+                        ..cx.checker.rules_with(&new.configs)
                     };
-                    cx.checker.creating(new.topic, new.partitions, rules);
+                    cx.checker.creating(new.id, new.partitions, rules);
                 }
                 let body = CreateTopicsRequest {
                     topics: vec![CreatableTopic {
-                        name: topic_name(new.topic).into(),
+                        name: topic_name(new.id).into(),
                         num_partitions: new.partitions,
-                        replication_factor: new.copies,
+                        replication_factor: new.replication_factor,
                         configs: new
                             .configs
                             .iter()
@@ -604,7 +617,7 @@ impl Admin {
                     Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                         if matches!(asked.task, Task::ShrinkOffsets) =>
                     {
-                        self.settings.shrinks_offsets = true;
+                        self.shrinks_offsets = true;
                         self.done(cx);
                     }
                     Some(error) => self.refused(cx, &asked.task, error),
@@ -678,7 +691,9 @@ impl Admin {
                         }
                         self.done(cx);
                     }
-                    Some(_) if cx.checker.is_rotten(*tp) => self.done(cx),
+                    Some(_) if cx.checker.is_rotten(*tp) || cx.checker.is_rolled_back(*tp) => {
+                        self.done(cx)
+                    }
                     // A deposed leader does not know what its successor has committed, as in Kafka.
                     Some(told)
                         if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
@@ -727,7 +742,7 @@ impl Admin {
     }
 
     fn created(&mut self, cx: &mut Cx<'_>, new: &NewTopic) {
-        self.grown(cx, new.topic, new.partitions);
+        self.grown(cx, new.id, new.partitions);
     }
 
     fn grown(&mut self, cx: &mut Cx<'_>, topic: TopicNo, partitions: i32) {
@@ -739,7 +754,7 @@ impl Admin {
     /// Repeats the last DeleteRecords right after a reassignment, while the new replicas are live but outside the ISR.
     fn moved(&mut self, cx: &mut Cx<'_>, tp: Tp) {
         self.done(cx);
-        if self.settings.trims.contains(&tp) {
+        if self.trims.contains(&tp) {
             let offset = cx.checker.kept_from(tp).min(cx.checker.promised_end(tp));
             self.tasks.push_front(Task::DeleteRecords(tp, offset));
             self.next = cx.now;

@@ -7,6 +7,7 @@ mod answers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -28,8 +29,11 @@ use crate::net::ToClient;
 const LONG_WAIT_MS: i32 = 500;
 
 /// What kind of consumer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Settings {
+    /// Its client id in the plan.
+    pub id: usize,
     /// `fetch.max.wait.ms`.
     pub max_wait_ms: i32,
     /// `fetch.min.bytes`.
@@ -41,15 +45,21 @@ pub struct Settings {
     /// Does it use fetch sessions?
     pub sessions: bool,
     /// Typical nanoseconds between lookups by timestamp; 0 for none.
+    #[serde(with = "crate::text::nanos")]
     pub lookup_interval: u64,
     /// Typical nanoseconds between seeks to somewhere it has been; 0 for none.
+    #[serde(with = "crate::text::nanos")]
     pub seek_interval: u64,
     /// Nanoseconds between a poll without records and the next.
+    #[serde(with = "crate::text::nanos")]
     pub pause: u64,
     /// What it reads.
     pub partitions: Vec<Tp>,
     /// Reads each partition once from its first offset to its end, for the last word.
+    #[serde(skip)]
     pub verifies: bool,
+    /// How it connects.
+    pub connection: Profile,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -126,13 +136,36 @@ pub struct Consumer {
 }
 
 impl Consumer {
+    /// The consumer that reads `partitions` from start to end when a run is over.
+    #[must_use]
+    pub fn final_reader(id: usize, partitions: Vec<Tp>) -> Consumer {
+        Consumer::new(Settings {
+            id,
+            max_wait_ms: 10,
+            min_bytes: 1,
+            max_bytes: 16 << 20,
+            partition_max_bytes: 1 << 20,
+            sessions: false,
+            lookup_interval: 0,
+            seek_interval: 0,
+            pause: MILLISECOND,
+            partitions,
+            verifies: true,
+            connection: Profile {
+                age: 0,
+                request_timeout: 30_000 * MILLISECOND,
+                backoff: 50 * MILLISECOND,
+            },
+        })
+    }
+
     /// A consumer that starts at once.
     #[must_use]
-    pub fn new(settings: Settings, profile: Profile, number: u32) -> Consumer {
+    pub fn new(settings: Settings) -> Consumer {
         let never = |interval: u64| if interval == 0 { u64::MAX } else { interval };
         Consumer {
-            number,
-            session: Session::new(profile),
+            number: settings.id as u32,
+            session: Session::new(settings.connection),
             topics: BTreeMap::new(),
             leaders: Leaders::default(),
             positions: positions(&settings.partitions),

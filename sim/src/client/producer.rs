@@ -9,6 +9,7 @@ mod probes;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::metadata_request::MetadataRequestTopic;
@@ -25,9 +26,13 @@ use crate::check::{Checker, Invariant, RecordId, TopicNo, TopicState, Tp};
 use crate::net::ToClient;
 
 /// What kind of producer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Settings {
+    /// Its client id in the plan.
+    pub id: usize,
     /// `acks`: -1, 0 or 1.
+    #[serde(with = "crate::text::acks")]
     pub acks: i16,
     /// `enable.idempotence`; only with acks -1.
     pub idempotent: bool,
@@ -36,25 +41,34 @@ pub struct Settings {
     /// Most records of a batch.
     pub records_max: u64,
     /// Most bytes of a value.
-    pub value_max: u64,
+    pub value_bytes_max: u64,
     /// Typical nanoseconds between two new batches.
+    #[serde(with = "crate::text::nanos")]
     pub interval: u64,
     /// It writes one partition after the other, each for so many nanoseconds; 0: all at any time.
-    pub spell: u64,
+    #[serde(with = "crate::text::nanos")]
+    pub sticky_for: u64,
     /// `delivery.timeout.ms`, in nanoseconds.
+    #[serde(with = "crate::text::nanos")]
     pub delivery_timeout: u64,
     /// `retry.backoff.ms`, in nanoseconds.
+    #[serde(with = "crate::text::nanos")]
     pub retry_backoff: u64,
     /// How far back timestamps reach, in milliseconds.
     pub disorder_ms: u64,
     /// What its clock is off by at times, in milliseconds.
-    pub wrong_clocks: Vec<i64>,
+    pub clock_errors_ms: Vec<i64>,
     /// `compression.type`.
+    #[serde(rename = "compression", with = "crate::text::codec")]
     pub codec: Compression,
     /// Where it sends.
     pub partitions: Vec<Tp>,
     /// Does it begin a new epoch now and then, while the network still has a copy of what it sent in the last one?
-    pub renews: bool,
+    pub bumps_epoch: bool,
+    /// Topics in which it sometimes deletes the records that it has just written with `acks=1`.
+    pub trimmed_topics: Vec<TopicNo>,
+    /// How it connects.
+    pub connection: Profile,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,16 +167,16 @@ pub struct Producer {
 impl Producer {
     /// A producer that starts at once.
     #[must_use]
-    pub fn new(settings: Settings, profile: Profile, number: u32) -> Producer {
+    pub fn new(settings: Settings) -> Producer {
         let lanes = settings
             .partitions
             .iter()
             .map(|tp| (*tp, Lane::default()))
             .collect();
         Producer {
+            number: settings.id as u32,
+            session: Session::new(settings.connection),
             settings,
-            number,
-            session: Session::new(profile),
             id: None,
             topics: BTreeMap::new(),
             leaders: Leaders::default(),
@@ -359,6 +373,8 @@ impl Producer {
             .map(|(tp, _)| *tp)
             .collect();
         for tp in late {
+            cx.checker
+                .write_timed_out(tp, self.lanes[&tp].queue[0].born);
             self.give_up(cx, tp, false);
         }
     }
@@ -404,12 +420,12 @@ impl Producer {
         }
         let spread = cx.below(self.settings.interval, 1);
         self.next_batch = cx.now + self.settings.interval / 2 + spread;
-        if self.settings.renews && cx.below(30, 6) == 0 {
+        if self.settings.bumps_epoch && cx.below(30, 6) == 0 {
             self.bump_epoch();
         }
         let lanes: Vec<Tp> = self.lanes.keys().copied().collect();
-        let nth = match cx.now.checked_div(self.settings.spell) {
-            Some(spells) => spells % lanes.len() as u64,
+        let nth = match cx.now.checked_div(self.settings.sticky_for) {
+            Some(periods) => periods % lanes.len() as u64,
             None => cx.below(lanes.len() as u64, 2),
         } as usize;
         if self.lanes[&lanes[nth]].queue.len() < 20 {
@@ -419,12 +435,12 @@ impl Producer {
 
     fn make_batch(&mut self, cx: &mut Cx<'_>, tp: Tp) {
         // What proves that a partition can be written is small: no limit of a topic stands in its way.
-        let (records_max, value_max) = match self.stopped {
+        let (records_max, value_bytes_max) = match self.stopped {
             true => (1, 1),
-            false => (self.settings.records_max, self.settings.value_max),
+            false => (self.settings.records_max, self.settings.value_bytes_max),
         };
         let count = 1 + cx.below(records_max, 3);
-        let off = match &self.settings.wrong_clocks {
+        let off = match &self.settings.clock_errors_ms {
             wrong if wrong.is_empty() || self.stopped || cx.below(8, 7) > 0 => 0,
             wrong => wrong[cx.below(wrong.len() as u64, 8) as usize],
         };
@@ -432,7 +448,7 @@ impl Producer {
         for _ in 0..count {
             let back = cx.below(self.settings.disorder_ms + 1, 4);
             let timestamp = cx.wall_ms + off - i64::try_from(back).unwrap_or(0);
-            let len = 12 + cx.below(value_max, 5) as usize;
+            let len = 12 + cx.below(value_bytes_max, 5) as usize;
             let id = cx.checker.sends(self.number, tp, timestamp, len);
             records.push(Outgoing { id, timestamp, len });
         }
@@ -509,7 +525,7 @@ impl Producer {
                 return;
             }
             // Some clients batch partitions into one request, others send one each in turn, so that one that fails starves no other.
-            if self.number % 2 == 1 {
+            if self.settings.id.is_multiple_of(2) {
                 let next = chosen.iter().position(|(tp, _)| Some(*tp) > self.turn);
                 chosen = vec![chosen[next.unwrap_or(0)]];
                 self.turn = chosen.last().map(|(tp, _)| *tp);
@@ -623,8 +639,7 @@ impl Producer {
         if fenced {
             cx.checker.acknowledged();
         } else if !later && cx.checker.topic(tp.topic) == Some(TopicState::Exists) {
-            cx.checker.violate(
-                Invariant::Duplicate,
+            cx.checker.violate_of(tp, Invariant::Duplicate,
                 format!(
                     "{} had a new producer epoch acknowledged in {tp}, but a late batch of the previous epoch returned {error:?}",
                     self.name()

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use trialog_core::wire::{
     self, ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, Request, decode_response,
     request_frame,
@@ -16,13 +17,17 @@ use crate::check::Invariant;
 use crate::net::ToClient;
 
 /// How a client behaves towards any broker.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Profile {
     /// How old its protocol is: it uses the newest version less up to this many. Below 0 it is newer than the broker's.
+    #[serde(rename = "versions_behind")]
     pub age: i16,
     /// `request.timeout.ms`, in nanoseconds.
+    #[serde(with = "crate::text::nanos")]
     pub request_timeout: u64,
     /// `reconnect.backoff.ms`, in nanoseconds.
+    #[serde(with = "crate::text::nanos")]
     pub backoff: u64,
 }
 

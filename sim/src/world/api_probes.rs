@@ -8,7 +8,6 @@ use trialog_core::io::{CloseReason, Effect, Input};
 use super::{Event, Stage, World};
 use crate::check::Invariant;
 use crate::choice::Subsystem;
-use crate::client::MILLISECOND;
 use crate::client::api_probe::{self, Probe, TAG, Target};
 use crate::net::MachineId;
 
@@ -30,12 +29,8 @@ struct Connection {
 }
 
 impl World {
-    /// Some seeds send no probes, because any input can hide a missing wakeup.
-    pub(super) fn plan_api_probes(&mut self) {
-        self.api_probes.interval = self
-            .choices
-            .pick(&[0, 100, 400, 400], Subsystem::Workload, TAG)
-            * MILLISECOND;
+    pub(super) fn start_api_probes(&mut self, interval: u64) {
+        self.api_probes.interval = interval;
         if self.api_probes.interval > 0 {
             self.schedule(self.api_probes.interval, Event::ApiProbe);
         }
@@ -43,10 +38,10 @@ impl World {
 
     pub(super) fn run_api_probe(&mut self) {
         self.close_finished_probes();
-        if self.stage == Stage::Safety {
+        if self.phases.stage == Stage::Safety {
             self.send_probe();
         }
-        if self.stage == Stage::Safety || !self.api_probes.connections.is_empty() {
+        if self.phases.stage == Stage::Safety || !self.api_probes.connections.is_empty() {
             let delay =
                 self.choices
                     .below(2 * self.api_probes.interval, Subsystem::Client, TAG + 1);

@@ -1,28 +1,112 @@
 //! The network and the clients on it: what arrives where, and what clients do then.
 
+use std::ops::{Index, IndexMut};
+
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::Input;
 
 use super::{Event, World};
 use crate::check::About;
-use crate::choice::Subsystem;
+use crate::choice::{Choices, Subsystem};
 use crate::client::{Act, Client, Cx, Line, MILLISECOND};
 use crate::clock::EPOCH_MS;
 use crate::net::{ClientId, MachineId, NetEvent, Outcome, ToClient, ToNode};
+use crate::plan::{CLIENT_IDS, NODES_MAX};
 
 const LINES: [Line; 2] = [Line::First, Line::Second];
-/// Tells the choice of a node from what clients choose.
-const DOOR: u64 = 1 << 32;
+/// Separates the choice of a broker from a client's other draws.
+const BROKER_CHOICE: u64 = 1 << 32;
+/// The client id of the first broker's liveness probe.
+pub(super) const FIRST_PROBE: ClientId = CLIENT_IDS;
+/// The client id of the consumer that reads everything at the end.
+pub(super) const FINAL_READER: ClientId = FIRST_PROBE + NODES_MAX;
+/// All client ids are below this.
+pub(super) const SLOTS: usize = FINAL_READER + 1;
+
+/// The clients by id, with their timers and connections.
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    slots: Vec<Option<Box<Slot>>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Slot {
+    client: Client,
+    /// The time of its scheduled timer event, or `u64::MAX`.
+    timer: u64,
+    /// Its open connections, by [`Line`].
+    pub conns: [Option<ConnId>; 2],
+    /// The broker that it connected to last.
+    pub broker: MachineId,
+}
+
+impl Clients {
+    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
+        self.slots
+            .iter()
+            .enumerate()
+            .filter_map(|(id, slot)| Some((id, &slot.as_ref()?.client)))
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Client> {
+        self.slots.iter_mut().flatten().map(|slot| &mut slot.client)
+    }
+
+    pub fn slot(&self, id: ClientId) -> &Slot {
+        self.slots[id].as_ref().expect("a client of this run")
+    }
+
+    fn slot_mut(&mut self, id: ClientId) -> &mut Slot {
+        self.slots[id].as_mut().expect("a client of this run")
+    }
+}
+
+impl Slot {
+    /// Selects the broker `node`, or else any but the previous one.
+    fn route(
+        &mut self,
+        id: ClientId,
+        node: Option<i32>,
+        brokers: usize,
+        choices: &mut Choices,
+    ) -> MachineId {
+        let named = node
+            .and_then(crate::machine::machine_of)
+            .filter(|machine| *machine < brokers);
+        self.broker = named.unwrap_or_else(|| {
+            let skipped = choices.below(
+                brokers as u64 - 1,
+                Subsystem::Client,
+                BROKER_CHOICE | id as u64,
+            );
+            (self.broker + 1 + skipped as usize) % brokers
+        });
+        self.broker
+    }
+}
+
+impl Index<ClientId> for Clients {
+    type Output = Client;
+    fn index(&self, id: ClientId) -> &Client {
+        &self.slot(id).client
+    }
+}
+
+impl IndexMut<ClientId> for Clients {
+    fn index_mut(&mut self, id: ClientId) -> &mut Client {
+        &mut self.slot_mut(id).client
+    }
+}
 
 impl World {
     pub(super) fn net_event(&mut self, event: NetEvent) {
         let mut out = Outcome::default();
         self.net
             .happens(self.now, event, &mut self.choices, &mut out);
-        self.came_of(out);
+        self.deliver(out);
     }
 
-    pub(super) fn came_of(&mut self, out: Outcome) {
+    pub(super) fn deliver(&mut self, out: Outcome) {
         for (at, party, event) in out.later {
             self.schedule(at, Event::Net(party, event));
         }
@@ -51,7 +135,8 @@ impl World {
         for (client, conn, event) in out.clients {
             // Who has gone elsewhere meanwhile does not hear of it.
             let mut lines = LINES.into_iter();
-            let line = lines.find(|line| self.conns[client][*line as usize] == Some(conn));
+            let line = lines
+                .find(|line| self.clients.slot_mut(client).conns[*line as usize] == Some(conn));
             if let Some(line) = line {
                 self.client(client, Some((line, event)));
             }
@@ -60,8 +145,10 @@ impl World {
 
     /// The client that a connection belongs to.
     pub(super) fn client_of(&self, conn: ConnId) -> Option<ClientId> {
-        let mut all = self.conns.iter();
-        all.position(|own| own.contains(&Some(conn)))
+        self.clients.slots.iter().position(|slot| {
+            slot.as_ref()
+                .is_some_and(|slot| slot.conns.contains(&Some(conn)))
+        })
     }
 
     pub(super) fn with_client<T>(
@@ -100,12 +187,12 @@ impl World {
             self.note(|| line);
         }
         if matches!(event, Some(ToClient::Failed)) {
-            self.count("refused-connect");
+            self.injector.count("refused-connect");
         }
         if let Some(line) = line
             && matches!(event, Some(ToClient::Failed | ToClient::Closed))
         {
-            self.conns[client][line as usize] = None;
+            self.clients.slot_mut(client).conns[line as usize] = None;
         }
         let slack = match event {
             None => MILLISECOND / 5,
@@ -137,21 +224,26 @@ impl World {
         for act in acts {
             match act {
                 Act::Connect(line, node) => {
-                    let to = self.door(client, node);
+                    let to = self.clients.slot_mut(client).route(
+                        client,
+                        node,
+                        self.brokers,
+                        &mut self.choices,
+                    );
                     let conn = self
                         .net
                         .connect(self.now, client, to, &mut self.choices, &mut out);
-                    self.conns[client][line as usize] = Some(conn);
+                    self.clients.slot_mut(client).conns[line as usize] = Some(conn);
                 }
                 Act::Send(line, bytes) => {
                     self.roll.bytes(&bytes);
-                    if let Some(conn) = self.conns[client][line as usize] {
+                    if let Some(conn) = self.clients.slot_mut(client).conns[line as usize] {
                         self.net
                             .client_sends(self.now, conn, &bytes, &mut self.choices, &mut out);
                     }
                 }
                 Act::Close(line) => {
-                    if let Some(conn) = self.conns[client][line as usize].take() {
+                    if let Some(conn) = self.clients.slot_mut(client).conns[line as usize].take() {
                         self.net.client_closes(
                             self.now,
                             conn,
@@ -163,28 +255,37 @@ impl World {
                 }
             }
         }
-        self.came_of(out);
+        self.deliver(out);
     }
 
-    /// The machine of the node that a client goes to, or of any.
-    fn door(&mut self, client: ClientId, node: Option<i32>) -> MachineId {
-        let known = node.and_then(|node| usize::try_from(node).ok()?.checked_sub(1));
-        match known.filter(|machine| *machine < self.brokers) {
-            Some(machine) => self.doors[client] = machine,
-            None => return self.next_door(client),
+    pub(super) fn add_client(&mut self, id: ClientId, client: Client) {
+        let slots = &mut self.clients.slots;
+        slots.resize_with(slots.len().max(id + 1), || None);
+        slots[id] = Some(Box::new(Slot {
+            client,
+            timer: u64::MAX,
+            conns: [None; 2],
+            broker: 0,
+        }));
+        self.wake_client(id, MILLISECOND);
+    }
+
+    /// Restarts the process of a client. `silently`: its connections stay half open.
+    pub(super) fn restart_client(&mut self, client: ClientId, silently: bool) {
+        let ((), acts) = self.with_client(client, |client, cx| client.restart(cx));
+        self.act(client, acts, silently);
+        self.wake_client(client, 0);
+    }
+
+    pub(super) fn client_timer(&mut self, client: ClientId, at: u64) {
+        let slot = self.clients.slot_mut(client);
+        if slot.timer == at {
+            slot.timer = u64::MAX;
+            match slot.client.next_wake() <= self.now {
+                true => self.client(client, None),
+                false => self.wake_client(client, 0),
+            }
         }
-        self.doors[client]
-    }
-
-    /// The machine that a client connects to: any at first, and another one whenever the connection was lost or the machine did not answer.
-    pub(super) fn next_door(&mut self, client: ClientId) -> MachineId {
-        let many = self.brokers as u64;
-        let others = self
-            .choices
-            .below(many - 1, Subsystem::Client, DOOR | client as u64);
-        let next = (self.doors[client] as u64 + 1 + others) % many;
-        self.doors[client] = usize::try_from(next).unwrap_or(0);
-        self.doors[client]
     }
 
     /// Schedules a client's next wake, at least `slack` from now.
@@ -194,8 +295,8 @@ impl World {
             return;
         }
         let at = wants.max(self.now + slack);
-        if at < self.wakes[client] {
-            self.wakes[client] = at;
+        if at < self.clients.slot_mut(client).timer {
+            self.clients.slot_mut(client).timer = at;
             self.schedule(at, Event::Client { client, at });
         }
     }

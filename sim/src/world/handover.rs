@@ -35,8 +35,9 @@ impl World {
             .active_controller()
             .is_some_and(|(active, _)| active == machine);
         let is_fast = work < self.timeout("controller.quorum.fetch.timeout.ms");
-        self.handovers.graceful = (work < STALL_TIMEOUT).then_some(machine);
-        self.handovers.resigning = (leads && is_fast).then(|| (machine, self.fetch_timeouts()));
+        self.monitors.handovers.graceful = (work < STALL_TIMEOUT).then_some(machine);
+        self.monitors.handovers.resigning =
+            (leads && is_fast).then(|| (machine, self.fetch_timeouts()));
     }
 
     /// The node of `machine` has made a step.
@@ -62,7 +63,7 @@ impl World {
             (machine, self.machines[machine].life),
         );
         if !node.is_ready() {
-            let idle = self.now - self.handovers.progress.remove(&key)?.1;
+            let idle = self.now - self.monitors.handovers.progress.remove(&key)?.1;
             let ms = idle / MILLISECOND;
             return (idle < STALL_TIMEOUT).then(|| {
                 format!(
@@ -76,6 +77,7 @@ impl World {
                 .filter(|(.., partition)| partition.isr.contains(&id))
                 .count();
             let progress = self
+                .monitors
                 .handovers
                 .progress
                 .entry(key)
@@ -89,7 +91,8 @@ impl World {
 
     fn write_gap(&mut self, machine: MachineId) -> Option<String> {
         let stopped = &self.machines[machine];
-        self.handovers
+        self.monitors
+            .handovers
             .graceful
             .take_if(|graceful| *graceful == machine && !stopped.serves())?;
         let id = i32::try_from(machine + 1).ok()?;
@@ -110,10 +113,10 @@ impl World {
     }
 
     fn unannounced_resignation(&mut self) -> Option<String> {
-        let (stopped, before) = self.handovers.resigning?;
+        let (stopped, before) = self.monitors.handovers.resigning?;
         self.active_controller()
             .filter(|(active, _)| *active != stopped)?;
-        self.handovers.resigning = None;
+        self.monitors.handovers.resigning = None;
         (self.fetch_timeouts() > before).then(|| {
             format!("node {} led the quorum and stopped cleanly, but its successor was elected only after a fetch timeout", stopped + 1)
         })

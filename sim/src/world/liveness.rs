@@ -10,15 +10,18 @@ mod outage;
 use trialog_core::ids::{LeaderEpoch, Offset};
 use trialog_core::wire::batch::Compression;
 
+use super::clients::FIRST_PROBE;
 use super::node::newest;
 use super::{Event, Stage, World};
 use crate::check::{About, Invariant};
-use crate::choice::Subsystem;
 use crate::client::probe::{Probe, Targets};
 use crate::client::{Client, MILLISECOND, SECOND};
+use crate::faults::Fault;
 use crate::machine::Machine;
 use crate::net::MachineId;
-use outage::Outage;
+use crate::plan::{PlannedFault, When};
+use crate::trace::Phase;
+use outage::removes_node;
 
 /// How often the current goal is checked, in nanoseconds.
 const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
@@ -38,10 +41,8 @@ enum Goal {
 /// The current phase and goal.
 #[derive(Debug)]
 pub(super) struct Liveness {
-    /// Outages still to come, the next one last.
-    plan: Vec<Outage>,
     /// `None` during a recovery.
-    outage: Option<Outage>,
+    outage: Option<Fault>,
     victims: Vec<MachineId>,
     goal: Goal,
     next_goal: Option<Goal>,
@@ -61,34 +62,29 @@ pub(super) struct Liveness {
 
 impl World {
     pub(super) fn begin_liveness(&mut self) {
-        for broker in (1..).take(self.brokers) {
+        for (id, broker) in (FIRST_PROBE..).zip(1..).take(self.brokers) {
             let producer = self.checker.add_producer(false, false, Compression::None);
-            self.add_client(Client::Probe(Probe::new(broker, producer)));
+            self.add_client(id, Client::Probe(Probe::new(broker, producer)));
         }
-        let mut plan = Vec::new();
-        if self.is_cluster {
-            if self.choices.below(2, Subsystem::Swarm, 700) == 0 {
-                // The stop hands partitions back to a node that has just rebooted.
-                plan.extend([Outage::Stopped, Outage::Rebooted]);
-            }
-            plan.push(self.choices.pick(&Outage::FAILURES, Subsystem::Swarm, 701));
-        }
-        self.stage = Stage::Liveness;
-        self.begin_phase(plan, None);
+        self.phases.stage = Stage::Liveness;
+        self.begin_phase(None);
     }
 
-    fn begin_phase(&mut self, plan: Vec<Outage>, outage: Option<Outage>) {
+    fn begin_phase(&mut self, fault: Option<PlannedFault>) {
         let epoch = self
             .active_controller()
             .map(|(_, node)| node.quorum().epoch());
-        let (outage, victims) = outage.map(|outage| self.begin_outage(outage)).unzip();
+        let (outage, victims) = fault
+            .map(|fault| (fault.kind, self.begin_outage(&fault)))
+            .unzip();
         // A broker notices a full disk only when it writes.
         let (goal, next_goal) = match outage {
-            Some(Outage::DiskFull | Outage::ReserveGone) => (Goal::Serve, Goal::Converge),
+            Some(Fault::LastingDiskFull | Fault::LastingReserveGone) => {
+                (Goal::Serve, Goal::Converge)
+            }
             _ => (Goal::Converge, Goal::Serve),
         };
         self.begin_goal(Liveness {
-            plan,
             outage,
             victims: victims.unwrap_or_default(),
             goal,
@@ -103,7 +99,10 @@ impl World {
     }
 
     fn begin_goal(&mut self, mut state: Liveness) {
-        self.note(|| format!("LIVENESS {:?} {}", state.goal, state.situation()));
+        self.emit_phase(|| Phase::Liveness {
+            goal: format!("{:?}", state.goal),
+            situation: state.situation(),
+        });
         state.since = self.now;
         if state.goal == Goal::Serve {
             state.pending = self.all_partitions();
@@ -113,12 +112,12 @@ impl World {
     }
 
     fn keep_checking(&mut self, state: Liveness) {
-        self.liveness = Some(state);
-        self.schedule(self.now + CHECK_INTERVAL, Event::Look);
+        self.phases.liveness = Some(state);
+        self.schedule(self.now + CHECK_INTERVAL, Event::CheckProgress);
     }
 
     pub(super) fn check_liveness(&mut self) {
-        let Some(mut state) = self.liveness.take() else {
+        let Some(mut state) = self.phases.liveness.take() else {
             return;
         };
         // The last faults take their time: a machine is still off, paused or stopping.
@@ -139,7 +138,7 @@ impl World {
             state.backlog_time += CHECK_INTERVAL;
         }
         if state.backlog_time >= BACKLOG_TIME_MAX {
-            self.note(|| format!("LIVENESS is undecided under this load: {unmet}"));
+            self.emit_phase(|| Phase::Undecided { unmet });
             state.pending.clear();
             self.assign_probes(&state);
             self.end_outage(&state);
@@ -162,14 +161,14 @@ impl World {
         }
         self.end_outage(&state);
         if state.outage.is_some() {
-            return self.begin_phase(state.plan, None);
+            return self.begin_phase(None);
         }
-        match state.plan.pop() {
-            Some(Outage::Rebooted) => {
-                self.begin_outage(Outage::Rebooted);
-                self.begin_phase(state.plan, None);
+        match self.phases.next_fault(|fault| fault.at == When::Failover) {
+            Some(fault) if fault.kind == Fault::QuickReboot => {
+                self.begin_outage(&fault);
+                self.begin_phase(None);
             }
-            Some(outage) => self.begin_phase(state.plan, Some(outage)),
+            Some(outage) => self.begin_phase(Some(outage)),
             None => self.end_liveness(true),
         }
     }
@@ -177,9 +176,7 @@ impl World {
     /// Gives the pending partitions to the probes of all brokers that may serve.
     fn assign_probes(&mut self, state: &Liveness) {
         let timeout = self.write_bound(state);
-        let is_probe = |client: &usize| matches!(self.clients[*client], Client::Probe(_));
-        let probes: Vec<usize> = (0..self.clients.len()).filter(is_probe).collect();
-        for (machine, client) in probes.into_iter().enumerate() {
+        for (machine, client) in (0..self.brokers).zip(FIRST_PROBE..) {
             let targets = match state.is_absent(machine) {
                 true => Targets::new(),
                 false => state.pending.clone(),
@@ -217,7 +214,7 @@ impl World {
 impl Liveness {
     /// Is the machine out of the other nodes' reach?
     fn is_absent(&self, machine: MachineId) -> bool {
-        self.victims.contains(&machine) && self.outage.is_some_and(Outage::removes_node)
+        self.victims.contains(&machine) && self.outage.is_some_and(removes_node)
     }
 
     fn situation(&self) -> String {

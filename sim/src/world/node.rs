@@ -1,19 +1,17 @@
-//! The process in its world: its steps, what it asks for, and how its disk answers.
-//!
-//! Owns the carrying out of effects, as a driver must; decides nothing that is not a keyed choice.
+//! The driver of a simulated node: steps it, and carries out its effects.
 
 use trialog_core::event::Event as NodeEvent;
-use trialog_core::ids::Offset;
+
 use trialog_core::io::{DiskError, DiskOp, Effect, Halt, Input, Token, Wake};
 use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::wire::ApiKey;
 
-use super::{Event, World};
+use super::{Event, Signal, World};
 use crate::brief;
 use crate::check::{Invariant, Sight};
 use crate::choice::Subsystem;
-use crate::client::{MILLISECOND, SECOND, api_probe};
+use crate::client::{MILLISECOND, SECOND};
 use crate::disk::OpId;
 use crate::faults::Fault;
 use crate::hash::subject;
@@ -24,8 +22,6 @@ use crate::net::{MachineId, Outcome, Talk, talk};
 const STARVED: u64 = 300 * MILLISECOND;
 /// Several nodes have found a leader, and done what waited for one, within so many nanoseconds of calm.
 const ELECTIONS: u64 = 15 * SECOND;
-/// What comes about when an operation fails comes up to so many nanoseconds later.
-const ABOUT: u64 = 5 * MILLISECOND;
 
 impl World {
     /// Steps a node and carries out what it asks for.
@@ -37,50 +33,25 @@ impl World {
             self.note_of(machine, || format!("<- {line}"));
         }
         self.trace_of_input(machine, &input);
-        let wall = self.machines[machine].clock.now(self.now).wall;
-        self.checker.broker_wall(wall.0);
-        self.cluster
-            .before_step(machine, &self.machines, &input, self.now);
-        if let Input::Frame { conn, frame } = &input
-            && !api_probe::owns(*conn)
-        {
-            match (talk(*conn), self.machines[machine].node()) {
-                (Talk::AnswersClient, Some(node)) => {
-                    self.checker
-                        .request_comes(machine, *conn, frame, node.image());
-                }
-                (Talk::AnswersNode, node) => {
-                    if let Some(node) = node {
-                        self.fencing.request_comes(
-                            (machine, node),
-                            *conn,
-                            frame,
-                            &mut self.checker,
-                        );
-                    }
-                    self.checker.peer_request_comes(machine, *conn, frame);
-                    let api = self.quorum.request_comes(*conn, frame, &mut self.checker);
-                    if api == Some(ApiKey::Envelope) {
-                        self.leave_worst_majority(machine);
-                    }
-                }
-                (Talk::AnswersClient | Talk::Asks, _) => {}
-            }
-        }
-        if let Input::Closed { conn, .. } = &input {
-            self.checker.connection_ends(*conn);
+        let api =
+            self.monitors
+                .before_step(self.now, machine, &self.machines, &input, &mut self.checker);
+        if api == Some(ApiKey::Envelope) {
+            self.signal(machine, Signal::ForwardedRequest);
         }
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
         if stepped.is_ok() {
-            self.cluster
-                .after_step(machine, &self.machines, &effects.effects, &mut self.checker);
-        }
-        if stepped.is_ok() {
-            self.check_coordinator(machine);
+            self.monitors.after_step(
+                self.now,
+                machine,
+                &mut self.machines,
+                &effects.effects,
+                &mut self.checker,
+            );
         }
         for event in effects.events.drain(..) {
-            self.told(machine, &event);
+            self.node_event(machine, &event);
         }
         for effect in effects.effects.drain(..) {
             self.roll.effect(&effect);
@@ -89,36 +60,18 @@ impl World {
         self.effects = effects;
         match stepped {
             Ok(()) => {
-                let node = self.machines[machine].node();
-                let known = node.map_or(Offset(-1), |node| node.image().offset);
-                if let Some(node) = node.filter(|_| self.is_cluster && known > self.newest) {
-                    self.checker.metadata_is(node.image());
-                    super::cloned::check(node.image(), &mut self.checker);
-                    self.fencing.metadata_is(node.image(), &mut self.checker);
-                    // Scripts may ask for unclean elections, which lose committed records.
-                    if self.compares_replicas {
-                        self.replicas
-                            .metadata_is(node.image(), &self.machines, &mut self.checker);
-                    }
-                    if self.log.is_some() || self.trace.is_some() {
-                        let image = node.image().clone();
-                        self.tell_leadership(&image);
-                    }
-                }
-                self.newest = self.newest.max(known);
-                if self.is_cluster {
-                    let everywhere = everywhere(&self.machines);
-                    self.checker.metadata_spreads(self.newest, everywhere);
-                    self.replicas
-                        .stepped(machine, &self.machines, &mut self.checker);
-                    if let Some(node) = self.machines[machine].node() {
-                        self.fencing.stepped(node, &mut self.checker);
-                    }
+                if self
+                    .monitors
+                    .after_effects(machine, &self.machines, &mut self.checker)
+                    && (self.log.is_some() || self.trace.is_some())
+                    && let Some(node) = self.machines[machine].node()
+                {
+                    let image = node.image().clone();
+                    self.tell_leadership(&image);
                 }
                 self.check_handover(machine);
                 self.schedule_wakeup(machine);
-                self.spring(machine);
-                self.cut_off_heir(machine);
+                self.signal(machine, Signal::Stepped);
             }
             Err(panic) => self.checker.violate(
                 Invariant::NodeInvariant,
@@ -127,13 +80,13 @@ impl World {
         }
     }
 
-    pub(super) fn told(&mut self, machine: MachineId, event: &NodeEvent) {
+    pub(super) fn node_event(&mut self, machine: MachineId, event: &NodeEvent) {
         if let NodeEvent::Mark(mark) = event {
             *self.marks.entry(*mark).or_default() += 1;
         }
         if let NodeEvent::Ready { .. } = event {
             self.machines[machine].ready_at = self.now;
-            self.check_leftovers(machine);
+            self.signal(machine, Signal::Ready);
         }
         if let NodeEvent::DirectoryFailed { path, .. } = event
             && let Some(root) = root_at(path)
@@ -170,7 +123,7 @@ impl World {
         }
         let mut delay = machine
             .choices
-            .delay(machine.pace.piece, Subsystem::WorkLatency, 2);
+            .delay(machine.pace.chunk, Subsystem::WorkLatency, 2);
         if machine.starved_until > self.now {
             delay += machine.choices.below(STARVED, Subsystem::WorkLatency, 3);
         }
@@ -191,8 +144,8 @@ impl World {
         if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {
                 Talk::AnswersClient => self.trace_of_answer(machine, *conn, parts),
-                Talk::Asks => self.delay_expansion(machine, parts),
-                Talk::AnswersNode => self.swap_batch(machine, parts),
+                Talk::Asks => self.signal(machine, Signal::PeerRequest(parts)),
+                Talk::AnswersNode => self.signal(machine, Signal::PeerResponse(parts)),
             }
         }
         let mut out = Outcome::default();
@@ -214,24 +167,8 @@ impl World {
                 self.check_connect_timeout(machine, patience);
             }
             Effect::Send { conn, parts } => {
-                match (talk(conn), self.machines[machine].node()) {
-                    (Talk::AnswersClient, Some(node)) => {
-                        let sight = sight(&self.machines, machine, node);
-                        self.checker.answer_leaves(conn, &parts, &sight);
-                    }
-                    (Talk::AnswersNode, node) => {
-                        if let Some(node) = node.filter(|_| self.checker.awaits_response(conn)) {
-                            let sight = sight(&self.machines, machine, node);
-                            self.checker.answer_leaves(conn, &parts, &sight);
-                        }
-                        self.quorum
-                            .answer_leaves(machine, conn, &parts, &mut self.checker);
-                        let of = (machine, &self.machines[machine].disk);
-                        self.fencing
-                            .answer_leaves(of, conn, &parts, &mut self.checker);
-                    }
-                    (Talk::AnswersClient | Talk::Asks, _) => {}
-                }
+                self.monitors
+                    .on_send(machine, &self.machines, conn, &parts, &mut self.checker);
                 self.net.node_sends(now, conn, &parts, choices, &mut out);
             }
             Effect::Pause { conn } => self.net.node_pauses(now, conn, choices, &mut out),
@@ -241,7 +178,7 @@ impl World {
                 self.net.node_closes(now, conn, choices, &mut out);
             }
             Effect::FrameLimit { conn, limit } => self.net.node_limits(conn, limit),
-            Effect::Disk { token, op } => self.disk_asked(machine, token, op),
+            Effect::Disk { token, op } => self.submit_disk_op(machine, token, op),
             Effect::Work { token, job } => {
                 let worker = &mut self.machines[machine];
                 let (life, choices) = (worker.life, &mut worker.choices);
@@ -249,7 +186,7 @@ impl World {
                 if worker.starved_until > now {
                     delay = delay.saturating_mul(20)
                         + choices.below(STARVED, Subsystem::WorkLatency, 1);
-                    self.count("slow-work");
+                    self.injector.count("slow-work");
                 }
                 let job = Box::new(job);
                 self.schedule(
@@ -264,7 +201,7 @@ impl World {
             }
             Effect::Halt { halt } => self.halted(machine, halt),
         }
-        self.came_of(out);
+        self.deliver(out);
     }
 
     pub(super) fn halted(&mut self, machine: MachineId, halt: Halt) {
@@ -272,10 +209,12 @@ impl World {
             Halt::Clean if self.machines[machine].stopping => {
                 self.machines[machine].halted = self.machines[machine].ready_at > 0;
                 self.audit_derived(machine, true);
-                self.end_process(machine, Fault::CleanRestart, 0);
-                if self.spring_after_stop(machine) {
-                    self.die(machine, Fault::PowerCut);
-                }
+                self.end_process(
+                    machine,
+                    Fault::CleanRestart,
+                    self.machines[machine].restart_delay,
+                );
+                self.signal(machine, Signal::Stopped);
             }
             Halt::Clean => self.checker.violate(
                 Invariant::Boundary,
@@ -291,63 +230,66 @@ impl World {
         }
     }
 
-    pub(super) fn disk_asked(&mut self, machine: MachineId, token: Token, op: DiskOp) {
-        self.interrupt_deletion(machine, &op);
-        let asked = &mut self.machines[machine];
-        let id = match asked.disk.submit(op) {
+    pub(super) fn submit_disk_op(&mut self, machine: MachineId, token: Token, op: DiskOp) {
+        self.signal(machine, Signal::DiskRequest(&op));
+        let host = &mut self.machines[machine];
+        let id = match host.disk.submit(op) {
             Ok(id) => id,
             Err(breach) => {
                 self.checker.violate(Invariant::Boundary, breach);
                 return;
             }
         };
-        let about = asked.disk.subject(id);
+        let about = host.disk.subject(id);
         let key = subject(about.kind) ^ subject(&about.role).rotate_left(1);
         let syncs = about.kind.starts_with("sync");
         let typical = match syncs {
-            true => asked.pace.sync,
-            false => asked.pace.disk + about.bytes / 2,
+            true => host.pace.sync,
+            false => host.pace.disk + about.bytes / 2,
         };
-        let mut delay = asked.choices.delay(typical, Subsystem::DiskLatency, key);
-        if asked.slow_until > self.now {
+        let mut delay = host.choices.delay(typical, Subsystem::DiskLatency, key);
+        if host.slow_until > self.now {
             delay = delay.saturating_mul(20) + 5 * MILLISECOND;
-            self.count("slow-disk");
+            self.injector.count("slow-disk");
         }
-        let asked = &mut self.machines[machine];
-        let disk = &asked.disk;
+        let host = &mut self.machines[machine];
+        let disk = &host.disk;
         let is_meant = |target: &Target| {
             let what = &target.what;
             let is = what == about.kind || disk.makes(id, what);
             is && target.root.is_none_or(|root| disk.is_in(id, root))
         };
-        let next = asked.failing.as_mut();
+        let next = host.failing.as_mut();
         let next = next.filter(|next| is_meant(&next.target));
         let failing = match next.map(|next| (next.passes.checked_sub(1), next)) {
             Some((Some(left), next)) => {
                 next.passes = left;
                 None
             }
-            Some((None, _)) => asked.failing.take(),
+            Some((None, _)) => host.failing.take(),
             None => None,
         };
-        if asked.held.take_if(|held| is_meant(held)).is_some() {
+        if host.held.take_if(|held| is_meant(held)).is_some() {
             delay += SECOND;
         }
         let mut error = None;
         if let Some(failing) = failing {
-            asked.hurt |= failing.error == DiskError::Failed;
-            let written = asked
+            host.hurt |= failing.error == DiskError::Failed;
+            let written = host
                 .choices
                 .below(about.bytes + 1, Subsystem::DiskFault, key);
             error = Some((failing.error, written));
-            if let Some(then) = failing.then {
-                let about = 2 * delay + ABOUT;
-                let soon = self.choices.below(about, Subsystem::FaultTime, 100);
-                self.schedule(self.now + soon, Event::Fault(machine, then));
-            }
-            self.count("disk-error");
+            self.injector.count("disk-error");
         }
-        self.spring_at(machine, &about, key, delay);
+        self.injector.note_disk_operation(key, &about);
+        self.signal(
+            machine,
+            Signal::DiskOperation {
+                subject: &about,
+                delay,
+                fails: error.is_some(),
+            },
+        );
         let life = self.machines[machine].life;
         self.schedule(
             self.now + delay,
@@ -374,7 +316,7 @@ impl World {
             Some((error, written)) => disk.fail(op, error, written),
         };
         if result == Err(DiskError::Full) {
-            self.count("disk-full");
+            self.injector.count("disk-full");
         }
         self.step(machine, Input::Disk { token, result });
     }
@@ -386,22 +328,13 @@ pub(super) fn newest(machines: &[Machine]) -> Option<&Image> {
     images.max_by_key(|image| image.offset)
 }
 
-/// How far all nodes know the metadata; nowhere while one of them is down.
-fn everywhere(machines: &[Machine]) -> Offset {
-    let known = machines.iter().map(|machine| {
-        let node = machine.node();
-        node.map_or(Offset(-1), |node| node.image().offset)
-    });
-    known.min().unwrap_or(Offset(-1))
-}
-
 /// What an answer of a node is judged by. Where there are several, it may have had to wait for any of them.
 pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) -> Sight<'a> {
     let all = |nanoseconds: fn(&Machine) -> u64| machines.iter().map(nanoseconds).sum::<u64>();
     let disk = all(|machine| machine.pace.disk);
     let sync = all(|machine| machine.pace.sync);
     let work = all(|machine| machine.pace.work);
-    let piece = all(|machine| machine.pace.piece);
+    let piece = all(|machine| machine.pace.chunk);
     let alone = machines.len() == 1;
     let calm_since = match machines.iter().all(Machine::serves) || alone {
         true => machines.iter().map(held_up_until).max().unwrap_or(0),

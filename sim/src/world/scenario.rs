@@ -11,12 +11,13 @@ use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 
 use super::{Event, World};
-use crate::check::Checker;
+
 use crate::choice::Choices;
 use crate::client::caller::{Call, Caller};
 use crate::client::{Client, MILLISECOND, SECOND};
 use crate::disk::Cut;
-use crate::faults::{Fault, Hardware, Pace};
+use crate::faults::Fault;
+use crate::hardware::{Hardware, Pace};
 use crate::machine::{self, Failing, Machine, Seat, Target};
 use crate::net::{ClientId, Link, MachineId, Net};
 
@@ -48,7 +49,7 @@ impl World {
                 disk: 20_000,
                 sync: 500_000,
                 work: 10_000,
-                piece: 0,
+                chunk: 0,
             },
             skew_ms: 0,
             drift_ppm: 0,
@@ -78,17 +79,11 @@ impl World {
             cut_per_million: 0,
             buffer: 64 << 10,
         };
-        let clients = vec![Client::Caller(Caller::new()), Client::Caller(Caller::new())];
-        let net = Net::new(names, vec![link, link]);
-        let mut world = World::assemble(
-            Choices::new(0),
-            Checker::new(),
-            machines,
-            net,
-            clients,
-            false,
-        );
-        world.is_cluster = nodes > 1;
+        let net = Net::new(names, vec![link; super::clients::SLOTS]);
+        let mut world = World::assemble(0, machines, net);
+        for id in [CALLER, OTHER] {
+            world.add_client(id, Client::Caller(Caller::new()));
+        }
         world
     }
 
@@ -118,7 +113,7 @@ impl World {
             if let Some(answer) = done(self).or_else(|| self.broken()) {
                 return Some(answer);
             }
-            if self.now > deadline || !self.happen() {
+            if self.now > deadline || !self.advance() {
                 return None;
             }
         }
@@ -176,20 +171,14 @@ impl World {
 
     /// The other caller closes its connection.
     pub(crate) fn script_hang_up(&mut self) -> String {
-        self.reconnect(OTHER, false);
+        self.restart_client(OTHER, false);
         "gone".to_owned()
-    }
-
-    fn reconnect(&mut self, client: ClientId, silently: bool) {
-        let ((), acts) = self.with_client(client, |client, cx| client.restart(cx));
-        self.act(client, acts, silently);
-        self.wake_client(client, 0);
     }
 
     /// A crash or a power cut of these machines.
     pub(crate) fn script_fault(&mut self, machines: &[MachineId], fault: Fault, cut: Cut) {
-        self.cut = cut;
-        self.restarts = false;
+        self.injector.cut = cut;
+        self.injector.restarts = false;
         for machine in machines {
             self.end_process(*machine, fault, 0);
         }
@@ -197,12 +186,12 @@ impl World {
 
     /// The nodes are asked to stop, one after the other.
     pub(crate) fn script_stop(&mut self, machines: &[MachineId]) -> String {
-        self.restarts = false;
+        self.injector.restarts = false;
         for machine in machines.iter().copied() {
             if self.machines.len() > 1 && !self.machines[machine].runs() {
                 return format!("node {} is down", machine + 1);
             }
-            self.ask_to_stop(machine);
+            self.request_shutdown(machine);
             let before = self.machines[machine].life;
             let stopped = self.until(|world| {
                 let ended = world.machines[machine].life > before;
@@ -227,7 +216,7 @@ impl World {
 
     /// The processes start, and may take long until they serve.
     pub(crate) fn script_boot(&mut self, machines: &[MachineId]) -> String {
-        self.restarts = true;
+        self.injector.restarts = true;
         for machine in machines.iter().copied() {
             let life = self.machines[machine].life;
             self.schedule(self.now, Event::Start { machine, life });
@@ -239,7 +228,7 @@ impl World {
         });
         for client in [CALLER, OTHER] {
             if self.machines.len() == 1 || self.has_lost(client, machines) {
-                self.reconnect(client, true);
+                self.restart_client(client, true);
             }
         }
         "it runs".to_owned()
@@ -247,7 +236,7 @@ impl World {
 
     pub(crate) fn script_sleep(&mut self, ms: u64) -> String {
         let end = self.now + ms * MILLISECOND;
-        self.schedule(end, Event::Look);
+        self.schedule(end, Event::CheckProgress);
         let slept = |world: &mut World| (world.now >= end).then(|| "slept".to_owned());
         let answer = self.until_at_most(ms * MILLISECOND + SECOND, slept);
         answer.unwrap_or_else(|| "nothing will ever happen again".to_owned())
@@ -260,7 +249,6 @@ impl World {
             target,
             passes: 0,
             error: DiskError::Failed,
-            then: None,
         });
         told
     }
@@ -272,7 +260,6 @@ impl World {
             target: Target { what, root: None },
             passes: 0,
             error: DiskError::Full,
-            then: None,
         });
         told
     }

@@ -4,18 +4,19 @@ use bytes::Bytes;
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::ids::ListenerId;
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskOp, Effect, Halt, Name, Parts, Room};
+use trialog_core::io::{DiskOp, Effect, Halt, Name, Parts, Room, Token};
 use trialog_core::mutant::Mutant;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::create_topics_request::CreatableTopic;
 use trialog_core::wire::{CreateTopicsRequest, request_frame};
 
+use super::queue::SPIN_LIMIT;
 use super::*;
 use crate::check::{TopicRules, Tp};
-use crate::client::Profile;
-use crate::client::admin::{self, Admin, NewTopic};
+use crate::client::Client;
+use crate::client::admin::Admin;
 use crate::client::caller::{Call, Copies};
-use crate::client::producer::{Producer, Settings};
+use crate::client::producer::Producer;
 
 mod several;
 
@@ -67,7 +68,7 @@ fn a_node_that_panics_breaks_an_invariant_of_its_own() {
     };
     let frame = request_frame(5, 7, None, &body).expect("version 5 can say that");
     let mut world = started();
-    let conn = world.conns[0][0].expect("the caller's");
+    let conn = world.clients.slot(0).conns[0].expect("the caller's");
     let frame = frame.to_bytes().slice(4..);
     world.step(0, Input::Frame { conn, frame });
     assert_eq!(broken(&world), None);
@@ -99,10 +100,10 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
         name,
         file,
     };
-    good.disk_asked(0, TOKEN, create.clone());
+    good.submit_disk_op(0, TOKEN, create.clone());
     assert_eq!(broken(&good), None);
     let mut gone = started();
-    gone.told(
+    gone.node_event(
         0,
         &NodeEvent::DirectoryFailed {
             path: "/data/0".to_owned(),
@@ -114,12 +115,12 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
         after: None,
         limit: 1,
     };
-    gone.disk_asked(0, TOKEN, list);
+    gone.submit_disk_op(0, TOKEN, list);
     assert_eq!(broken(&gone), None);
-    gone.disk_asked(0, TOKEN, create);
+    gone.submit_disk_op(0, TOKEN, create);
     assert_eq!(broken(&gone), Some(Invariant::Boundary));
     let mut not_open = started();
-    not_open.disk_asked(0, TOKEN, write);
+    not_open.submit_disk_op(0, TOKEN, write);
     assert_eq!(broken(&not_open), Some(Invariant::Boundary));
     let mut lonely = started();
     lonely.carry_out(
@@ -156,37 +157,23 @@ fn a_node_stops_when_it_is_asked_to() {
 #[test]
 fn clients_must_come_to_rest_in_time() {
     let producer = || {
-        let settings = Settings {
-            acks: 1,
-            idempotent: false,
-            max_in_flight: 1,
-            records_max: 1,
-            value_max: 1,
-            interval: SECOND,
-            delivery_timeout: SECOND,
-            retry_backoff: SECOND,
-            spell: 0,
-            wrong_clocks: Vec::new(),
-            disorder_ms: 0,
-            codec: Compression::None,
-            partitions: vec![T],
-            renews: false,
-        };
-        let profile = Profile {
-            age: 0,
-            request_timeout: SECOND,
-            backoff: SECOND,
-        };
-        let mut producer = Client::Producer(Producer::new(settings, profile, 0));
+        let settings = crate::Options::default()
+            .plan(1)
+            .clients
+            .producers
+            .remove(0);
+        let mut producer = Client::Producer(Producer::new(settings));
         producer.wind_down(0);
         producer
     };
     let drain = |client: Option<Client>, late: bool| {
         let mut world = started();
-        world.clients.extend(client);
+        if let Some(client) = client {
+            world.add_client(2, client);
+        }
         let deadline = if late { world.now } else { world.now + 1 };
-        world.stage = Stage::Drain { deadline };
-        world.look();
+        world.phases.stage = Stage::Drain { deadline };
+        world.check_progress();
         broken(&world)
     };
     assert_eq!(drain(None, true), None, "the caller rests");
@@ -201,10 +188,11 @@ fn time_goes_on() {
         (SPIN_LIMIT, Some(Invariant::Progress)),
     ] {
         let mut world = started();
-        world.heap.clear();
-        world.at_this_instant = before;
-        world.schedule(world.now, Event::Look);
-        world.happen();
+        world.queue = Queue::default();
+        for _ in 0..before + 2 {
+            world.schedule(world.now, Event::CheckProgress);
+            world.advance();
+        }
         assert_eq!(broken(&world), wanted);
     }
 }
@@ -238,12 +226,12 @@ fn last_word(there: bool) -> Option<crate::Violation> {
         assert_eq!(answer, "offset 0");
     }
     world.checker.acked(&[id], T, Some(0), 1);
-    world.stage = Stage::Drain {
+    world.phases.stage = Stage::Drain {
         deadline: world.now + SECOND,
     };
-    world.look();
-    while world.stage != Stage::Over && world.checker.violation().is_none() {
-        assert!(world.happen());
+    world.check_progress();
+    while world.phases.stage != Stage::Over && world.checker.violation().is_none() {
+        assert!(world.advance());
     }
     world.checker.violation().cloned()
 }
@@ -346,33 +334,12 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 #[test]
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
-    let new = NewTopic {
-        topic: T.topic,
-        partitions: 1,
-        copies: 1,
-        configs: Vec::new(),
-    };
-    let settings = admin::Settings {
-        topics: vec![new],
-        interval: SECOND,
-        trims: Vec::new(),
-        doomed: Vec::new(),
-        creates_from: None,
-        shrinks_offsets: false,
-    };
-    let profile = Profile {
-        age: 0,
-        request_timeout: SECOND,
-        backoff: MILLISECOND,
-    };
-    let who = 1;
-    world.clients[who] = Client::Admin(Admin::new(settings, profile));
-    let ((), acts) = world.with_client(who, |admin, cx| admin.restart(cx));
-    world.act(who, acts, true);
-    world.wake_client(who, 0);
+    let plan = crate::Options::default().plan(1);
+    world.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics));
+    world.restart_client(1, true);
     let back = world.now;
     while world.checker.topic(T.topic).is_none() {
-        assert!(world.happen());
+        assert!(world.advance());
     }
     assert!(world.now >= back + SECOND);
 }
@@ -399,11 +366,12 @@ fn a_run_is_the_same_when_its_story_is_told() {
         mutant: Some(Mutant::ServeAboveHighWatermark),
         ..crate::Options::default()
     };
-    let untold = World::new(1, &options).run(1);
+    let plan = options.plan(1);
+    let untold = World::new(&plan, RunOptions::default()).run(&plan);
     let violation = untold.violation.clone().expect("a reader sees too much");
-    let mut world = World::new(1, &options);
+    let mut world = World::new(&plan, RunOptions::default());
     world.follow(&violation);
-    let told = world.run(1);
+    let told = world.run(&plan);
     assert_eq!(
         (told.hash, told.events, told.violation),
         (untold.hash, untold.events, Some(violation))

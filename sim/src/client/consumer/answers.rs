@@ -133,7 +133,8 @@ impl Consumer {
                         let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
                         let floor = bounds.promised;
                         if told.offset < floor && lives {
-                            cx.checker.violate(
+                            cx.checker.violate_of(
+                                tp,
                                 Invariant::Lost,
                                 format!(
                                     "the latest offset of {tp} is {}, but {floor} was committed",
@@ -254,7 +255,11 @@ impl Consumer {
             let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             // A new leader learns from its followers how far everything is committed.
             let is_known = !cx.checker.is_copied(*tp);
-            *from < bounds.promised && lives && is_known && !cx.checker.is_rotten(*tp)
+            *from < bounds.promised
+                && !cx.checker.is_rolled_back(*tp)
+                && lives
+                && is_known
+                && !cx.checker.is_rotten(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
             cx.checker.violate(
@@ -286,8 +291,7 @@ impl Consumer {
             let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             let floor = bounds.promised;
             if (kept..=floor).contains(&from) && !cx.checker.retains(tp) && lives {
-                cx.checker.violate(
-                    Invariant::Lost,
+                cx.checker.violate_of(tp, Invariant::Lost,
                     format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {floor}"),
                 );
             }

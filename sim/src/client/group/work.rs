@@ -536,6 +536,8 @@ impl GroupConsumer {
         if let Some(last) = poll.records.last() {
             let next = last.offset + 1;
             position.place = Place::At(next);
+            cx.checker
+                .count_redeliveries(self.settings.group, poll.tp, poll.from..next);
             cx.checker.reads_on(self.settings.group, poll.tp, next);
         }
     }
@@ -548,7 +550,7 @@ impl GroupConsumer {
             let message = format!(
                 "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {promised}"
             );
-            cx.checker.violate(Invariant::Lost, message);
+            cx.checker.violate_of(tp, Invariant::Lost, message);
         }
         let position = self.owned.get_mut(&tp);
         if let Some(position) = position.filter(|own| own.place == Place::At(from)) {

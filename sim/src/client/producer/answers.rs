@@ -197,6 +197,11 @@ impl Producer {
                     }
                 }
                 let base = (told.base_offset >= 0).then_some(told.base_offset);
+                cx.checker.write_succeeded(tp, batch.born);
+                if let Some(base) = base {
+                    cx.checker
+                        .track_ack(&batch.ids(), tp, base, self.settings.acks);
+                }
                 cx.checker.acked(&batch.ids(), tp, base, self.settings.acks);
                 if let Some(base) = base.filter(|_| self.settings.acks == 1) {
                     self.probe_end(cx, tp, base + batch.records.len() as i64);
@@ -221,7 +226,8 @@ impl Producer {
                 record.is_some_and(|record| cx.checker.was_attempt_deleted(tp, record.id));
             if first && known && exists && !may_be_forgotten && self.leaders.are_newest(cx, tp) {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
-                cx.checker.violate(
+                cx.checker.violate_of(
+                    tp,
                     Invariant::Order,
                     format!(
                         "{} sent all its batches to {tp} in order, but {writer:?} returned {error}",

@@ -17,9 +17,9 @@ impl Producer {
         if self.stopped || !self.session.is_up() {
             return;
         }
-        // Topic 0 keeps all records, and the name of topic 3 passes to other topics.
-        let may_delete =
-            matches!(tp.topic, 1 | 2) && end <= DELETED_MAX && !cx.checker.is_copied(tp);
+        let may_delete = self.settings.trimmed_topics.contains(&tp.topic)
+            && end <= DELETED_MAX
+            && !cx.checker.is_copied(tp);
         match cx.below(8, 90) {
             0 => {
                 let partition = ListOffsetsPartition {

@@ -3,8 +3,9 @@
 use trialog_core::ids::PartitionIndex;
 
 use super::outage::SLOW_LINK;
-use super::{Goal, Liveness, Outage};
+use super::{Goal, Liveness, removes_node};
 use crate::client::{MILLISECOND, SECOND, probe};
+use crate::faults::Fault;
 use crate::machine::machine_of;
 use crate::net::MachineId;
 use crate::world::World;
@@ -39,8 +40,8 @@ impl World {
                     + self.timeout("socket.connection.setup.timeout.max.ms")
                     + self.timeout("replica.socket.timeout.ms")
             }
-            (Some(Outage::ReserveGone), _) => FULL_DISK_RETRIES + session,
-            (Some(Outage::DiskFull | Outage::Stopped), _) | (_, Goal::Serve) => 0,
+            (Some(Fault::LastingReserveGone), _) => FULL_DISK_RETRIES + session,
+            (Some(Fault::LastingDiskFull | Fault::LastingStop), _) | (_, Goal::Serve) => 0,
             (_, Goal::Converge) => session,
         };
         // A new controller gives every broker a new session.
@@ -54,7 +55,7 @@ impl World {
             };
         let backoff = self.timeout("replica.fetch.backoff.ms");
         // Once the ISRs have converged, no commit waits for a replica that is gone.
-        let commit = match state.outage.is_some_and(Outage::removes_node) {
+        let commit = match state.outage.is_some_and(removes_node) {
             true => 0,
             false => self.timeout("offsets.commit.timeout.ms"),
         };
@@ -73,7 +74,7 @@ impl World {
     pub(super) fn write_bound(&self, state: &Liveness) -> u64 {
         let lag = match state.outage {
             // The leader looks for lagging followers twice in this time.
-            Some(Outage::Slow) => self.timeout("replica.lag.time.max.ms") * 3 / 2,
+            Some(Fault::LastingSlowness) => self.timeout("replica.lag.time.max.ms") * 3 / 2,
             _ => 0,
         };
         lag + self.timeout("replica.fetch.wait.max.ms") + self.work_during(state)
@@ -96,7 +97,8 @@ impl World {
                     };
                     let replicas = partition.replicas.iter().filter_map(|id| machine_of(*id));
                     let fetching = replicas.filter(|machine| {
-                        !state.victims.contains(machine) || state.outage == Some(Outage::Slow)
+                        !state.victims.contains(machine)
+                            || state.outage == Some(Fault::LastingSlowness)
                     });
                     let slowest = fetching.filter_map(log_end).min()?;
                     Some((log_end(machine_of(partition.leader.0)?)? - slowest).max(0))
@@ -119,20 +121,24 @@ impl World {
     /// The time for a chain of disk operations, jobs and messages through all machines, when no timeout has to expire.
     pub(in crate::world) fn work_bound(&self) -> u64 {
         let paces = self.machines.iter().map(|machine| machine.pace);
-        let typical = paces.map(|pace| pace.disk + pace.sync + pace.work + pace.piece);
+        let typical = paces.map(|pace| pace.disk + pace.sync + pace.work + pace.chunk);
         CHAIN * (typical.sum::<u64>() + LINK_LATENCY)
     }
 
     /// A property in milliseconds, which all nodes share.
     pub(in crate::world) fn timeout(&self, name: &str) -> u64 {
-        self.machines[0].property(name).unsigned_abs() * MILLISECOND
+        self.machines[0]
+            .property(name)
+            .unsigned_abs()
+            .min(u64::from(u32::MAX))
+            * MILLISECOND
     }
 
     fn work_during(&self, state: &Liveness) -> u64 {
         let slow = state
             .victims
             .iter()
-            .filter(|_| state.outage == Some(Outage::Slow));
+            .filter(|_| state.outage == Some(Fault::LastingSlowness));
         let paces = slow.map(|victim| self.machines[*victim].pace);
         let extra = paces.map(|pace| SLOW_DISK * (pace.disk + pace.sync) + SLOW_LINK);
         self.work_bound() + CHAIN * extra.sum::<u64>()

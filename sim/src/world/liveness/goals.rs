@@ -4,10 +4,11 @@ use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource};
 use trialog_core::node::Node;
 
-use super::{Goal, Liveness, Outage};
+use super::{Goal, Liveness, removes_node};
 use crate::check::{About, TopicState, Tp};
 use crate::client::Client;
 use crate::client::probe::{PartitionId, Probe};
+use crate::faults::Fault;
 use crate::machine::machine_of;
 use crate::net::MachineId;
 use crate::world::World;
@@ -37,7 +38,7 @@ impl World {
         let done = pending.filter(|(id, tp)| !self.is_pending(state, image, **id, **tp));
         for id in done.map(|(id, _)| *id).collect::<Vec<_>>() {
             state.pending.remove(&id);
-            for client in &mut self.clients {
+            for client in self.clients.iter_mut() {
                 if let Client::Probe(probe) = client {
                     probe.remove(id);
                 }
@@ -118,11 +119,11 @@ impl World {
                 !self.is_led(id, partition) || partition.isr.len() < partition.replicas.len()
             }
             (Goal::Converge, Some(outage)) => {
-                outage.removes_node()
+                removes_node(outage)
                     && !(self.is_led(id, partition) && partition.isr.iter().all(works))
             }
             // No timeout replaces a slow leader that sends its heartbeats.
-            (Goal::Serve, Some(Outage::Slow)) if !works(&partition.leader.0) => false,
+            (Goal::Serve, Some(Fault::LastingSlowness)) if !works(&partition.leader.0) => false,
             (Goal::Serve, _) => {
                 let working = partition.replicas.iter().filter(|id| works(id)).count();
                 working >= self.min_isr(image, id).min(partition.replicas.len())
@@ -148,7 +149,7 @@ impl World {
     }
 
     fn probes(&self) -> impl Iterator<Item = &Probe> {
-        self.clients.iter().filter_map(|client| match client {
+        self.clients.iter().filter_map(|(_, client)| match client {
             Client::Probe(probe) => Some(probe),
             _ => None,
         })

@@ -15,11 +15,11 @@ use crate::disk::Cut;
 use crate::faults::Fault;
 use crate::machine::{self, Machine, Seat};
 use crate::net::{ClientId, MachineId, Outcome};
-use crate::world::links::way;
+use crate::world::inject::way;
 use crate::world::node::newest;
 
 /// Links are cut until somebody heals them.
-const FOR_GOOD: u64 = u64::MAX / 4;
+const FOREVER: u64 = u64::MAX / 4;
 /// A cluster that changes for longer than so many nanoseconds does not come to rest.
 const RESTLESS: u64 = 300 * SECOND;
 /// So many clusters are begun at most until the first node controls one.
@@ -148,7 +148,7 @@ impl World {
 
     /// Was a caller that waits for no answer connected to one of these machines?
     pub(super) fn has_lost(&mut self, client: ClientId, machines: &[MachineId]) -> bool {
-        machines.contains(&self.doors[client]) && !self.caller(client).is_owed()
+        machines.contains(&self.clients.slot(client).broker) && !self.caller(client).is_owed()
     }
 
     /// Nothing passes between a machine and another one, or all others.
@@ -156,7 +156,7 @@ impl World {
         let others = (0..self.machines.len()).filter(|other| *other != machine);
         let others = others.filter(|other| from.is_none_or(|from| from == *other));
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
-        self.clog(&ways.collect::<Vec<_>>(), FOR_GOOD);
+        self.clog(&ways.collect::<Vec<_>>(), FOREVER);
         "cut off".to_owned()
     }
 
@@ -188,7 +188,7 @@ impl World {
         }
         let mut out = Outcome::default();
         self.net.unclog(self.now, &mut out);
-        self.came_of(out);
+        self.deliver(out);
         "healed".to_owned()
     }
 

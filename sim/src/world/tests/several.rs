@@ -1,43 +1,16 @@
-//! Worlds of several machines. Their nodes are a quorum each, and what they would say to each other the tests say for them.
-
-use trialog_core::io::Effect;
-use trialog_core::wire::{ApiVersionsRequest, request_frame};
+//! Worlds of several machines.
 
 use super::*;
-use crate::client::caller::{Caller, Copies};
-use crate::net::{PORTS, Way};
-
-/// Three nodes that have nothing to do with each other; clients that only connect.
-fn apart(seed: u64, duration_ms: u64) -> World {
-    let options = Options {
-        duration_ms,
-        nodes: 3,
-        keep_log: true,
-        ..Options::default()
-    };
-    let mut world = World::of_voters(seed, &options, 3, |machine| machine..machine + 1);
-    // API probes expect the nodes to form one quorum.
-    world
-        .heap
-        .retain(|next| !matches!(next.0.event, Event::ApiProbe));
-    for client in &mut world.clients {
-        *client = Client::Caller(Caller::new());
-    }
-    world
-}
+use crate::client::caller::Copies;
+use crate::client::{Act, Line};
+use crate::machine::Seat;
+use crate::net::{Party, Way};
 
 fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
     while !done(world) {
         assert_eq!(world.checker.violation(), None);
-        assert!(world.happen());
+        assert!(world.advance());
     }
-}
-
-/// The log has a line with all of these words.
-fn says(world: &World, words: &[&str]) -> bool {
-    let log = world.log.iter().flatten();
-    let mut lines = log.filter(|line| words.iter().all(|word| line.contains(word)));
-    lines.next().is_some()
 }
 
 #[test]
@@ -69,59 +42,14 @@ fn each_node_is_told_who_it_is_and_who_votes() {
 }
 
 #[test]
-fn a_node_reaches_another_one_by_name_and_port() {
-    let mut world = apart(1, 60_000);
-    runs_until(&mut world, |world| {
-        world.machines.iter().all(Machine::serves)
-    });
-    world.carry_out(
-        0,
-        Effect::Connect {
-            token: TOKEN,
-            host: "node-3".to_owned(),
-            port: PORTS[0],
-            patience: std::time::Duration::from_secs(10),
-        },
-    );
-    runs_until(&mut world, |world| {
-        says(world, &["[3] <- Opened", "10.0.1.1:"]) && says(world, &["[1] <- Connected"])
-    });
-    let conn = world.net.opened_by(0).next().expect("it is open");
-    let body = ApiVersionsRequest::default();
-    let parts = request_frame(0, 7, None, &body).expect("version 0 can say that");
-    world.carry_out(0, Effect::Send { conn, parts });
-    let name = format!("{conn:?}");
-    runs_until(&mut world, |world| says(world, &["[1] <- ", &name]));
-}
-
-#[test]
-fn worlds_of_three_machines_heal_from_every_fault() {
-    let mut faults = BTreeMap::new();
-    for seed in 1..=12 {
-        let mut world = apart(seed, 30_000);
-        runs_until(&mut world, |world| world.stage == Stage::Over);
-        assert!(world.machines.iter().all(Machine::serves), "seed {seed}");
-        faults.extend(world.faults);
-    }
-    for fault in [
-        Fault::LinkClog,
-        Fault::SlowLink,
-        Fault::Isolation,
-        Fault::PowerCuts,
-        Fault::Pause,
-    ] {
-        assert!(faults.contains_key(fault.name()), "{}", fault.name());
-    }
-}
-
-#[test]
 fn a_client_that_connects_again_goes_to_another_node() {
-    let mut world = apart(1, 1000);
+    let mut world = World::calm(None, 1, 3, &BTreeMap::new(), 0);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..20 {
-        let before = world.doors[0];
-        assert_ne!(world.next_door(0), before);
-        seen.insert(world.doors[0]);
+        let before = world.clients.slot(0).broker;
+        world.act(0, vec![Act::Connect(Line::First, None)], false);
+        assert_ne!(world.clients.slot(0).broker, before);
+        seen.insert(world.clients.slot(0).broker);
     }
     assert_eq!(seen.len(), 3);
 }

@@ -11,6 +11,7 @@ mod membership;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use trialog_core::ids::Uuid;
 use trialog_core::wire::{
     ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest, Request, Str,
@@ -24,19 +25,24 @@ pub use admin::METADATA_MAX_BYTES;
 use membership::Membership;
 
 /// The group that all fuzzers join. They use the next number for a group without members.
-const GROUP: GroupNo = 8;
+pub const GROUP: GroupNo = 8;
 /// In the last fifth of each period all fuzzers leave, so that their group can be deleted, expire or change its type.
 const PERIOD: u64 = 20 * SECOND;
 
-/// What the fuzzers of a run have in common.
-#[derive(Clone, Debug)]
+/// The behaviour of a fuzzer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Settings {
+    /// Its client id in the plan.
+    pub id: usize,
     /// Of four incarnations, so many use the classic protocol on average.
     pub classic_share: u64,
     /// The usual subscription.
     pub topics: Vec<TopicNo>,
     /// Each kind of misbehaviour affects about one request in so many.
     pub rarity: u64,
+    /// How it connects.
+    pub connection: Profile,
 }
 
 /// How a request identifies its member.
@@ -96,10 +102,10 @@ fn decode<R: Request>(cx: &mut Cx<'_>, version: i16, frame: Bytes) -> Option<R::
 impl GroupFuzzer {
     /// A fuzzer that starts at once.
     #[must_use]
-    pub fn new(settings: Settings, profile: Profile) -> GroupFuzzer {
+    pub fn new(settings: Settings) -> GroupFuzzer {
         GroupFuzzer {
+            session: Session::new(settings.connection),
             settings,
-            session: Session::new(profile),
             coordinator: None,
             topics: BTreeMap::new(),
             membership: None,

@@ -3,23 +3,22 @@
 //! They are injected after the final read, without clients, so the checkers of the main run need no exemption for the lost records. This
 //! module checks what must still hold: every partition is served again, and the other brokers keep what they had.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use trialog_core::ids::{Offset, PartitionIndex, Uuid};
 use trialog_core::io::Name;
-use trialog_core::metadata::Resource;
+
 use trialog_core::partition::Partition;
 
-use super::node::newest;
-use super::{Event, Stage, World};
 use crate::check::{About, Invariant};
-use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::machine::{Machine, machine_of};
-use crate::net::{MachineId, Party};
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::node::newest;
+use crate::world::{Stage, World};
 
 /// The bound on each stage of the recovery, in nanoseconds: the same as on progress after the faults of the main run.
 const RECOVERS_WITHIN: u64 = 60 * SECOND;
@@ -28,10 +27,10 @@ const WATCH: u64 = 5 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
 
-/// The disasters that a run has drawn.
+/// The disaster that ends the run, and the backups that it restores.
 #[derive(Debug, Default)]
 pub(super) struct Disasters {
-    planned: BTreeMap<Fault, MachineId>,
+    planned: Option<(Fault, MachineId)>,
     backups: BTreeMap<MachineId, Disk>,
 }
 
@@ -49,9 +48,9 @@ impl World {
             && victim.serves()
             && !victim.hurt
             && others.any(|(_, other)| other.roles().controller);
-        if is_possible && !self.disasters.planned.contains_key(&fault) {
-            self.disasters.planned.insert(fault, machine);
-            if fault != Fault::DisksWiped && !self.disasters.backups.contains_key(&machine) {
+        if is_possible && self.injector.disasters.planned.is_none() {
+            self.injector.disasters.planned = Some((fault, machine));
+            if fault != Fault::DisksWiped {
                 self.back_up(machine);
             }
         }
@@ -62,7 +61,7 @@ impl World {
         let mut backup = self.machines[machine].disk.clone();
         backup.crash(&mut self.choices);
         backup.set_full(false);
-        self.disasters.backups.insert(machine, backup);
+        self.injector.disasters.backups.insert(machine, backup);
     }
 
     /// Wipes or restores the disks of a machine whose process has ended.
@@ -83,7 +82,7 @@ impl World {
             victim.replace_disks();
             return Ok(());
         }
-        let backup = self.disasters.backups.get(&machine);
+        let backup = self.injector.disasters.backups.get(&machine);
         let mut backup = backup.ok_or("the node has no backup")?.clone();
         // The worst case: the broker has not restarted since the backup, so its list of incarnations reveals nothing.
         for root in 0..backup.roots() {
@@ -97,17 +96,18 @@ impl World {
         Ok(())
     }
 
-    /// Injects one of the planned disasters, if the run has passed and left a healthy cluster.
-    pub(super) fn run_disaster(&mut self) {
-        let planned = Vec::from_iter(std::mem::take(&mut self.disasters.planned));
-        if planned.is_empty() || self.stage != Stage::Over || self.checker.violation().is_some() {
+    /// Injects the planned disaster, if the run has passed and left a healthy cluster.
+    pub(in crate::world) fn run_disaster(&mut self) {
+        let Some((fault, victim)) = self.injector.disasters.planned.take() else {
+            return;
+        };
+        if self.phases.stage != Stage::Over || self.checker.violation().is_some() {
             return;
         }
         let Some(committed) = self.committed_if_healthy() else {
             return;
         };
-        let (fault, victim) = self.choices.pick(&planned, Subsystem::FaultShape, 700);
-        self.restarts = false;
+        self.injector.restarts = false;
         // One broker returns late if the quorum can spare it, so that the victim has a chance to be elected.
         let voters = self
             .machines
@@ -128,8 +128,10 @@ impl World {
             }
         }
         if self.destroy_disks(victim, fault).is_ok() {
-            self.fault_of(victim, About::Node, || fault.name().to_owned());
-            self.count(fault.name());
+            self.emit_fault(victim, || Injection::Begin {
+                fault: fault.name(),
+            });
+            self.injector.count(fault.name());
             self.recover(victim, late, fault, &committed);
         }
     }
@@ -149,10 +151,8 @@ impl World {
             let is_corrupt = matches!(about, About::Partition(tp, _) if self.checker.is_rotten(tp));
             (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
             let key = (topic, PartitionIndex(index));
-            let config = image.config(&Resource::topic(name.clone()));
-            let may_lose = state.replicas.len() == 1
-                || config.keys().any(|name| name.starts_with("flush."))
-                || config.contains_key("unclean.leader.election.enable");
+            let rules = self.checker.rules_in(image, topic);
+            let may_lose = state.replicas.len() == 1 || rules.loose || rules.unclean;
             let end = self.serving_leader(key)?.0.high_watermark();
             Some((key, if may_lose { Offset(0) } else { end }))
         });
@@ -160,7 +160,10 @@ impl World {
     }
 
     /// The leader of a partition and the end of its log, if it serves.
-    fn serving_leader(&self, (topic, index): Key) -> Option<(&Partition, Offset)> {
+    pub(in crate::world) fn serving_leader(
+        &self,
+        (topic, index): Key,
+    ) -> Option<(&Partition, Offset)> {
         let state = newest(&self.machines)?.topics.partition(topic, index.0)?;
         let node = self.machines[machine_of(state.leader.0)?].node()?;
         let replica = node.partitions().find(topic, index)?;
@@ -226,21 +229,14 @@ impl World {
     fn run_nodes(&mut self, watch: &mut Watch<'_>, timeout: u64, done: impl Fn(&World) -> bool) {
         let deadline = self.now + timeout;
         while self.checker.violation().is_none() && self.now < deadline && !done(self) {
-            let Some(Reverse(next)) = self.heap.peek() else {
+            let Some((at, event)) = self.queue.pop() else {
                 return;
             };
-            if !matches!(
-                next.event,
-                Event::Disk { .. }
-                    | Event::Worked { .. }
-                    | Event::Wakeup { .. }
-                    | Event::Net(Party::Node(_), _)
-            ) {
-                self.heap.pop();
+            if event.process().is_none() {
                 continue;
             }
-            self.happen();
-            if self.at_this_instant <= super::SPIN_LIMIT {
+            self.handle(at, event);
+            if !self.queue.is_spinning() {
                 self.checker
                     .retain_violation(&[Invariant::NodeInvariant, Invariant::Boundary]);
             }

@@ -9,11 +9,12 @@ use trialog_core::metadata::Image;
 use trialog_core::wire::broker_registration_request::{Feature, Listener};
 use trialog_core::wire::{ApiKey, BrokerRegistrationRequest, RegisterBrokerRecord, request_frame};
 
-use super::World;
-use crate::check::{About, Checker, Invariant};
+use crate::check::{Checker, Invariant};
 use crate::faults::Fault;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::World;
 
 /// The incarnation id of every clone.
 const CLONE: Uuid = Uuid([0xc1; 16]);
@@ -27,10 +28,8 @@ impl World {
         let Some((controller, request)) = found.filter(|_| self.is_cluster) else {
             return;
         };
-        self.fault_of(machine, About::Node, || {
-            "a clone of this broker tries to register".to_owned()
-        });
-        self.count(Fault::ClonedBroker.name());
+        self.emit_fault(machine, || Injection::ClonedBroker);
+        self.injector.count(Fault::ClonedBroker.name());
         let version = ApiKey::BrokerRegistration.latest_stable_version();
         let frame =
             request_frame(version, 1, Some("clone".into()), &request).expect("a valid request");
@@ -75,7 +74,7 @@ impl World {
 }
 
 /// Checks that no clone has replaced a broker in the committed metadata.
-pub(super) fn check(image: &Image, checker: &mut Checker) {
+pub(in crate::world) fn check_no_clone(image: &Image, checker: &mut Checker) {
     let mut brokers = image.brokers.values();
     if let Some(broker) = brokers.find(|broker| broker.incarnation_id == CLONE) {
         let message = format!(

@@ -1,0 +1,165 @@
+//! The result of one seed, as `sim run --json` prints it and `sim merge` reads it.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use trialog_sim::Violation;
+use trialog_sim::client::{MILLISECOND, topic_name};
+
+use super::pool::Timed;
+
+/// Scripts rely on the field names. Older releases wrote fewer fields.
+#[derive(Serialize, Deserialize)]
+pub struct Record {
+    pub seed: u64,
+    pub verdict: String,
+    pub hash: String,
+    pub events: u64,
+    pub operations: u64,
+    pub simulated_ms: u64,
+    pub wall_ms: u64,
+    pub faults: BTreeMap<String, u64>,
+    pub marks: BTreeMap<String, u64>,
+    #[serde(default)]
+    pub unexercised_apis: Vec<String>,
+    #[serde(default)]
+    pub unexercised_errors: Vec<String>,
+    pub lacking: Vec<String>,
+    pub violation: Option<ViolationRecord>,
+    /// The failure trace.
+    #[serde(rename = "story", default)]
+    pub trace: Vec<String>,
+    #[serde(default)]
+    pub risk: RiskRecord,
+    #[serde(default)]
+    pub batch: Batch,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ViolationRecord {
+    pub invariant: String,
+    pub at_ms: u64,
+    pub message: String,
+    pub replay: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct RiskRecord {
+    pub acknowledged_records: u64,
+    /// By the setting that permits the loss.
+    pub lost_records: BTreeMap<String, u64>,
+    pub duplicate_records: u64,
+    pub redelivered_records: u64,
+    pub longest_write_outage: Option<OutageRecord>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct OutageRecord {
+    pub duration_ms: u64,
+    pub at_ms: u64,
+    pub partition: String,
+}
+
+/// The command that ran a seed, so that a merge can detect missing results.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Batch {
+    /// The options that describe the run.
+    pub options: String,
+    /// The first and last seed of all shards; `None` under a time limit.
+    pub seeds: Option<[u64; 2]>,
+    /// The number of shards.
+    pub shards: u64,
+}
+
+/// The seeds that equal `index` modulo `count`. Shards can therefore be numbered from 0 or from 1.
+#[derive(Clone, Copy)]
+pub struct Shard {
+    pub index: u64,
+    pub count: u64,
+}
+
+impl FromStr for Shard {
+    type Err = &'static str;
+    fn from_str(text: &str) -> Result<Shard, Self::Err> {
+        let shard = text.split_once('/').and_then(|(index, count)| {
+            Some(Shard {
+                index: index.parse().ok()?,
+                count: count.parse().ok()?,
+            })
+        });
+        shard
+            .filter(|shard| (1..=100_000).contains(&shard.count) && shard.index <= shard.count)
+            .ok_or("expected I/N, such as 2/8, with I at most N and N from 1 to 100000")
+    }
+}
+
+impl ViolationRecord {
+    pub fn new(violation: &Violation, replay: String) -> ViolationRecord {
+        ViolationRecord {
+            invariant: violation.invariant.name().to_owned(),
+            at_ms: violation.at / MILLISECOND,
+            message: violation.message.clone(),
+            replay,
+        }
+    }
+}
+
+impl Record {
+    pub fn new(timed: &Timed, replay: String, trace: Vec<String>, batch: Batch) -> Record {
+        let (report, risk) = (&timed.report, &timed.report.risk);
+        let owned = |names: Vec<&str>| names.into_iter().map(String::from).collect();
+        Record {
+            seed: report.seed,
+            verdict: report.verdict.name().to_owned(),
+            hash: format!("{:016x}", report.hash),
+            events: report.events,
+            operations: report.operations,
+            simulated_ms: report.simulated_ms,
+            wall_ms: timed.wall_ms.round() as u64,
+            faults: report
+                .faults
+                .iter()
+                .map(|(name, count)| ((*name).to_owned(), *count))
+                .collect(),
+            marks: report
+                .marks
+                .iter()
+                .map(|(mark, count)| (format!("{mark:?}"), *count))
+                .collect(),
+            unexercised_apis: owned(report.coverage.unexercised_apis()),
+            unexercised_errors: owned(report.coverage.unexercised_errors()),
+            lacking: report.lacking(),
+            violation: report
+                .violation
+                .as_ref()
+                .map(|violation| ViolationRecord::new(violation, replay)),
+            trace,
+            risk: RiskRecord {
+                acknowledged_records: risk.acknowledged,
+                lost_records: risk
+                    .lost
+                    .iter()
+                    .map(|(cause, count)| (cause.name().to_owned(), *count))
+                    .collect(),
+                duplicate_records: risk.duplicates,
+                redelivered_records: risk.redeliveries,
+                longest_write_outage: risk.outage.map(|outage| OutageRecord {
+                    duration_ms: outage.duration / MILLISECOND,
+                    at_ms: outage.since / MILLISECOND,
+                    partition: format!(
+                        "{}-{}",
+                        topic_name(outage.partition.topic),
+                        outage.partition.index
+                    ),
+                }),
+            },
+            batch,
+        }
+    }
+
+    /// One line of JSON.
+    pub fn json(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+}

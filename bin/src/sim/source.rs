@@ -1,0 +1,341 @@
+//! The options that describe a run, and how a seed or a file becomes a plan.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use trialog_core::config::effective::is_effective;
+use trialog_core::config::{Config, properties, unknown};
+use trialog_core::mutant::Mutant;
+use trialog_sim::faults::Fault;
+use trialog_sim::plan::{self, Expect, PlanError, Properties, SavedFailure};
+use trialog_sim::{Nanos, Plan, Report, Template};
+
+use super::Span;
+use crate::exit::{self, Failure};
+use crate::properties::{Override, text};
+
+/// What the user fixes about a run. The seed draws the rest.
+#[derive(clap::Args, Clone, Default)]
+#[command(next_help_heading = "What to simulate")]
+pub struct Source {
+    /// Number of nodes, 1 to 7. With 1 or 3, each is both broker and controller; otherwise the seed picks the roles. Default: 1, or as many as the replication factors need.
+    #[arg(long, value_parser = super::nodes)]
+    nodes: Option<usize>,
+    /// Simulated time during which faults are injected. Default: 60s.
+    #[arg(long)]
+    duration: Option<Span>,
+    /// Inject only these kinds or families of fault, separated by commas. `sim faults` lists them.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = selection)]
+    faults: Vec<String>,
+    /// Inject neither these kinds or families, nor the faults that involve them.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = selection)]
+    without: Vec<String>,
+    /// Give all nodes the settings of this server.properties.
+    #[arg(short, long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Set a broker property, or `acks` for the producers. Repeatable.
+    #[arg(short = 'X', value_name = "NAME=VALUE")]
+    overrides: Vec<Override>,
+    /// A plan in JSON. The seed draws what it leaves out.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// Fail if an acknowledged record is lost, even where the configuration permits it.
+    #[arg(long, value_parser = ["no-loss"])]
+    expect: Option<String>,
+    /// Enable a known bug. `sim mutants --help` lists them.
+    #[arg(long, value_name = "NAME", value_parser = mutant)]
+    mutant: Option<Mutant>,
+}
+
+/// Draws the plans of a [`Source`] whose files have been read.
+pub struct Planner {
+    source: Source,
+    template: Template,
+    /// The seed in the plan file.
+    pub seed: Option<u64>,
+}
+
+/// A plan, and the command that replays it.
+pub struct Loaded {
+    pub plan: Plan,
+    pub replay: String,
+}
+
+impl Source {
+    /// Reads the files.
+    pub fn planner(&self) -> Result<Planner, Failure> {
+        let kinds = |names: &[String]| -> BTreeSet<Fault> {
+            names
+                .iter()
+                .flat_map(|name| Fault::select(name))
+                .flatten()
+                .collect()
+        };
+        let document = self.plan.as_deref().map(|path| {
+            read_text(path)?
+                .parse()
+                .map_err(|error| self.invalid(&error))
+        });
+        let template = Template {
+            document: document.transpose()?.unwrap_or_default(),
+            nodes: self.nodes,
+            duration: self.duration.map(|span| Nanos(span.ms * 1_000_000)),
+            mutant: self.mutant,
+            expect: self.expect.as_ref().map(|_| Expect::NoLoss),
+            config: self.config.as_deref().map(read_config).transpose()?,
+            overrides: self
+                .overrides
+                .iter()
+                .map(|flag| (flag.name().to_owned(), flag.value().to_owned()))
+                .collect(),
+            only: (!self.faults.is_empty()).then(|| kinds(&self.faults)),
+            without: kinds(&self.without),
+        };
+        let seed = template.seed().map_err(|error| self.invalid(&error))?;
+        Ok(Planner {
+            source: self.clone(),
+            template,
+            seed,
+        })
+    }
+
+    /// The plan of a `SEED|PLAN` argument. A plan file without a seed gets seed 1.
+    pub fn open(&self, what: &str) -> Result<Loaded, Failure> {
+        let loaded = match (what.parse(), &self.plan) {
+            (Ok(seed), _) => self.planner()?.draw(seed)?,
+            (Err(_), Some(_)) => {
+                return Err(Failure::usage(format!(
+                    "with --plan, `{what}` must be a seed"
+                )));
+            }
+            (Err(_), None) => {
+                let planner = Source {
+                    plan: Some(plan_path(what)),
+                    ..self.clone()
+                }
+                .planner()?;
+                let plan = planner.draw(planner.seed.unwrap_or(1))?.plan;
+                Loaded {
+                    plan,
+                    replay: self.replay_command(what),
+                }
+            }
+        };
+        loaded.warn_of_ineffective_properties();
+        Ok(loaded)
+    }
+
+    /// These options as they are typed, each with a leading space.
+    pub fn flags(&self) -> String {
+        let list = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let flags = [
+            (
+                "--duration",
+                self.duration.map(|span| format!("{}ms", span.ms)),
+            ),
+            ("--nodes", self.nodes.map(|nodes| nodes.to_string())),
+            (
+                "--mutant",
+                self.mutant.map(|mutant| mutant.name().to_owned()),
+            ),
+            ("--plan", path(&self.plan)),
+            ("--faults", list(&self.faults)),
+            ("--without", list(&self.without)),
+            ("--expect", self.expect.clone()),
+            ("-c", path(&self.config)),
+        ];
+        let overrides = self
+            .overrides
+            .iter()
+            .map(|flag| ("-X", Some(flag.to_string())));
+        flags
+            .into_iter()
+            .chain(overrides)
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", quote(&value?))))
+            .collect()
+    }
+
+    fn replay_command(&self, what: &str) -> String {
+        format!("trialog sim replay {}{}", quote(what), self.flags())
+    }
+
+    fn invalid(&self, error: &PlanError) -> Failure {
+        match &self.plan {
+            Some(path) => Failure::config(format_args!("invalid plan {}: {error}", path.display())),
+            None => Failure::config(format_args!("invalid settings: {error}")),
+        }
+    }
+}
+
+impl Planner {
+    pub fn draw(&self, seed: u64) -> Result<Loaded, Failure> {
+        let plan = self
+            .template
+            .draw(seed)
+            .map_err(|error| self.source.invalid(&error))?;
+        Ok(Loaded {
+            plan,
+            replay: self.source.replay_command(&seed.to_string()),
+        })
+    }
+}
+
+impl Loaded {
+    /// Writes `plan` with the failure that `report` shows.
+    pub fn save(mut plan: Plan, report: &Report, path: &Path) -> Result<Loaded, Failure> {
+        plan::RELEASE.clone_into(&mut plan.release);
+        plan.failure = failure_of(report);
+        let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        directory
+            .and_then(|()| std::fs::write(path, plan.to_json()))
+            .map_err(|error| unwritable(path, &error))?;
+        Ok(Loaded {
+            plan,
+            replay: Source::default().replay_command(&path.display().to_string()),
+        })
+    }
+
+    /// Reports on stderr how the run differs from the failure that the plan was saved with.
+    pub fn compare(&self, report: &Report) {
+        let Some(saved) = &self.plan.failure else {
+            return;
+        };
+        let change = match failure_of(report) {
+            Some(failure) if failure.hash == saved.hash && failure.invariant == saved.invariant => {
+                return;
+            }
+            Some(failure) if failure.invariant == saved.invariant => {
+                "still fails, but the run differs".to_owned()
+            }
+            Some(failure) => format!("now violates {} instead", failure.invariant),
+            None => "no longer fails".to_owned(),
+        };
+        exit::say(format_args!(
+            "the plan {change}: it violated {} at {} ms in release {}, and this is release {}. Any change shifts the timing; to try other timings, use `sim run --plan FILE --seeds 1..100`.",
+            saved.invariant.escape_debug(),
+            saved.at_ms,
+            self.plan.release.escape_debug(),
+            plan::RELEASE
+        ));
+    }
+
+    pub fn warn_of_ineffective_properties(&self) {
+        let names = self.plan.properties.keys().chain(
+            self.plan
+                .topics
+                .iter()
+                .flat_map(|topic| topic.configs.keys()),
+        );
+        let names: BTreeSet<&str> = names
+            .map(String::as_str)
+            .filter(|name| !is_effective(name))
+            .collect();
+        if !names.is_empty() {
+            exit::say(format_args!(
+                "these properties have no effect in Trialog: {}",
+                Vec::from_iter(names).join(", ")
+            ));
+        }
+    }
+}
+
+/// Is the argument a seed or a plan, rather than a recording?
+pub fn is_simulation(what: &str) -> bool {
+    use std::io::Read;
+    let path = plan_path(what);
+    let mut start = Vec::new();
+    let is_read = path.is_file()
+        && std::fs::File::open(&path)
+            .and_then(|file| file.take(256).read_to_end(&mut start))
+            .is_ok();
+    let is_json =
+        is_read && text::decode(&start).is_ok_and(|text| text.trim_start().starts_with(['{', '/']));
+    what.parse::<u64>().is_ok()
+        || is_json
+        || path
+            .extension()
+            .is_some_and(|extension| extension == "json")
+}
+
+/// The plan in a directory that `--out` made, or else the path itself.
+pub fn plan_path(what: &str) -> PathBuf {
+    Some(Path::new(what).join("plan.json"))
+        .filter(|path| path.is_file())
+        .unwrap_or_else(|| what.into())
+}
+
+/// The mutant of this name.
+pub fn mutant(name: &str) -> Result<Mutant, String> {
+    let known = Mutant::ALL.into_iter().find(|mutant| mutant.name() == name);
+    known.ok_or_else(|| {
+        format!(
+            "unknown mutant; expected one of {}",
+            Mutant::ALL.map(Mutant::name).join(", ")
+        )
+    })
+}
+
+/// Accepts a kind or family of fault.
+pub fn selection(name: &str) -> Result<String, String> {
+    Fault::select(name.trim()).map(|_| name.trim().to_owned())
+}
+
+/// Reads a text file in any encoding that editors use.
+pub fn read_text(path: &Path) -> Result<String, Failure> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string());
+    let text = bytes.and_then(|bytes| text::decode(&bytes).map_err(str::to_owned));
+    text.map_err(|why| Failure::config(format_args!("cannot read {}: {why}", path.display())))
+}
+
+pub fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::failed(format_args!("cannot write {}: {error}", path.display()))
+}
+
+/// The properties of a server.properties that apply to every simulated node. The others are reported.
+fn read_config(path: &Path) -> Result<Properties, Failure> {
+    let file = path.display();
+    let entries = properties::entries(&read_text(path)?)
+        .map_err(|error| Failure::config(format_args!("{file}, line {}: {error}", error.line)))?;
+    let (mut shared, mut replaced) = (Properties::new(), Vec::new());
+    for entry in entries {
+        if plan::is_node_specific(&entry.name) {
+            replaced.push(entry.name);
+        } else if Config::is_unknown(&entry.name) {
+            exit::say(format_args!(
+                "{file}, line {}: {}",
+                entry.line,
+                unknown::tell(&entry.name)
+            ));
+        } else {
+            shared.insert(entry.name, entry.value.trim().to_owned());
+        }
+    }
+    if !replaced.is_empty() {
+        exit::say(format_args!(
+            "{file}: the simulator does not use {}",
+            replaced.join(", ")
+        ));
+    }
+    Ok(shared)
+}
+
+fn failure_of(report: &Report) -> Option<SavedFailure> {
+    report.violation.as_ref().map(|violation| SavedFailure {
+        invariant: violation.invariant.name().to_owned(),
+        at_ms: violation.at / 1_000_000,
+        message: violation.message.clone(),
+        hash: format!("{:016x}", report.hash),
+    })
+}
+
+/// One word for a POSIX shell.
+fn quote(word: &str) -> String {
+    match word
+        .chars()
+        .all(|c| c.is_alphanumeric() || "-_./=,:+@".contains(c))
+    {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

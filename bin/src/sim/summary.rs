@@ -1,0 +1,337 @@
+//! Totals over many seeds: coverage, what the configuration risks, and failures grouped by invariant.
+
+use std::collections::BTreeMap;
+
+use comfy_table::{ContentArrangement, Table, presets};
+use trialog_core::mark::Mark;
+use trialog_sim::Verdict;
+
+use super::record::{OutageRecord, Record, ViolationRecord};
+use crate::exit::Failure;
+
+/// How many seeds are listed for one invariant.
+const LISTED_MAX: usize = 10;
+const MEASURES: [&str; 5] = [
+    "operations",
+    "events",
+    "simulated seconds",
+    "fault types",
+    "longest write outage (ms)",
+];
+
+#[derive(Default)]
+pub struct Summary {
+    pub seeds: u64,
+    pub violated: u64,
+    pub inconclusive: u64,
+    wall_ms: f64,
+    /// The value of each of the [`MEASURES`] in each seed.
+    measures: [Vec<u64>; MEASURES.len()],
+    faults: BTreeMap<String, Tally>,
+    marks: BTreeMap<String, u64>,
+    /// The APIs and the error codes that no seed has exercised.
+    unexercised: [Vec<String>; 2],
+    risks: Risks,
+    failures: BTreeMap<String, Vec<(u64, ViolationRecord)>>,
+}
+
+#[derive(Default)]
+struct Risks {
+    acknowledged: Tally,
+    lost: BTreeMap<String, Tally>,
+    duplicates: Tally,
+    redeliveries: Tally,
+    longest_outage: Option<(u64, OutageRecord)>,
+}
+
+/// A count over seeds.
+#[derive(Default)]
+struct Tally {
+    total: u64,
+    /// The seeds in which it was above 0.
+    seeds: u64,
+    /// The largest count, and its seed.
+    worst: (u64, u64),
+}
+
+impl Tally {
+    fn add(&mut self, seed: u64, count: u64) {
+        self.total = self.total.saturating_add(count);
+        self.seeds += u64::from(count > 0);
+        self.worst = self.worst.max((count, seed));
+    }
+
+    fn row(&self, name: &str) -> [String; 4] {
+        let worst = if self.total == 0 {
+            String::new()
+        } else {
+            self.worst.1.to_string()
+        };
+        [
+            name.to_owned(),
+            self.total.to_string(),
+            self.seeds.to_string(),
+            worst,
+        ]
+    }
+}
+
+impl Risks {
+    fn add(&mut self, Record { seed, risk, .. }: &Record) {
+        self.acknowledged.add(*seed, risk.acknowledged_records);
+        self.duplicates.add(*seed, risk.duplicate_records);
+        self.redeliveries.add(*seed, risk.redelivered_records);
+        for (cause, count) in &risk.lost_records {
+            self.lost
+                .entry(cause.clone())
+                .or_default()
+                .add(*seed, *count);
+        }
+        let outage = risk
+            .longest_write_outage
+            .clone()
+            .map(|outage| (*seed, outage));
+        self.longest_outage = self
+            .longest_outage
+            .take()
+            .into_iter()
+            .chain(outage)
+            .max_by_key(|(seed, outage)| (outage.duration_ms, *seed));
+    }
+
+    fn text(&self) -> String {
+        let mut table = table(&[
+            "permitted by the configuration",
+            "records",
+            "seeds",
+            "worst seed",
+        ]);
+        table.add_rows(
+            self.lost
+                .iter()
+                .map(|(cause, tally)| tally.row(&format!("lost: {cause}"))),
+        );
+        if self.lost.is_empty() {
+            table.add_row(Tally::default().row("lost"));
+        }
+        table.add_row(self.duplicates.row("duplicated by retries"));
+        table.add_row(self.redeliveries.row("redelivered to a group"));
+        let outage = self
+            .longest_outage
+            .as_ref()
+            .map_or("none".to_owned(), |(seed, outage)| {
+                format!(
+                    "{} ms, on {} from {} ms in seed {seed}",
+                    outage.duration_ms, outage.partition, outage.at_ms
+                )
+            });
+        format!(
+            "{}\n\nacknowledged records: {}\nlongest write outage: {outage}",
+            table.trim_fmt(),
+            self.acknowledged.total
+        )
+    }
+}
+
+impl Summary {
+    pub fn add(&mut self, record: &Record) {
+        self.seeds += 1;
+        self.inconclusive +=
+            u64::from(record.violation.is_none() && record.verdict != Verdict::Passed.name());
+        self.wall_ms += record.wall_ms as f64;
+        let outage_ms = record
+            .risk
+            .longest_write_outage
+            .as_ref()
+            .map_or(0, |outage| outage.duration_ms);
+        let values = [
+            record.operations,
+            record.events,
+            record.simulated_ms / 1000,
+            record.faults.len() as u64,
+            outage_ms,
+        ];
+        self.measures
+            .iter_mut()
+            .zip(values)
+            .for_each(|(all, value)| all.push(value));
+        for (kind, count) in &record.faults {
+            self.faults
+                .entry(kind.clone())
+                .or_default()
+                .add(record.seed, *count);
+        }
+        for mark in record.marks.keys() {
+            *self.marks.entry(mark.clone()).or_default() += 1;
+        }
+        for (never, unexercised) in self
+            .unexercised
+            .iter_mut()
+            .zip([&record.unexercised_apis, &record.unexercised_errors])
+        {
+            match self.seeds {
+                1 => never.clone_from(unexercised),
+                _ => never.retain(|name| unexercised.contains(name)),
+            }
+        }
+        self.risks.add(record);
+        if let Some(violation) = &record.violation {
+            self.violated += 1;
+            self.failures
+                .entry(violation.invariant.clone())
+                .or_default()
+                .push((record.seed, violation.clone()));
+        }
+    }
+
+    /// The report. It depends only on the seeds' results.
+    pub fn text(&self) -> String {
+        let Summary {
+            seeds,
+            violated,
+            inconclusive,
+            ..
+        } = self;
+        let mut spreads = table(&["per seed", "min", "p10", "median", "p90", "max"]);
+        for (name, values) in MEASURES.into_iter().zip(&self.measures) {
+            spreads.add_row(
+                [name.to_owned()]
+                    .into_iter()
+                    .chain(spread(values.clone()).map(|value| value.to_string())),
+            );
+        }
+        let mut faults = table(&["fault", "seeds", "injected"]);
+        faults.add_rows(self.faults.iter().map(|(kind, tally)| {
+            [
+                kind.clone(),
+                tally.seeds.to_string(),
+                tally.total.to_string(),
+            ]
+        }));
+        let mut sections = vec![
+            format!(
+                "{seeds} seeds: {} passed, {violated} violated, {inconclusive} inconclusive",
+                seeds - violated - inconclusive
+            ),
+            spreads.trim_fmt(),
+            faults.trim_fmt(),
+            self.coverage(),
+            self.risks.text(),
+        ];
+        sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
+            let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
+            let listed = list(failures.iter().take(LISTED_MAX).map(|(seed, _)| seed.to_string()));
+            let (count, more) = (failures.len(), if failures.len() > LISTED_MAX { ", ..." } else { "" });
+            Some(format!("invariant {invariant} failed in {count} of {seeds} seeds: {listed}{more}\n  earliest in seed {seed}, at {at_ms} ms: {message}\n  replay with: {replay}"))
+        }));
+        sections.join("\n\n")
+    }
+
+    fn coverage(&self) -> String {
+        let marks = Mark::ALL.iter().map(|mark| format!("{mark:?}"));
+        let [apis, errors] = self.unexercised.clone().map(list);
+        format!(
+            "rare branches reached (seeds): {}\nrare branches never reached: {}\nAPIs never exercised: {apis}\nerror codes never returned: {errors}",
+            list(
+                self.marks
+                    .iter()
+                    .map(|(mark, seeds)| format!("{mark} {seeds}"))
+            ),
+            list(marks.filter(|mark| !self.marks.contains_key(mark))),
+        )
+    }
+
+    /// The throughput of a run that took `elapsed` seconds.
+    pub fn speed(&self, elapsed: f64) -> String {
+        let [operations, events, simulated, ..] = self
+            .measures
+            .each_ref()
+            .map(|values| values.iter().sum::<u64>() as f64 * 1000.0 / self.wall_ms.max(1.0));
+        format!(
+            "{:.1} seeds/s over {elapsed:.1} s; per thread and second: {simulated:.0} simulated seconds, {operations:.0} operations, {events:.0} events{}",
+            self.seeds as f64 / elapsed.max(f64::MIN_POSITIVE),
+            peak_memory().map_or_else(String::new, |mib| format!("; peak memory {mib} MiB"))
+        )
+    }
+
+    /// Exit code 1 after a violation, else 2 after an inconclusive run.
+    pub fn verdict(&self) -> Result<(), Failure> {
+        let code = match (self.violated, self.inconclusive) {
+            (0, 0) => return Ok(()),
+            (0, _) => 2,
+            (_, _) => 1,
+        };
+        Err(Failure {
+            code,
+            message: String::new(),
+        })
+    }
+}
+
+/// A table without borders.
+pub fn table(header: &[&str]) -> Table {
+    let mut table = Table::new();
+    table
+        .load_style(presets::NOTHING)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_header(header.to_vec());
+    table
+}
+
+fn list(items: impl IntoIterator<Item = String>) -> String {
+    items
+        .into_iter()
+        .reduce(|list, item| list + ", " + &item)
+        .unwrap_or_else(|| "none".to_owned())
+}
+
+/// The minimum, 10th percentile, median, 90th percentile and maximum.
+fn spread(mut values: Vec<u64>) -> [u64; 5] {
+    values.sort_unstable();
+    [0, 10, 50, 90, 100].map(|percent| {
+        values
+            .get(values.len().saturating_sub(1) * percent / 100)
+            .copied()
+            .unwrap_or(0)
+    })
+}
+
+/// The peak resident memory of this process in MiB, if the system reports it.
+fn peak_memory() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))?;
+    let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+    Some(kib / 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_worst_verdict_decides_the_exit_code() {
+        let code = |violated, inconclusive| {
+            Summary {
+                violated,
+                inconclusive,
+                ..Summary::default()
+            }
+            .verdict()
+            .err()
+            .map(|failure| failure.code)
+        };
+        assert_eq!(
+            [code(0, 0), code(0, 1), code(1, 1)],
+            [None, Some(2), Some(1)]
+        );
+    }
+
+    #[test]
+    fn a_spread_has_its_ends_and_its_middle() {
+        assert_eq!(spread((0..=100).rev().collect()), [0, 10, 50, 90, 100]);
+        assert_eq!(spread(vec![7]), [7; 5]);
+        assert_eq!(spread(Vec::new()), [0; 5]);
+    }
+}

@@ -1,0 +1,212 @@
+//! Measures what a configuration permits: lost records, write outages, duplicates and redeliveries. None of them violates an invariant.
+//!
+//! A record counts as lost if it was acknowledged, its offset was not deleted, and the final read finds it at no offset.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Checker, Invariant, Poll, RecordId, Tp};
+use crate::client::MILLISECOND;
+
+/// The setting that permits a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The producer did not wait for the commit.
+    AcksOne,
+    /// `flush.ms` or `flush.messages` commits records before they are synced.
+    Flush,
+    /// `unclean.leader.election.enable` let a lagging replica lead.
+    UncleanElection,
+}
+
+impl Cause {
+    /// Its name in reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::AcksOne => "acks=1",
+            Cause::Flush => "loose-flush",
+            Cause::UncleanElection => "unclean-election",
+        }
+    }
+}
+
+/// A period in which a producer had records for a partition, and no write to it was acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Outage {
+    /// Its length in nanoseconds.
+    pub duration: u64,
+    /// Its start in simulated time.
+    pub since: u64,
+    /// The partition.
+    pub partition: Tp,
+}
+
+/// The measurements of one run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Risk {
+    /// Acknowledged records.
+    pub acknowledged: u64,
+    /// Those that were lost.
+    pub lost: BTreeMap<Cause, u64>,
+    /// The longest write outage.
+    pub outage: Option<Outage>,
+    /// Records that retries wrote more than once.
+    pub duplicates: u64,
+    /// Records that a consumer group received again.
+    pub redeliveries: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Ack {
+    record: RecordId,
+    partition: Tp,
+    offset: i64,
+    acks: i16,
+    at: u64,
+}
+
+/// The writes to one partition since its first acknowledgement.
+#[derive(Clone, Copy, Debug)]
+struct Writes {
+    last_ack: u64,
+    /// The creation time of the oldest batch that has timed out since then.
+    stalled_since: u64,
+}
+
+/// The evidence for [`Risk`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ledger {
+    pub(super) risk: Risk,
+    acks: Vec<Ack>,
+    writes: BTreeMap<Tp, Writes>,
+    /// The leaders' log end offsets at the start of the final read; empty until then.
+    final_ends: BTreeMap<Tp, i64>,
+    /// The records of the final read, each with the first offset at which it was seen.
+    survivors: BTreeMap<RecordId, i64>,
+    duplicates: BTreeSet<RecordId>,
+}
+
+impl Ledger {
+    pub(super) fn final_end(&self, tp: Tp) -> i64 {
+        self.final_ends.get(&tp).copied().unwrap_or(0)
+    }
+
+    pub(super) fn polled(&mut self, poll: &Poll) {
+        if !self.final_ends.contains_key(&poll.tp) {
+            return;
+        }
+        for (id, offset) in poll
+            .records
+            .iter()
+            .filter_map(|record| Some((record.id?, record.offset)))
+        {
+            if *self.survivors.entry(id).or_insert(offset) != offset {
+                self.duplicates.insert(id);
+            }
+        }
+    }
+
+    fn waited(&mut self, partition: Tp, created: u64, now: u64) {
+        if let Some(writes) = self.writes.get_mut(&partition) {
+            writes.stalled_since = writes.stalled_since.min(created);
+            let since = writes.stalled_since.max(writes.last_ack);
+            self.risk.outage = self.risk.outage.max(Some(Outage {
+                duration: now - since,
+                since,
+                partition,
+            }));
+        }
+    }
+}
+
+impl Checker {
+    /// The measurements so far. Losses and duplicates are known after [`Checker::count_losses`].
+    #[must_use]
+    pub fn risk(&self) -> &Risk {
+        &self.ledger.risk
+    }
+
+    /// A producer of the plan received an acknowledgement for `records`, the first at offset `base`.
+    pub fn track_ack(&mut self, records: &[RecordId], partition: Tp, base: i64, acks: i16) {
+        self.partitions.entry(partition).or_default();
+        self.ledger.risk.acknowledged += records.len() as u64;
+        let at = self.now;
+        self.ledger
+            .acks
+            .extend((base..).zip(records).map(|(offset, &record)| Ack {
+                record,
+                partition,
+                offset,
+                acks,
+                at,
+            }));
+    }
+
+    /// A batch that has waited since `created` is acknowledged.
+    pub fn write_succeeded(&mut self, tp: Tp, created: u64) {
+        self.ledger.waited(tp, created, self.now);
+        self.ledger.writes.insert(
+            tp,
+            Writes {
+                last_ack: self.now,
+                stalled_since: u64::MAX,
+            },
+        );
+    }
+
+    /// A batch that has waited since `created` reaches its delivery timeout.
+    pub fn write_timed_out(&mut self, tp: Tp, created: u64) {
+        if self.topic_lives(tp.topic) {
+            self.ledger.waited(tp, created, self.now);
+        }
+    }
+
+    /// The final read of `tp` begins. It waits for the records below `log_end`, so that a late commit is not taken for a loss.
+    pub fn begin_final_read(&mut self, tp: Tp, log_end: i64) {
+        self.ledger.final_ends.insert(tp, log_end);
+    }
+
+    /// Compares the acknowledgements with the final read. With `is_failure`, a loss is a violation.
+    pub fn count_losses(&mut self, is_failure: bool) {
+        self.ledger.risk.duplicates = self.ledger.duplicates.len() as u64;
+        let losses: Vec<(Ack, Cause)> = self
+            .ledger
+            .acks
+            .iter()
+            .filter_map(|ack| Some((*ack, self.cause_of_loss(ack)?)))
+            .collect();
+        for (_, cause) in &losses {
+            *self.ledger.risk.lost.entry(*cause).or_default() += 1;
+        }
+        if let Some((ack, cause)) = losses.first().filter(|_| is_failure) {
+            let Ack {
+                record,
+                partition,
+                offset,
+                ..
+            } = ack;
+            let (ms, cause, count) = (ack.at / MILLISECOND, cause.name(), losses.len());
+            let message = format!(
+                "{record} was acknowledged in {partition} at offset {offset} after {ms} ms, but is missing from the final read, as {cause} permits; lost records: {count}"
+            );
+            self.violate_of(partition.at(*offset), Invariant::PermittedLoss, message);
+        }
+    }
+
+    /// `None` if the record survived, or if no setting permits its loss: that violates [`Invariant::Lost`].
+    fn cause_of_loss(&self, ack: &Ack) -> Option<Cause> {
+        let tp = ack.partition;
+        let (start, _) = self.partitions.get(&tp)?.final_range?;
+        // Retention may delete records during the final read.
+        if ack.offset < start.max(self.kept_from(tp))
+            || self.ledger.survivors.contains_key(&ack.record)
+        {
+            return None;
+        }
+        let flush = self.rules(tp.topic).loose.then_some(Cause::Flush);
+        (ack.acks == 1)
+            .then_some(Cause::AcksOne)
+            .or(self.rollbacks.cause(tp))
+            .or(flush)
+    }
+}

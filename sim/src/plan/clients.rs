@@ -1,0 +1,288 @@
+//! The clients of a plan, and how they become state machines.
+
+use serde::{Deserialize, Serialize};
+use trialog_core::config::Config;
+
+use crate::check::{Checker, GroupNo, GroupRules, TopicNo, Tp};
+use crate::client::admin::{self, Admin, NewTopic};
+use crate::client::consumer::{self, Consumer};
+use crate::client::group::assignor::Strategy;
+use crate::client::group::fuzzer::{self, GroupFuzzer};
+use crate::client::group::{self, GroupConsumer, Protocol};
+use crate::client::producer::{self, Producer};
+use crate::client::stranger::Stranger;
+use crate::client::{Client, Profile};
+use crate::net::ClientId;
+use crate::text::Nanos;
+
+/// The clients of a plan have ids below this. The world's own clients follow.
+pub const CLIENT_IDS: ClientId = 100;
+/// The client id of the admin.
+const ADMIN: ClientId = 0;
+
+/// The workload. Client ids are unique across all lists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Clients {
+    /// Producers.
+    pub producers: Vec<producer::Settings>,
+    /// Consumers without a group.
+    pub consumers: Vec<consumer::Settings>,
+    /// Consumer groups.
+    pub groups: Vec<Group>,
+    /// Misbehaving members of one more group.
+    pub fuzzers: Vec<fuzzer::Settings>,
+    /// Clients that send malformed frames.
+    pub malformed: Vec<Malformed>,
+    /// The mean time between API probes; 0 for none.
+    pub probe_interval: Nanos,
+    /// The client that creates the topics. Its id is 0.
+    pub admin: admin::Settings,
+}
+
+/// A consumer group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Group {
+    /// Its name is `group-<id>`.
+    pub id: GroupNo,
+    /// The subscription.
+    pub topics: Vec<TopicNo>,
+    /// A member moves on to the next of these whenever it restarts.
+    pub protocols: Vec<GroupProtocol>,
+    /// Its members.
+    pub members: Vec<Member>,
+}
+
+/// The consumer protocol (KIP-848), or the assignors of the classic one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GroupProtocol {
+    Consumer,
+    Range,
+    RoundRobin,
+    RoundRobinOrRange,
+    CooperativeSticky,
+}
+
+/// A group member. See [`group::Settings`] for the fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Member {
+    pub id: ClientId,
+    #[serde(rename = "static")]
+    pub is_static: bool,
+    pub rebalance_timeout_ms: i32,
+    pub heartbeat_interval: Nanos,
+    pub poll_interval: Nanos,
+    pub commit_interval: Nanos,
+    pub commits_on_revoke: bool,
+    pub metadata_max_age: Nanos,
+    pub restart_interval: Nanos,
+    pub connection: Profile,
+}
+
+/// A client that sends malformed frames.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Malformed {
+    pub id: ClientId,
+    pub interval: Nanos,
+}
+
+impl Clients {
+    /// The ids of all clients.
+    #[must_use]
+    pub fn ids(&self) -> Vec<ClientId> {
+        [vec![ADMIN], self.ids_by_kind().concat()].concat()
+    }
+
+    /// The ids of each kind of client but the admin, the most expendable kind first.
+    #[must_use]
+    pub fn ids_by_kind(&self) -> Vec<Vec<ClientId>> {
+        vec![
+            self.malformed.iter().map(|client| client.id).collect(),
+            self.fuzzers.iter().map(|fuzzer| fuzzer.id).collect(),
+            self.consumers.iter().map(|consumer| consumer.id).collect(),
+            self.member_ids(),
+            self.producers.iter().map(|producer| producer.id).collect(),
+        ]
+    }
+
+    pub(super) fn member_ids(&self) -> Vec<ClientId> {
+        self.groups
+            .iter()
+            .flat_map(|group| &group.members)
+            .map(|member| member.id)
+            .collect()
+    }
+
+    pub(super) fn remove(&mut self, ids: &[ClientId]) {
+        self.producers
+            .retain(|producer| !ids.contains(&producer.id));
+        self.consumers
+            .retain(|consumer| !ids.contains(&consumer.id));
+        self.fuzzers.retain(|fuzzer| !ids.contains(&fuzzer.id));
+        self.malformed.retain(|client| !ids.contains(&client.id));
+        self.groups
+            .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
+    }
+
+    pub(super) fn retain_partitions(&mut self, keep: impl Fn(&Tp) -> bool) {
+        let keep_topic = |&topic: &TopicNo| keep(&Tp { topic, index: 0 });
+        self.producers.retain_mut(|producer| {
+            producer.trimmed_topics.retain(keep_topic);
+            any_left(&mut producer.partitions, &keep)
+        });
+        self.consumers
+            .retain_mut(|consumer| any_left(&mut consumer.partitions, &keep));
+        self.groups
+            .retain_mut(|group| any_left(&mut group.topics, keep_topic));
+        self.fuzzers
+            .retain_mut(|fuzzer| any_left(&mut fuzzer.topics, keep_topic));
+        self.admin.trimmed_topics.retain(keep_topic);
+        self.admin.deleted_topics.retain(keep_topic);
+    }
+
+    /// Creates the clients, and registers them with the checker.
+    pub(crate) fn build(
+        &self,
+        topics: &[NewTopic],
+        config: &Config,
+        checker: &mut Checker,
+    ) -> Vec<(ClientId, Client)> {
+        let mut clients = vec![(
+            ADMIN,
+            Client::Admin(Admin::new(self.admin.clone(), topics.to_vec())),
+        )];
+        // A producer's number in the checker is its client id, until it restarts.
+        for id in 0..CLIENT_IDS {
+            let Some(producer) = self.producers.iter().find(|producer| producer.id == id) else {
+                checker.add_producer(false, false, trialog_core::wire::batch::Compression::None);
+                continue;
+            };
+            checker.add_producer(
+                producer.idempotent,
+                producer.idempotent || producer.max_in_flight == 1,
+                producer.codec,
+            );
+            clients.push((id, Client::Producer(Producer::new(producer.clone()))));
+        }
+        for consumer in &self.consumers {
+            clients.push((
+                consumer.id,
+                Client::Consumer(Consumer::new(consumer.clone())),
+            ));
+        }
+        for group in &self.groups {
+            checker.group_rules(group.id, group.rules(config));
+            clients.extend(
+                group
+                    .members
+                    .iter()
+                    .map(|member| (member.id, group.build(member, config))),
+            );
+        }
+        for fuzzer in &self.fuzzers {
+            clients.push((
+                fuzzer.id,
+                Client::GroupFuzzer(Box::new(GroupFuzzer::new(fuzzer.clone()))),
+            ));
+        }
+        for client in &self.malformed {
+            clients.push((
+                client.id,
+                Client::Stranger(Stranger::new(client.interval.0)),
+            ));
+        }
+        for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
+            checker.set_unobserved(topic.id);
+        }
+        clients
+    }
+
+    /// Would a client notice if `topic` lost committed records?
+    fn observe(&self, topic: TopicNo) -> bool {
+        let idempotent = self.producers.iter().filter(|producer| producer.idempotent);
+        let written = idempotent.flat_map(|producer| &producer.partitions);
+        let read = self
+            .consumers
+            .iter()
+            .flat_map(|consumer| &consumer.partitions);
+        written.chain(read).any(|tp| tp.topic == topic)
+            || self
+                .groups
+                .iter()
+                .any(|group| group.topics.contains(&topic))
+    }
+}
+
+impl Group {
+    fn rules(&self, config: &Config) -> GroupRules {
+        GroupRules {
+            expires: offsets_expire(config),
+            is_modern: self.protocols.contains(&GroupProtocol::Consumer),
+            is_mixed: self.protocols.len() > 1,
+        }
+    }
+
+    fn build(&self, member: &Member, config: &Config) -> Client {
+        let protocols = self.protocols.iter().map(|protocol| match protocol {
+            GroupProtocol::Consumer => Protocol::Modern,
+            GroupProtocol::Range => Protocol::Classic(vec![Strategy::Range]),
+            GroupProtocol::RoundRobin => Protocol::Classic(vec![Strategy::RoundRobin]),
+            GroupProtocol::RoundRobinOrRange => {
+                Protocol::Classic(vec![Strategy::RoundRobin, Strategy::Range])
+            }
+            GroupProtocol::CooperativeSticky => Protocol::Classic(vec![Strategy::Cooperative]),
+        });
+        let session_ms = match self.protocols.contains(&GroupProtocol::Consumer) {
+            true => config.int("group.consumer.session.timeout.ms"),
+            false => classic_session_ms(config),
+        };
+        let settings = group::Settings {
+            group: self.id,
+            topics: self.topics.clone(),
+            protocols: protocols.collect(),
+            instance: member.is_static.then(|| format!("instance-{}", member.id)),
+            session_timeout_ms: i32::try_from(session_ms).unwrap_or(i32::MAX),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            heartbeat_interval: member.heartbeat_interval.0,
+            poll_interval: member.poll_interval.0,
+            commit_interval: member.commit_interval.0,
+            commits_last: member.commits_on_revoke,
+            metadata_age: member.metadata_max_age.0,
+            stay: member.restart_interval.0,
+        };
+        Client::Member(Box::new(GroupConsumer::new(
+            settings,
+            member.connection,
+            member.id as u32,
+        )))
+    }
+}
+
+/// Can committed offsets expire within a run? Wall clocks are up to 20 minutes apart.
+pub(super) fn offsets_expire(config: &Config) -> bool {
+    config.int("offsets.retention.minutes") <= 30
+}
+
+/// Can members change their protocol? They use one session timeout for both.
+pub(super) fn allows_migration(config: &Config) -> bool {
+    config
+        .text("group.consumer.migration.policy")
+        .eq_ignore_ascii_case("bidirectional")
+        && classic_session_ms(config) == config.int("group.consumer.session.timeout.ms")
+}
+
+/// Classic members use the session timeout of the consumer protocol, as far as the brokers allow it.
+fn classic_session_ms(config: &Config) -> i64 {
+    config
+        .int("group.consumer.session.timeout.ms")
+        .max(config.int("group.min.session.timeout.ms"))
+        .min(config.int("group.max.session.timeout.ms"))
+}
+
+fn any_left<T>(items: &mut Vec<T>, keep: impl Fn(&T) -> bool) -> bool {
+    items.retain(keep);
+    !items.is_empty()
+}

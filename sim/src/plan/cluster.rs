@@ -1,0 +1,138 @@
+//! The shape of a planned cluster, and the configuration of each node.
+
+use serde::{Deserialize, Serialize};
+use trialog_core::config::Config;
+use trialog_core::log::Sizes;
+use trialog_core::mutant::Mutant;
+
+use super::{PlanError, Properties};
+use crate::choice::Choices;
+use crate::hardware::Hardware;
+use crate::machine::{self, Features, Machine, Seat};
+use crate::net::MachineId;
+
+/// Roles and hardware. Every node has at least one role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Cluster {
+    /// The first so many nodes are brokers.
+    pub brokers: usize,
+    /// The last so many nodes are controllers.
+    pub controllers: usize,
+    /// Brokers are spread over this many racks; 0 for none.
+    pub racks: usize,
+    /// Log directories on each node.
+    pub log_dirs: usize,
+    /// The Kafka release whose metadata version the cluster has.
+    pub metadata_version: MetadataVersion,
+    /// One entry for each node.
+    pub machines: Vec<Hardware>,
+    /// Cache and batch sizes that no property sets.
+    #[serde(with = "SizesFormat")]
+    pub sizes: Sizes,
+}
+
+/// The simulated values of `metadata.version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MetadataVersion {
+    /// Without directory ids and eligible leader replicas.
+    #[serde(rename = "3.6")]
+    Kafka36,
+    /// Without eligible leader replicas.
+    #[serde(rename = "3.9")]
+    Kafka39,
+    /// That of a new cluster.
+    #[serde(rename = "latest")]
+    Latest,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Sizes", deny_unknown_fields)]
+struct SizesFormat {
+    hot_bytes: u64,
+    cold_bytes: u64,
+    cold_files: usize,
+    frontier_bytes: u64,
+    fenced_logs: usize,
+    metadata_records: usize,
+    appends: usize,
+}
+
+/// Does the property describe a node's identity, addresses, credentials or directories? Plans are shared, and hold none of those.
+#[must_use]
+pub fn is_node_specific(name: &str) -> bool {
+    const NAMES: [&str; 10] = [
+        "broker.id",
+        "broker.rack",
+        "controller.quorum.bootstrap.servers",
+        "controller.quorum.voters",
+        "log.dir",
+        "log.dirs",
+        "metadata.log.dir",
+        "node.id",
+        "process.roles",
+        "security.inter.broker.protocol",
+    ];
+    NAMES.contains(&name)
+        || ["listener", "ssl.", "sasl.", "password", "secret"]
+            .iter()
+            .any(|part| name.contains(part))
+}
+
+impl Cluster {
+    /// The configuration of the first broker.
+    pub(super) fn config(&self, properties: &Properties) -> Result<Config, PlanError> {
+        let names = machine::names(self.machines.len());
+        let parse = |index| {
+            self.seat(index, &names)
+                .config(properties, self.log_dirs)
+                .map_err(|errors| PlanError::new("properties", errors))
+        };
+        // Controllers have rules of their own.
+        parse(names.len() - 1)?;
+        parse(0)
+    }
+
+    /// The formatted machines.
+    pub(crate) fn build(
+        &self,
+        seed: u64,
+        properties: &Properties,
+        mutant: Option<Mutant>,
+    ) -> Vec<Machine> {
+        let names = machine::names(self.machines.len());
+        let features: Features = match self.metadata_version {
+            MetadataVersion::Kafka36 => &[("metadata.version", 14), ("group.version", 1)],
+            MetadataVersion::Kafka39 => &[("metadata.version", 21), ("group.version", 1)],
+            MetadataVersion::Latest => &[],
+        };
+        let machines = self.machines.iter().enumerate().map(|(index, hardware)| {
+            let mut properties = properties.clone();
+            if let Some(rack) = index.checked_rem(self.racks) {
+                properties.insert("broker.rack".to_owned(), format!("rack-{rack}"));
+            }
+            let (seat, choices) = (self.seat(index, &names), Choices::of_machine(seed, index));
+            let mut machine = Machine::new(
+                &seat,
+                &properties,
+                self.sizes,
+                self.log_dirs,
+                *hardware,
+                mutant,
+                choices,
+            );
+            machine.format(features);
+            machine
+        });
+        machines.collect()
+    }
+
+    fn seat<'a>(&self, index: MachineId, names: &'a [String]) -> Seat<'a> {
+        Seat {
+            place: index,
+            names,
+            voters: names.len() - self.controllers..names.len(),
+            is_broker: index < self.brokers,
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Draws the clients. A plan that has a `clients` field gets only the clients that it lists.
+
+use std::collections::BTreeSet;
+
+use trialog_core::config::Config;
+use trialog_core::wire::batch::Compression;
+
+use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
+use super::topics::{DELETED, LOOSE, TRIMMED};
+use super::{Context, Ids, connection, groups};
+use crate::check::{TopicNo, Tp};
+use crate::choice::Draws;
+use crate::client::admin::{self, NewTopic, TaskKind};
+use crate::client::{MILLISECOND, SECOND, consumer, producer};
+use crate::plan::PlanError;
+use crate::plan::clients::{Clients, Malformed, offsets_expire};
+use crate::plan::document::Field;
+use crate::plan::validate::{AGE_MAX, producer_age_max};
+use crate::text::{self, Nanos};
+
+/// This producer is idempotent and busy, so that every seed checks the strongest guarantee.
+const FIRST_PRODUCER: u64 = 1;
+const LOOSE_PRODUCER: u64 = 9;
+/// Errors of producers' clocks: half a day behind, ahead within the brokers' limit, and beyond it.
+const CLOCK_ERRORS_MS: [i64; 3] = [-12 * 3_600_000, 20 * 60_000, 48 * 3_600_000];
+
+pub(in crate::plan) fn clients(
+    cx: &Context<'_>,
+    topics: &[NewTopic],
+    config: &Config,
+) -> Result<Clients, PlanError> {
+    let field = cx.root.get("clients");
+    field.allow_only(&[
+        "producers",
+        "consumers",
+        "groups",
+        "admin",
+        "fuzzers",
+        "malformed",
+        "probe_interval",
+    ])?;
+    let list = |name: &str, counts: &[usize]| {
+        let count = if field.is_written() || topics.is_empty() {
+            0
+        } else {
+            cx.draws(name, 0).pick(counts)
+        };
+        field.get(name).items(count)
+    };
+    let producers = list("producers", &[2, 3, 4])?;
+    let consumers = list("consumers", &[1, 2, 3])?;
+    let groups = list("groups", &[2 + usize::from(offsets_expire(config))])?;
+    // Steady traffic can hide a missing wakeup, so some seeds have no fuzzers or probes. Both expect the drawn configuration.
+    let fuzzers = list(
+        "fuzzers",
+        if cx.is_custom() {
+            &[0]
+        } else {
+            &[0, 2, 3, 4, 5]
+        },
+    )?;
+    let probe_ms = if cx.is_custom() {
+        0
+    } else {
+        cx.draws("probes", 0).pick(&[0, 100, 400, 400])
+    };
+    let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
+    let members = each(&groups, |group| group.get("members").items(0))?.concat();
+    let mut ids = Ids::new(
+        [&producers, &consumers, &members, &fuzzers, &malformed]
+            .into_iter()
+            .flatten(),
+    )?;
+
+    let (loose, shared): (Vec<_>, Vec<_>) = topics
+        .iter()
+        .partition(|topic| topic.id == LOOSE && !cx.is_custom());
+    let partitions: Vec<Tp> = shared
+        .iter()
+        .flat_map(|topic| topic.all_partitions())
+        .collect();
+    let admin = field.get("admin").over(draw_admin(cx, config), &[])?;
+    let all: Vec<TopicNo> = shared.iter().map(|topic| topic.id).collect();
+    let kept: Vec<TopicNo> = all
+        .iter()
+        .copied()
+        .filter(|id| !admin.deleted_topics.contains(id))
+        .collect();
+    let mut producers = each(&producers, |item| {
+        draw_producer(cx, item, ids.of(item, FIRST_PRODUCER), &partitions, config)
+    })?;
+    for topic in loose {
+        producers.push(draw_producer(
+            cx,
+            &Field::default(),
+            LOOSE_PRODUCER,
+            &Vec::from_iter(topic.all_partitions()),
+            config,
+        )?);
+    }
+    let mut group_ids = Ids::new(&groups)?;
+    Ok(Clients {
+        producers,
+        consumers: each(&consumers, |item| {
+            item.over(draw_consumer(cx, ids.of(item, 10), &partitions), &[])
+        })?,
+        groups: each(&groups, |item| {
+            groups::group(cx, item, group_ids.of(item, 0), &mut ids, &kept, config)
+        })?,
+        fuzzers: each(&fuzzers, |item| {
+            item.over(groups::fuzzer(cx, ids.of(item, 60), &all), &[])
+        })?,
+        malformed: each(&malformed, |item| {
+            let id = ids.of(item, 70);
+            let interval = Nanos(cx.draws("client", id).pick(&[100, 700, 3000]) * MILLISECOND);
+            item.over(
+                Malformed {
+                    id: id as usize,
+                    interval,
+                },
+                &[],
+            )
+        })?,
+        probe_interval: field
+            .get("probe_interval")
+            .read()?
+            .unwrap_or(Nanos(probe_ms * MILLISECOND)),
+        admin,
+    })
+}
+
+fn each<'a, T>(
+    items: &[Field<'a>],
+    draw: impl FnMut(&Field<'a>) -> Result<T, PlanError>,
+) -> Result<Vec<T>, PlanError> {
+    items.iter().map(draw).collect()
+}
+
+fn draw_admin(cx: &Context<'_>, config: &Config) -> admin::Settings {
+    let mut draws = cx.draws("client", 0);
+    let is_active = !cx.has_clients() && !cx.root.get("topics").is_written();
+    let tasks = [
+        (TaskKind::CreateTopics, draws.one_in(2)),
+        (TaskKind::DeleteTopics, config.flag("delete.topic.enable")),
+        (TaskKind::AddPartitions, true),
+        (TaskKind::DeleteRecords, true),
+        (TaskKind::InvalidRequests, true),
+        (TaskKind::AlterConfigs, !cx.is_custom()),
+        (TaskKind::Reassign, !cx.is_custom()),
+        (TaskKind::RollOffsets, draws.one_in(4) && !cx.is_custom()),
+    ];
+    admin::Settings {
+        interval: draws.pick(&[200, 800, 3000]) * MILLISECOND,
+        tasks: BTreeSet::from_iter(
+            tasks
+                .into_iter()
+                .filter_map(|(task, is_drawn)| (is_active && is_drawn).then_some(task)),
+        ),
+        trimmed_topics: Vec::from_iter(is_active.then_some(TRIMMED[0])),
+        deleted_topics: Vec::from_iter(is_active.then_some(DELETED)),
+        connection: connection(&mut draws, AGE_MAX),
+    }
+}
+
+/// About half of `all`, each decided by its own draw. A client that the user has listed gets all.
+fn some_partitions(cx: &Context<'_>, draws: &mut Draws, all: &[Tp]) -> Vec<Tp> {
+    let key = draws.word();
+    let is_drawn = |tp: &Tp| {
+        Draws::new(
+            key,
+            "partition",
+            u64::from(tp.topic) << 32 | tp.index as u64,
+        )
+        .one_in(2)
+    };
+    let some: Vec<Tp> = all
+        .iter()
+        .copied()
+        .filter(|tp| cx.has_clients() || is_drawn(tp))
+        .collect();
+    if some.is_empty() {
+        Vec::from_iter(all.first().copied())
+    } else {
+        some
+    }
+}
+
+fn draw_producer(
+    cx: &Context<'_>,
+    item: &Field<'_>,
+    id: u64,
+    partitions: &[Tp],
+    config: &Config,
+) -> Result<producer::Settings, PlanError> {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    let mut draws = cx.draws("client", id);
+    let expires = producers_expire(config.set());
+    let prefers_idempotence =
+        (draws.one_in(3) && id != LOOSE_PRODUCER) || id == FIRST_PRODUCER || cx.has_clients();
+    let acks = draws.pick(&[-1, -1, 1, 1, 0]);
+    let acks = if prefers_idempotence || cx.is_custom() {
+        -1
+    } else {
+        acks
+    };
+    let acks = cx
+        .acks
+        .or(item.get("acks").read_with(text::acks::deserialize)?)
+        .unwrap_or(acks);
+    let idempotent = item
+        .get("idempotent")
+        .read()?
+        .unwrap_or(prefers_idempotence && acks == -1);
+    let codec = draws.pick(&[
+        Compression::None,
+        Compression::None,
+        Compression::None,
+        Gzip,
+        Snappy,
+        Lz4,
+        Zstd,
+    ]);
+    let codec = item
+        .get("compression")
+        .read_with(text::codec::deserialize)?
+        .unwrap_or(codec);
+    let intervals_ms: &[u64] = if id == FIRST_PRODUCER {
+        &[30, 80, 150, 300]
+    } else {
+        &[30, 80, 150, 300, 3000]
+    };
+    let drawn = producer::Settings {
+        id: id as usize,
+        acks,
+        idempotent,
+        max_in_flight: draws.pick(if idempotent { &[1, 3, 5] } else { &[1, 5] }),
+        records_max: draws.pick(&[1, 3, 12]),
+        value_bytes_max: draws.pick(&[1, 60, 300, 2000]),
+        interval: draws.pick(intervals_ms) * MILLISECOND,
+        sticky_for: draws.pick(&[0, 0, 3, 12]) * SECOND,
+        delivery_timeout: if draws.one_in(2) || expires {
+            DELIVERY_TIMEOUT_MS * MILLISECOND
+        } else {
+            120 * SECOND
+        },
+        retry_backoff: draws.pick(&[10, 100]) * MILLISECOND,
+        disorder_ms: draws.pick(&[0, 50, DISORDER_MS_MAX]),
+        clock_errors_ms: if draws.one_in(4) && !expires && !cx.is_custom() {
+            CLOCK_ERRORS_MS.to_vec()
+        } else {
+            Vec::new()
+        },
+        codec,
+        partitions: some_partitions(cx, &mut draws, partitions),
+        bumps_epoch: draws.one_in(2) && idempotent,
+        trimmed_topics: if acks == 1 && !cx.is_custom() {
+            TRIMMED.to_vec()
+        } else {
+            Vec::new()
+        },
+        connection: connection(&mut draws, producer_age_max(codec)),
+    };
+    item.over(drawn, &["acks"])
+}
+
+fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[Tp]) -> consumer::Settings {
+    let mut draws = cx.draws("client", id);
+    let partition_max_bytes = draws.pick(&[1, 300, 10_000, 1 << 20]);
+    consumer::Settings {
+        id: id as usize,
+        max_wait_ms: draws.pick(&[0, 20, 20, 200, 200, 500, 500, 70_000]),
+        // A minimum above the maximum would make every fetch wait.
+        min_bytes: draws.pick(&[1, 1, 1000, 50_000]).min(partition_max_bytes),
+        max_bytes: draws.pick(&[1, 500, 100_000, 50 << 20]),
+        partition_max_bytes,
+        sessions: !draws.one_in(4),
+        lookup_interval: draws.pick(&[0, 300, 1000, 5000]) * MILLISECOND,
+        seek_interval: draws.pick(&[0, 1000, 6000]) * MILLISECOND,
+        pause: draws.pick(&[1, 20, 100]) * MILLISECOND,
+        partitions: some_partitions(cx, &mut draws, partitions),
+        verifies: false,
+        connection: connection(&mut draws, AGE_MAX),
+    }
+}

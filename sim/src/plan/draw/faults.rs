@@ -1,0 +1,389 @@
+//! Draws the fault schedule. Each seed enables a subset of the kinds and draws their rates (swarm testing).
+//!
+//! Some faults bring companions, such as a slow disk before a power loss. Those are entries of their own, so they can be excluded or shrunk away.
+
+use std::collections::BTreeSet;
+
+use super::properties::producers_expire;
+use super::{Context, Ids};
+use crate::choice::Draws;
+use crate::client::{MILLISECOND, SECOND};
+use crate::faults::{Fault, Scope};
+use crate::plan::cluster::MetadataVersion;
+use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, Trigger, When, validate};
+use crate::text::Nanos;
+
+type Kinds = BTreeSet<Fault>;
+
+/// No drawn fault comes earlier, so that topics are created and clients connect.
+const WARM_UP: u64 = SECOND;
+/// A seed enables at least this many kinds.
+const KINDS_MIN: usize = 4;
+/// A run ends with at most one of these.
+const DISASTERS: [Fault; 3] = [
+    Fault::DisksWiped,
+    Fault::DisksRestored,
+    Fault::DisksRolledBack,
+];
+/// Every cluster seed draws one of these.
+const FAILOVERS: [Fault; 6] = [
+    Fault::LastingCrash,
+    Fault::LastingPowerCut,
+    Fault::LastingIsolation,
+    Fault::LastingSlowness,
+    Fault::LastingDiskFull,
+    Fault::LastingReserveGone,
+];
+
+/// The faults of `plan`, whose other parts are complete.
+pub(in crate::plan) fn faults(
+    cx: &Context<'_>,
+    plan: &Plan,
+    only: Option<&Kinds>,
+    without: &Kinds,
+) -> Result<Vec<PlannedFault>, PlanError> {
+    let field = cx.root.get("faults");
+    cx.root.require(
+        "faults",
+        field.value.is_none_or(serde_json::Value::is_array),
+        "expected a list of faults, kinds or families",
+    )?;
+    let items = field.items(0)?;
+    let mut ids = Ids::new(&items)?;
+    let (mut faults, mut listed) = (Vec::new(), Kinds::new());
+    for item in &items {
+        if let Some(name) = item.value.and_then(serde_json::Value::as_str) {
+            let kinds = Fault::select(name).map_err(|why| item.error(why))?;
+            validate::possible(item, &kinds, plan.nodes)?;
+            listed.extend(kinds);
+            continue;
+        }
+        let kind: Fault = item.get("kind").read()?.ok_or_else(|| {
+            item.get("kind")
+                .error("missing field; `trialog sim faults` lists the kinds")
+        })?;
+        validate::possible(&item.get("kind"), &Kinds::from([kind]), plan.nodes)?;
+        let id = ids.of(item, 1);
+        let mut draws = cx.draws("fault", id);
+        let last_ms = plan.duration.0 / MILLISECOND - 1;
+        let at = When::required_by(kind).unwrap_or(When::At(
+            draws.millis(last_ms.min(WARM_UP / MILLISECOND), last_ms),
+        ));
+        let fault = PlannedFault {
+            node: item.get("node").read()?,
+            ..PlannedFault::new(id, kind, at)
+        };
+        let fault = item.over(complete(plan, fault, &mut draws), &[])?;
+        validate::fault(item, &fault, plan)?;
+        faults.push(fault);
+    }
+    if let Some(only) = only {
+        validate::possible(&field, only, plan.nodes)?;
+    }
+    let selected = if field.is_written() {
+        Some(&listed)
+    } else {
+        only
+    };
+    let mut schedule = Schedule {
+        plan,
+        selected,
+        faults: Vec::new(),
+    };
+    schedule.first_phase();
+    schedule.later_phases();
+    faults.extend(schedule.faults.into_iter().map(|fault| PlannedFault {
+        id: ids.of(&Default::default(), fault.id),
+        ..fault
+    }));
+    faults.retain(|fault| {
+        let is_excluded = without.contains(&fault.kind)
+            || fault
+                .kind
+                .spec()
+                .involves
+                .iter()
+                .any(|step| without.contains(step));
+        !is_excluded && only.is_none_or(|only| only.contains(&fault.kind))
+    });
+    faults.sort_by_key(|fault| fault.at);
+    Ok(faults)
+}
+
+/// Draws the target and duration that the fault's kind needs.
+fn complete(plan: &Plan, mut fault: PlannedFault, draws: &mut Draws) -> PlannedFault {
+    let nodes = (1..=plan.nodes).map(NodeTarget::Id);
+    let scope = fault.kind.spec().scope;
+    match scope {
+        Scope::Node | Scope::Link => fault.node = fault.node.or(draws.choose(nodes.clone())),
+        Scope::Client if fault.kind == Fault::MemberDies => {
+            fault.client = draws.choose(plan.clients.member_ids())
+        }
+        Scope::Client => fault.client = draws.choose(plan.clients.ids()),
+        Scope::Any => {}
+    }
+    if scope == Scope::Link {
+        fault.peer = draws.choose(nodes.filter(|peer| Some(*peer) != fault.node));
+    }
+    fault.duration = fault.kind.draw_duration(draws);
+    fault
+}
+
+struct Schedule<'a> {
+    plan: &'a Plan,
+    /// The kinds that the user has chosen.
+    selected: Option<&'a Kinds>,
+    faults: Vec<PlannedFault>,
+}
+
+impl Schedule<'_> {
+    fn draws(&self, label: &str, id: u64) -> Draws {
+        Draws::new(self.plan.seed, label, id)
+    }
+
+    fn allows(&self, kind: Fault) -> bool {
+        let fits = match kind {
+            Fault::ClockJump => !producers_expire(&self.plan.properties),
+            // Without directory ids (KIP-858) a broker cannot report a full disk.
+            Fault::LastingDiskFull | Fault::LastingReserveGone => {
+                self.plan.cluster.metadata_version != MetadataVersion::Kafka36
+            }
+            Fault::MemberDies => !self.plan.clients.groups.is_empty(),
+            _ => true,
+        };
+        fits && kind.spec().nodes_min <= self.plan.nodes
+            && self.selected.is_none_or(|kinds| kinds.contains(&kind))
+    }
+
+    fn push(&mut self, fault: PlannedFault) {
+        if self.allows(fault.kind) && fault.time().is_none_or(|time| time < self.plan.duration.0) {
+            self.faults.push(fault);
+        }
+    }
+
+    /// The `nth` fault of a kind, and its stream. The last digit of its id is left for companions.
+    fn draw(&self, kind: Fault, nth: u64, at: When) -> (PlannedFault, Draws) {
+        let id = (nth * 100 + kind as u64 + 1) * 10;
+        let mut draws = self.draws("fault", id);
+        (
+            complete(self.plan, PlannedFault::new(id, kind, at), &mut draws),
+            draws,
+        )
+    }
+
+    fn enabled_kinds(&self) -> Kinds {
+        let disaster = self
+            .draws("disaster", 0)
+            .choose(DISASTERS.into_iter().filter(|kind| self.allows(*kind)));
+        let (mut enabled, mut others) = (Kinds::new(), Vec::new());
+        for kind in Fault::ALL.into_iter().filter(|kind| {
+            self.allows(*kind) && (!DISASTERS.contains(kind) || disaster == Some(*kind))
+        }) {
+            let Some((percent, _)) = kind.spec().rate else {
+                continue;
+            };
+            let percent = match kind {
+                // A node continues without its second log directory, which reaches more code.
+                Fault::DiskError if self.plan.cluster.log_dirs > 1 => 45,
+                // A third of these seeds allow no clock jumps.
+                Fault::ClockJump if self.plan.nodes == 1 => 45,
+                _ => percent,
+            };
+            match self.draws("enabled", kind as u64).below(100) < percent {
+                true => enabled.extend([kind]),
+                false => others.push((std::cmp::Reverse(percent), kind)),
+            }
+        }
+        others.sort_unstable();
+        let missing = KINDS_MIN.saturating_sub(enabled.len());
+        enabled.extend(others.into_iter().take(missing).map(|(_, kind)| kind));
+        enabled
+    }
+
+    fn first_phase(&mut self) {
+        let end = self.plan.duration.0;
+        for kind in self.enabled_kinds() {
+            let mut times = self.draws("times", kind as u64);
+            let typical_ms = kind.spec().rate.map_or(0, |(_, seconds)| seconds * 1000);
+            let mut gap_ms = times.between(typical_ms / 3, typical_ms * 2);
+            // A kind that the user has chosen occurs even in a short run.
+            if self.selected.is_some() {
+                gap_ms = gap_ms
+                    .min(end.saturating_sub(WARM_UP) / MILLISECOND / 2)
+                    .max(4);
+            }
+            let mut at = WARM_UP;
+            // Of several disasters, the first that finds a healthy broker counts.
+            for nth in 1..if DISASTERS.contains(&kind) {
+                5
+            } else {
+                u64::MAX
+            } {
+                at += times.millis(gap_ms / 4, gap_ms * 7 / 4);
+                if at >= end {
+                    break;
+                }
+                let (fault, draws) = self.draw(kind, nth, When::At(at));
+                let combined = Combination {
+                    main: fault,
+                    at,
+                    draws,
+                }
+                .faults();
+                for (part, fault) in (0..).zip(combined) {
+                    self.push(PlannedFault {
+                        id: fault.id + part,
+                        ..fault
+                    });
+                }
+            }
+        }
+    }
+
+    fn later_phases(&mut self) {
+        let mut draws = self.draws("later phases", 0);
+        let is_selected = self.selected.is_some();
+        let mut failovers =
+            Vec::from_iter(draws.choose(FAILOVERS.into_iter().filter(|kind| self.allows(*kind))));
+        if draws.one_in(2) || failovers.is_empty() {
+            // The stop hands partitions back to a node that has just rebooted.
+            failovers.extend([Fault::QuickReboot, Fault::LastingStop]);
+        }
+        for kind in failovers {
+            let (mut fault, mut draws) = self.draw(kind, 0, When::Failover);
+            let any = fault.node;
+            let [controller, busiest] = [NodeTarget::Controller, NodeTarget::Busiest].map(Some);
+            fault.node = draws.pick(&[controller, controller, busiest, busiest, any]);
+            fault.peer = any.filter(|_| {
+                self.plan.nodes > 3
+                    && kind != Fault::LastingStop
+                    && fault.node != any
+                    && !draws.one_in(3)
+            });
+            self.push(fault);
+        }
+        self.push(self.draw(Fault::ControllerLoss, 0, When::Recovered).0);
+        if draws.one_in(6) || is_selected {
+            self.push(self.draw(Fault::MemberDies, 0, When::Drained).0);
+        }
+        let at = draws.pick(&[When::Recovered, When::Drained, When::Drained]);
+        if let Some(kind) = draws.pick(&[
+            None,
+            Some(Fault::ProcessCrash),
+            Some(Fault::PowerCut),
+            Some(Fault::PowerCut),
+        ]) {
+            self.push(PlannedFault {
+                node: Some(NodeTarget::All),
+                duration: Some(Nanos(500 * MILLISECOND)),
+                ..self.draw(kind, 0, at).0
+            });
+        }
+    }
+}
+
+/// A drawn fault with its companions on the same node.
+struct Combination {
+    main: PlannedFault,
+    at: u64,
+    draws: Draws,
+}
+
+impl Combination {
+    fn faults(mut self) -> Vec<PlannedFault> {
+        match self.main.kind {
+            // Much is unsynced while the disk is slow.
+            Fault::PowerCut if self.draws.one_in(3) => {
+                let delay = self.draws.millis(50, 2000);
+                vec![
+                    self.lasting(Fault::SlowDisk, delay + MILLISECOND),
+                    self.after(Fault::PowerCut, delay),
+                ]
+            }
+            Fault::PowerCut | Fault::ProcessCrash => self.crash(),
+            Fault::DiskError => self.disk_error(),
+            Fault::DiskFull => self.disk_full(),
+            _ => vec![self.main],
+        }
+    }
+
+    fn crash(&mut self) -> Vec<PlannedFault> {
+        let kind = self.main.kind;
+        match self.draws.below(15) {
+            0 => vec![self.on(kind, Trigger::MetadataTransaction)],
+            1 => vec![self.on(kind, Trigger::LogCreation)],
+            2..=6 => vec![self.on(kind, Trigger::FileChange)],
+            // A second crash during the recovery.
+            7 | 8 => vec![self.main, self.on(kind, Trigger::DiskActivity)],
+            // A crash during a shutdown, or a power loss right after it.
+            9 => {
+                let kind = self.draws.pick(&[kind, Fault::PowerCut]);
+                vec![
+                    self.on(kind, Trigger::DiskActivity),
+                    self.after(Fault::CleanRestart, 0),
+                ]
+            }
+            _ => vec![self.main],
+        }
+    }
+
+    /// The operation may fail during a startup or shutdown, on a full disk, or while jobs are slow.
+    fn disk_error(&mut self) -> Vec<PlannedFault> {
+        let mut faults = Vec::from_iter(
+            self.draws
+                .one_in(4)
+                .then(|| self.lasting(Fault::ProcessCrash, 100 * MILLISECOND)),
+        );
+        faults.push(self.main);
+        if self.draws.one_in(3) {
+            faults.push(self.on(Fault::CleanRestart, Trigger::DiskError));
+        }
+        if self.draws.one_in(4) {
+            faults.extend(self.disk_full());
+        }
+        if self.draws.one_in(2) {
+            faults.push(PlannedFault {
+                kind: Fault::SlowWork,
+                ..self.main
+            });
+        }
+        faults
+    }
+
+    /// Records that are acknowledged as soon as there is space again must survive a power loss.
+    fn disk_full(&mut self) -> Vec<PlannedFault> {
+        let mut faults = vec![PlannedFault {
+            kind: Fault::DiskFull,
+            ..self.main
+        }];
+        if self.draws.one_in(3) {
+            let delay = self.main.duration.unwrap_or_default().0 + self.draws.millis(0, 1000);
+            faults.push(self.after(Fault::PowerCut, delay));
+        }
+        faults
+    }
+
+    fn after(&mut self, kind: Fault, delay: u64) -> PlannedFault {
+        PlannedFault {
+            kind,
+            at: When::At(self.at + delay),
+            duration: kind.draw_duration(&mut self.draws),
+            ..self.main
+        }
+    }
+
+    fn on(&mut self, kind: Fault, trigger: Trigger) -> PlannedFault {
+        PlannedFault {
+            trigger: Some(trigger),
+            ..self.after(kind, 0)
+        }
+    }
+
+    fn lasting(&self, kind: Fault, duration: u64) -> PlannedFault {
+        PlannedFault {
+            kind,
+            duration: Some(Nanos(duration)),
+            ..self.main
+        }
+    }
+}

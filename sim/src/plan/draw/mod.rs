@@ -1,0 +1,169 @@
+//! Draws the parts of a plan that the user has left open. Limits are tiny in some seeds, so that they are reached within seconds.
+
+mod clients;
+mod faults;
+mod groups;
+mod properties;
+mod topics;
+
+use trialog_core::log::Sizes;
+
+use super::cluster::{Cluster, MetadataVersion};
+use super::document::Field;
+use super::{PlanError, Properties};
+use crate::choice::Draws;
+use crate::client::{MILLISECOND, Profile, SECOND};
+use crate::hardware::Hardware;
+pub(super) use clients::clients;
+pub(super) use faults::faults;
+pub(super) use properties::{is_set_in, properties};
+pub(super) use topics::topics;
+
+/// What the user has fixed.
+pub(super) struct Context<'a> {
+    pub seed: u64,
+    /// The plan file.
+    pub root: Field<'a>,
+    pub nodes: usize,
+    /// The largest replication factor that the user has set.
+    pub brokers_min: usize,
+    /// The broker properties that the user has set.
+    pub fixed: Properties,
+    /// `fixed` is a complete configuration, to which the seed adds only what the clients need.
+    pub has_config: bool,
+    /// The `acks` of all producers.
+    pub acks: Option<i16>,
+}
+
+impl Context<'_> {
+    fn draws(&self, label: &str, id: u64) -> Draws {
+        Draws::new(self.seed, label, id)
+    }
+
+    /// Does the run test the user's settings? Then no draw may weaken or change them.
+    fn is_custom(&self) -> bool {
+        self.has_config
+            || !self.fixed.is_empty()
+            || self.acks.is_some()
+            || self.root.get("topics").is_written()
+            || self.has_clients()
+    }
+
+    fn has_clients(&self) -> bool {
+        self.root.get("clients").is_written()
+    }
+
+    fn fixes_any(&self, prefix: &str) -> bool {
+        self.fixed.keys().any(|name| name.starts_with(prefix))
+    }
+}
+
+/// Assigns ids to the elements of a plan that have none.
+struct Ids(std::collections::BTreeSet<u64>);
+
+impl Ids {
+    /// Reserves the written ids of `items`.
+    fn new<'a>(items: impl IntoIterator<Item = &'a Field<'a>>) -> Result<Ids, PlanError> {
+        let mut used = std::collections::BTreeSet::new();
+        for item in items {
+            if let Some(id) = item.get("id").read::<u32>()? {
+                item.require(
+                    "id",
+                    used.insert(u64::from(id)),
+                    format_args!("{id} is used twice, expected a unique id"),
+                )?;
+            }
+        }
+        Ok(Ids(used))
+    }
+
+    /// The written id of `item`, or the first free one from `first` on.
+    fn of(&mut self, item: &Field<'_>, first: u64) -> u64 {
+        let written = item.get("id").value.and_then(serde_json::Value::as_u64);
+        written
+            .or_else(|| (first..u64::MAX).find(|id| self.0.insert(*id)))
+            .unwrap_or(first)
+    }
+}
+
+pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
+    let (field, nodes) = (cx.root.get("cluster"), cx.nodes);
+    let mut draws = cx.draws("cluster", 0);
+    let controllers = match nodes {
+        1 | 3 => nodes,
+        2 => 1,
+        4 => draws.pick(&[1, 3, 3]),
+        _ => draws.pick(&[1, 3, 3, 3, 5]),
+    };
+    let without_broker = nodes.saturating_sub(field.get("brokers").read()?.unwrap_or(nodes));
+    let controllers = field
+        .get("controllers")
+        .read()?
+        .unwrap_or(controllers.max(without_broker))
+        .min(nodes);
+    let combined = if nodes <= 3 {
+        controllers
+    } else {
+        draws.pick(&[0, 1, controllers])
+    };
+    let written_version = field.get("metadata_version").read()?;
+    let log_dirs = if draws.below(100) < 35 && written_version != Some(MetadataVersion::Kafka36) {
+        2
+    } else {
+        1
+    };
+    let log_dirs = field.get("log_dirs").read()?.unwrap_or(log_dirs);
+    let metadata_version = match draws.below(8) {
+        _ if nodes == 1 || cx.is_custom() || cx.root.is_written() => MetadataVersion::Latest,
+        0 if log_dirs == 1 => MetadataVersion::Kafka36,
+        0 | 1 => MetadataVersion::Kafka39,
+        _ => MetadataVersion::Latest,
+    };
+    let machines = field.get("machines").items(nodes)?;
+    let machines = (0..)
+        .zip(machines)
+        .map(|(index, machine)| machine.over(Hardware::draw(cx.draws("machine", index)), &[]));
+    let drawn = Cluster {
+        brokers: (nodes - controllers + combined)
+            .max(cx.brokers_min)
+            .max(2)
+            .min(nodes),
+        controllers,
+        racks: if nodes == 1 {
+            0
+        } else {
+            draws.pick(&[0, 2, 2, 3])
+        },
+        log_dirs,
+        metadata_version,
+        machines: machines.collect::<Result<_, _>>()?,
+        sizes: if cx.has_config {
+            Sizes::default()
+        } else {
+            sizes(cx.draws("sizes", 0))
+        },
+    };
+    field.over(drawn, &["machines"])
+}
+
+fn sizes(mut draws: Draws) -> Sizes {
+    let deployed = Sizes::default();
+    Sizes {
+        hot_bytes: draws.pick(&[deployed.hot_bytes, 20_000, 1000]),
+        cold_bytes: draws.pick(&[deployed.cold_bytes, 50_000, 1000]),
+        cold_files: draws.pick(&[deployed.cold_files, 2]),
+        frontier_bytes: draws.pick(&[deployed.frontier_bytes, 30_000, 2000]),
+        fenced_logs: draws.pick(&[deployed.fenced_logs, 1, 3]),
+        metadata_records: draws.pick(&[deployed.metadata_records, 1, 3]),
+        appends: draws.pick(&[deployed.appends, 1, 2]),
+    }
+}
+
+/// The connection settings of a client that is at most `age_max` API versions behind.
+fn connection(draws: &mut Draws, age_max: i16) -> Profile {
+    Profile {
+        age: draws.pick(&[-1, 0, 0, 0, 1, 2, 4, 7]).min(age_max),
+        request_timeout: draws.pick(&[2, 5, 30]) * SECOND,
+        backoff: draws.pick(&[20, 50, 200]) * MILLISECOND,
+    }
+}

@@ -1,0 +1,165 @@
+//! Draws broker properties. Each is keyed by its name, and none replaces a setting of the user.
+
+use trialog_core::config::table;
+
+use super::Context;
+use crate::client::group::fuzzer::METADATA_MAX_BYTES;
+use crate::limits;
+use crate::plan::{Cluster, Properties};
+
+/// The shorter `delivery.timeout.ms` of drawn producers.
+pub(super) const DELIVERY_TIMEOUT_MS: u64 = 20_000;
+/// How far back their timestamps reach.
+pub(super) const DISORDER_MS_MAX: u64 = 5000;
+
+/// Do `properties` set `name` or a synonym, such as `log.roll.hours` for `log.roll.ms` or for a topic's `segment.ms`?
+pub(in crate::plan) fn is_set_in(properties: &Properties, name: &str) -> bool {
+    let rows = table::TOPIC.iter().filter(|row| {
+        row.name == name || row.fallbacks.iter().any(|fallback| fallback.name == name)
+    });
+    properties.contains_key(name)
+        || rows
+            .flat_map(|row| &row.fallbacks)
+            .any(|fallback| properties.contains_key(fallback.name))
+}
+
+/// Do idle producers expire within a run? Then no clock may be wrong, or retries would become duplicates.
+pub(super) fn producers_expire(properties: &Properties) -> bool {
+    let expiration = properties
+        .get("producer.id.expiration.ms")
+        .and_then(|ms| ms.parse::<u64>().ok());
+    expiration.is_some_and(|ms| ms < 13 * 3_600_000)
+}
+
+pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Properties {
+    let mut drawn = Drawn {
+        cx,
+        properties: cx.fixed.clone(),
+    };
+    drawn.for_clients(cluster);
+    if !cx.has_config {
+        drawn.limits(cluster);
+        drawn.coordinator();
+        if cx.nodes > 1 {
+            drawn.replication();
+        }
+    }
+    drawn.properties
+}
+
+struct Drawn<'a> {
+    cx: &'a Context<'a>,
+    properties: Properties,
+}
+
+impl Drawn<'_> {
+    /// Sets `name` to one of `values`, unless it is set.
+    fn set<T: Copy + ToString>(&mut self, name: &str, values: &[T]) {
+        if !is_set_in(&self.properties, name) {
+            self.properties.insert(
+                name.to_owned(),
+                self.cx.draws(name, 0).pick(values).to_string(),
+            );
+        }
+    }
+
+    fn one_in(&self, count: u64, label: &str) -> bool {
+        self.cx.draws(label, 1).one_in(count)
+    }
+
+    /// Lets groups form and fail over within seconds.
+    fn for_clients(&mut self, cluster: &Cluster) {
+        self.set("offsets.topic.num.partitions", &[1, 3]);
+        self.set(
+            "offsets.topic.replication.factor",
+            &[cluster.brokers.min(3)],
+        );
+        self.set("offset.metadata.max.bytes", &[METADATA_MAX_BYTES]);
+        self.set("group.min.session.timeout.ms", &[1000]);
+        // These must be consistent with each other.
+        let is_timing = |name: &String| {
+            name.starts_with("group.consumer.")
+                && (name.contains("session") || name.contains("heartbeat"))
+        };
+        self.set("group.consumer.min.session.timeout.ms", &[1000]);
+        self.set("group.consumer.min.heartbeat.interval.ms", &[100]);
+        if !self.cx.fixed.keys().any(is_timing) {
+            self.set("group.consumer.heartbeat.interval.ms", &[500]);
+            self.set("group.consumer.session.timeout.ms", &[2000, 4000, 6000]);
+        }
+    }
+
+    fn limits(&mut self, cluster: &Cluster) {
+        for limit in limits::of_node() {
+            // The lag time must not be below the followers' fetch wait.
+            let conflicts = limit.name.starts_with("replica.") && self.cx.fixes_any("replica.");
+            if self.one_in(4, limit.name) && !conflicts {
+                self.set(limit.name, &limit.values);
+            }
+        }
+        // The clocks of several nodes are too far apart for this.
+        if self.cx.nodes == 1 && !self.cx.root.is_written() && self.one_in(3, "producer expiry") {
+            let ahead_ms = cluster.machines[0].skew_ms.max(0).unsigned_abs();
+            self.set(
+                "producer.id.expiration.ms",
+                &[DELIVERY_TIMEOUT_MS + DISORDER_MS_MAX + 1000 + ahead_ms],
+            );
+            // Producers expire when retention is checked.
+            self.set("log.retention.check.interval.ms", &[2000]);
+        }
+        // The long interval shows that no segment expires before a check.
+        self.set(
+            "log.retention.check.interval.ms",
+            &[500, 2000, 2000, 10_000, 300_000],
+        );
+    }
+
+    fn replication(&mut self) {
+        // Few faults outlast the default session. With a short one, leaders change more often.
+        if self.one_in(2, "short session") && !self.cx.fixes_any("broker.") {
+            self.set("broker.session.timeout.ms", &[3000]);
+            self.set("broker.heartbeat.interval.ms", &[750]);
+        }
+        // With the default lag time, a broker is fenced before any leader shrinks its ISR.
+        if self.one_in(4, "short lag") && !self.cx.fixes_any("replica.") {
+            self.set("replica.lag.time.max.ms", &[2000]);
+        }
+        if self.one_in(2, "rebalance") {
+            self.set("auto.leader.rebalance.enable", &[true, false]);
+            self.set("leader.imbalance.check.interval.seconds", &[7]);
+        }
+    }
+
+    fn coordinator(&mut self) {
+        self.set("group.initial.rebalance.delay.ms", &[0, 300, 3000]);
+        self.set("offsets.commit.timeout.ms", &[1000, 5000]);
+        self.set("group.consumer.assignment.interval.ms", &[0, 1000]);
+        self.set(
+            "group.consumer.assignors",
+            &["uniform,range", "uniform,range", "range,uniform"],
+        );
+        if self.cx.has_clients() {
+            return;
+        }
+        // In a cluster, the next coordinator's clock may be minutes ahead, and all offsets would expire.
+        if self.cx.nodes == 1 && self.one_in(4, "offset expiry") {
+            self.set("offsets.retention.minutes", &[1]);
+            self.set("offsets.retention.check.interval.ms", &[500]);
+        }
+        // Fuzzers commit offsets with a short retention of their own.
+        self.set("offsets.retention.check.interval.ms", &[1500, 600_000]);
+        if self.one_in(3, "migration") {
+            self.set(
+                "group.consumer.migration.policy",
+                &["upgrade", "downgrade", "disabled"],
+            );
+        }
+        // An idle timeout also closes a connection that waits for JoinGroup (Kafka's `Selector.maybeCloseOldestConnection`). Each retry
+        // then adds a member, and the abandoned ones can keep a small group full for ever.
+        if self.one_in(4, "group size") && !self.properties.contains_key("connections.max.idle.ms")
+        {
+            self.set("group.max.size", &[3]);
+            self.set("group.consumer.max.size", &[3]);
+        }
+    }
+}

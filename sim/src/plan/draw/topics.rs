@@ -1,0 +1,88 @@
+//! Draws topics. Those that a seed draws by itself have fixed roles, so that every seed covers each.
+
+use trialog_core::config::Config;
+
+use super::{Context, Ids, is_set_in};
+use crate::check::TopicNo;
+use crate::client::admin::NewTopic;
+use crate::limits;
+use crate::plan::{Cluster, PlanError, Properties};
+
+/// Keeps every record as it was sent.
+const PLAIN: TopicNo = 0;
+/// The admin deletes records of the first, and producers of both.
+pub(super) const TRIMMED: [TopicNo; 2] = [1, 2];
+/// The admin deletes and recreates it.
+pub(super) const DELETED: TopicNo = 3;
+/// Sets `flush.ms` or `flush.messages` in some seeds. It has one producer of its own and no consumer.
+pub(super) const LOOSE: TopicNo = 4;
+
+pub(in crate::plan) fn topics(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    config: &Config,
+) -> Result<Vec<NewTopic>, PlanError> {
+    let field = cx.root.get("topics");
+    let has_loose = !cx.is_custom() && cx.draws("loose topic", 0).one_in(4);
+    let items = field.items(LOOSE as usize + usize::from(has_loose))?;
+    let mut ids = Ids::new(&items)?;
+    let fixed = |name: &str| cx.fixed.contains_key(name).then(|| config.int(name));
+    let topics = items.iter().map(|item| {
+        let id = ids.of(item, 0);
+        let mut draws = cx.draws("topic", id);
+        let replicas = if cx.is_custom() {
+            cx.brokers_min.max(3)
+        } else {
+            draws.pick(&[1, 2, 3, 3, 5])
+        };
+        let mut topic = NewTopic {
+            id: id as TopicNo,
+            partitions: fixed("num.partitions").unwrap_or(draws.pick(&[1, 2, 3])) as i32,
+            replication_factor: fixed("default.replication.factor")
+                .unwrap_or(replicas.min(cluster.brokers) as i64)
+                as i16,
+            configs: Properties::new(),
+        };
+        if !field.is_written() && !cx.has_config {
+            configure(cx, &mut topic);
+        }
+        item.over(topic, &[])
+    });
+    topics.collect()
+}
+
+fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
+    let id = topic.id;
+    let mut set = |percent: u64, name: &str, values: &[&str]| {
+        let mut draws = cx.draws(name, 100 + u64::from(id));
+        if draws.below(100) < percent && !is_set_in(&cx.fixed, name) {
+            topic
+                .configs
+                .insert(name.to_owned(), draws.pick(values).to_owned());
+        }
+    };
+    for limit in limits::of_topic() {
+        set(50, limit.name, &limit.values);
+    }
+    if id != PLAIN {
+        set(
+            33,
+            "compression.type",
+            &["gzip", "snappy", "lz4", "zstd", "uncompressed", "producer"],
+        );
+        set(25, "message.timestamp.type", &["LogAppendTime"]);
+        set(40, "max.message.bytes", &["300", "1000"]);
+        set(40, "retention.ms", &["2000", "15000"]);
+        set(40, "retention.bytes", &["2000", "20000"]);
+    }
+    if topic.replication_factor > 1 {
+        set(75, "min.insync.replicas", &["1", "2", "2"]);
+    }
+    if id == LOOSE {
+        topic.partitions = 1;
+        match cx.draws("flush", 0).one_in(2) {
+            true => set(100, "flush.ms", &["100", "2000"]),
+            false => set(100, "flush.messages", &["5", "1000"]),
+        }
+    }
+}

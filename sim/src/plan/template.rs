@@ -1,0 +1,182 @@
+//! What a user fixes about a run, and the order in which a seed draws the rest.
+
+use std::collections::BTreeSet;
+
+use trialog_core::mutant::Mutant;
+
+use super::draw::{self, Context};
+use super::{
+    Document, Expect, FORMAT, Minimum, NODES_MAX, Plan, PlanError, Properties, RELEASE, validate,
+};
+use crate::client::{MILLISECOND, SECOND};
+use crate::faults::Fault;
+use crate::text::{self, Nanos};
+
+/// The top-level fields of a plan file.
+const FIELDS: [&str; 15] = [
+    "description",
+    "nodes",
+    "duration",
+    "properties",
+    "topics",
+    "clients",
+    "faults",
+    "expect",
+    "cluster",
+    "seed",
+    "mutant",
+    "minimum",
+    "format",
+    "release",
+    "failure",
+];
+
+/// A plan file and command-line options. The options take precedence.
+#[derive(Clone, Debug, Default)]
+pub struct Template {
+    /// The plan file.
+    pub document: Document,
+    /// The number of nodes. Default: 1, or enough for the configured replication factors.
+    pub nodes: Option<usize>,
+    /// The length of the first phase. Default: 60 s.
+    pub duration: Option<Nanos>,
+    /// A known bug to enable.
+    pub mutant: Option<Mutant>,
+    /// What must hold besides the invariants.
+    pub expect: Option<Expect>,
+    /// A complete broker configuration: properties that it omits keep their defaults.
+    pub config: Option<Properties>,
+    /// Single broker properties, and `acks` for the producers.
+    pub overrides: Properties,
+    /// Inject only these kinds of fault.
+    pub only: Option<BTreeSet<Fault>>,
+    /// Inject neither these kinds, nor those that involve them.
+    pub without: BTreeSet<Fault>,
+}
+
+impl Template {
+    /// The seed in the plan file.
+    ///
+    /// # Errors
+    /// It is not a number.
+    pub fn seed(&self) -> Result<Option<u64>, PlanError> {
+        self.document.root().get("seed").read()
+    }
+
+    /// Completes the plan. Each part depends only on those before it: the workload never depends on the faults.
+    ///
+    /// # Errors
+    /// The first invalid field.
+    pub fn draw(&self, seed: u64) -> Result<Plan, PlanError> {
+        let root = self.document.root();
+        let format = root.get("format").read()?.unwrap_or(FORMAT);
+        root.require(
+            "format",
+            format == FORMAT,
+            format_args!("release {RELEASE} reads only format {FORMAT}, not {format}"),
+        )?;
+        root.allow_only(&FIELDS)?;
+        let cx = self.context(seed)?;
+        let cluster = draw::cluster(&cx)?;
+        validate::cluster(&cluster, cx.nodes)?;
+        let properties = draw::properties(&cx, &cluster);
+        let config = validate::properties(&properties, &cluster)?;
+        let topics = draw::topics(&cx, &cluster, &config)?;
+        validate::topics(&topics, &cluster, &config)?;
+        let mutant = root
+            .get("mutant")
+            .read::<String>()?
+            .map(|name| text::lookup(&Mutant::ALL.map(|mutant| (mutant.name(), mutant)), &name));
+        let mut plan = Plan {
+            format,
+            release: root
+                .get("release")
+                .read()?
+                .unwrap_or_else(|| RELEASE.to_owned()),
+            description: root.get("description").read()?.unwrap_or_default(),
+            failure: root.get("failure").read()?,
+            seed,
+            mutant: self.mutant.or(mutant
+                .transpose()
+                .map_err(|why| root.get("mutant").error(why))?),
+            expect: self.expect.or(root.get("expect").read()?),
+            nodes: cx.nodes,
+            duration: self
+                .duration
+                .or(root.get("duration").read()?)
+                .unwrap_or(Nanos(60 * SECOND)),
+            faults: Vec::new(),
+            clients: draw::clients(&cx, &topics, &config)?,
+            topics,
+            properties,
+            cluster,
+            minimum: Minimum::default(),
+        };
+        root.require(
+            "duration",
+            plan.duration.0 >= MILLISECOND,
+            "expected 1ms to 24h",
+        )?;
+        validate::clients(&plan, &config)?;
+        plan.faults = draw::faults(&cx, &plan, self.only.as_ref(), &self.without)?;
+        let has_default_faults =
+            self.only.is_none() && self.without.is_empty() && !root.get("faults").is_written();
+        let minimum = Minimum {
+            operations: if root.get("clients").is_written() {
+                1
+            } else {
+                200
+            },
+            fault_kinds: if has_default_faults {
+                3
+            } else {
+                usize::from(self.only.is_some() || !plan.faults.is_empty())
+            },
+        };
+        plan.minimum = root.get("minimum").over(minimum, &[])?;
+        Ok(plan)
+    }
+
+    fn context(&self, seed: u64) -> Result<Context<'_>, PlanError> {
+        let root = self.document.root();
+        let written = root.get("properties").read_with(text::properties)?;
+        let has_config = written.is_some() || self.config.is_some();
+        let mut overrides = self.overrides.clone();
+        let acks = overrides
+            .remove("acks")
+            .map(|acks| text::acks::parse(&acks));
+        let mut fixed = Properties::new();
+        for layer in [written, self.config.clone(), Some(overrides)]
+            .into_iter()
+            .flatten()
+        {
+            fixed.retain(|name, _| !draw::is_set_in(&layer, name));
+            fixed.extend(layer);
+        }
+        let mut replicas: Vec<usize> = validate::REPLICA_COUNTS
+            .iter()
+            .filter_map(|name| fixed.get(*name)?.parse().ok())
+            .collect();
+        for topic in root.get("topics").items(0)? {
+            replicas.extend(topic.get("replication_factor").read::<usize>()?);
+        }
+        let needed = replicas.into_iter().max().unwrap_or(1).clamp(1, NODES_MAX);
+        let nodes = self
+            .nodes
+            .or(root.get("nodes").read()?)
+            .unwrap_or(if needed == 2 { 3 } else { needed });
+        root.within("nodes", nodes, 1..=NODES_MAX)?;
+        let acks = acks
+            .transpose()
+            .map_err(|why| PlanError::new("acks", why))?;
+        Ok(Context {
+            seed,
+            root,
+            nodes,
+            brokers_min: needed.min(nodes),
+            fixed,
+            has_config,
+            acks,
+        })
+    }
+}

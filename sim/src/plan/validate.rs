@@ -1,0 +1,482 @@
+//! Rejects plans that cannot run, or that break an assumption of the checkers. Each error names its field and the allowed values.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use trialog_core::config::{Config, log, unknown};
+use trialog_core::wire::batch::Compression;
+
+use super::clients::{Group, GroupProtocol, allows_migration};
+use super::cluster::MetadataVersion;
+use super::document::Field;
+use super::fault::partition_name;
+use super::{
+    CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, Properties, When,
+    is_node_specific,
+};
+use crate::check::{TopicNo, Tp};
+use crate::client::admin::{EXTRA_TOPICS, NewTopic};
+use crate::client::group::fuzzer;
+use crate::client::{MILLISECOND, Profile, consumer, producer};
+use crate::faults::{Fault, Scope};
+use crate::hardware::{DRIFT_PPM_MAX, SKEW_MS_MAX};
+use crate::net::ClientId;
+use crate::text::Nanos;
+
+type Checked = Result<(), PlanError>;
+
+/// Properties that need as many brokers as they say.
+pub(super) const REPLICA_COUNTS: [&str; 3] = [
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "min.insync.replicas",
+];
+/// How many API versions a client can be behind.
+pub(super) const AGE_MAX: i16 = 7;
+const PARTITIONS_MAX: i32 = 100;
+
+/// Produce supports zstd from version 7 on (KIP-110).
+pub(super) fn producer_age_max(codec: Compression) -> i16 {
+    if codec == Compression::Zstd {
+        4
+    } else {
+        AGE_MAX
+    }
+}
+
+/// Member epochs need recent versions (KIP-848), and only the latest JoinGroup lets a returning static leader see new partitions (KIP-814).
+pub(super) fn member_age_max(group: &Group, is_static: bool) -> i16 {
+    match (
+        is_static,
+        group.protocols.contains(&GroupProtocol::Consumer),
+    ) {
+        (true, _) => 0,
+        (false, true) => 1,
+        (false, false) => AGE_MAX,
+    }
+}
+
+fn top(name: &str) -> Field<'static> {
+    Field::default().get(name)
+}
+
+fn millis(low: u64, high: u64) -> RangeInclusive<Nanos> {
+    Nanos(low * MILLISECOND)..=Nanos(high * MILLISECOND)
+}
+
+pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
+    let field = top("cluster");
+    field.require(
+        "machines",
+        cluster.machines.len() == nodes,
+        format_args!("expected one entry for each of the {nodes} nodes"),
+    )?;
+    field.within("controllers", cluster.controllers, 1..=nodes)?;
+    field.within(
+        "brokers",
+        cluster.brokers,
+        (nodes - cluster.controllers).max(nodes.min(2))..=nodes,
+    )?;
+    field.within(
+        "log_dirs",
+        cluster.log_dirs,
+        1..=if cluster.metadata_version == MetadataVersion::Kafka36 {
+            1
+        } else {
+            2
+        },
+    )?;
+    for (index, machine) in cluster.machines.iter().enumerate() {
+        let (field, pace) = (field.get("machines").at(index), machine.pace);
+        field.within("skew_ms", machine.skew_ms, -SKEW_MS_MAX..=SKEW_MS_MAX)?;
+        field.within(
+            "drift_ppm",
+            machine.drift_ppm,
+            -DRIFT_PPM_MAX..=DRIFT_PPM_MAX,
+        )?;
+        for (name, latency) in [
+            ("disk", pace.disk),
+            ("sync", pace.sync),
+            ("work", pace.work),
+            ("chunk", pace.chunk),
+        ] {
+            field
+                .get("latency")
+                .within(name, Nanos(latency), millis(0, 50))?;
+        }
+    }
+    for (name, size) in serde_json::json!(cluster)["sizes"]
+        .as_object()
+        .into_iter()
+        .flatten()
+    {
+        let least = if name.ends_with("_bytes") { 1000 } else { 1 };
+        field
+            .get("sizes")
+            .within(name, size.as_u64().unwrap_or(0), least..=1 << 40)?;
+    }
+    Ok(())
+}
+
+/// Returns the configuration of the first broker.
+pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<Config, PlanError> {
+    let field = top("properties");
+    for name in properties.keys() {
+        field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself; use `nodes` and `cluster`")?;
+        if Config::is_unknown(name) {
+            return Err(field.error(unknown::tell(name).replacen(" is ignored", "", 1)));
+        }
+    }
+    let config = cluster.config(properties)?;
+    for name in REPLICA_COUNTS {
+        let (count, brokers) = (config.int(name), cluster.brokers);
+        field.require(name, (1..=brokers as i64).contains(&count), format_args!("{count} is out of range, expected 1 to {brokers}, the number of brokers; see --nodes"))?;
+    }
+    for name in ["num.partitions", "offsets.topic.num.partitions"] {
+        field.within(name, config.int(name), 1..=i64::from(PARTITIONS_MAX))?;
+    }
+    Ok(config)
+}
+
+pub(super) fn topics(topics: &[NewTopic], cluster: &Cluster, config: &Config) -> Checked {
+    for (index, topic) in topics.iter().enumerate() {
+        let field = top("topics").at(index);
+        field.within("id", topic.id, 0..=EXTRA_TOPICS - 1)?;
+        field.within("partitions", topic.partitions, 1..=PARTITIONS_MAX)?;
+        field.within(
+            "replication_factor",
+            topic.replication_factor,
+            1..=cluster.brokers as i16,
+        )?;
+        log::check_topic(config, &topic.configs)
+            .map_err(|error| field.get("configs").error(error.message))?;
+        let is_compacted = log::LogConfig::resolve(config, &topic.configs).compact;
+        field.require(
+            "configs",
+            !is_compacted,
+            "simulated producers send no keys, expected cleanup.policy=delete",
+        )?;
+    }
+    Ok(())
+}
+
+pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
+    let (field, clients) = (top("clients"), &plan.clients);
+    for (index, settings) in clients.producers.iter().enumerate() {
+        producer(&field.get("producers").at(index), settings, plan)?;
+    }
+    for (index, settings) in clients.consumers.iter().enumerate() {
+        consumer(&field.get("consumers").at(index), settings, plan)?;
+    }
+    for (index, settings) in clients.groups.iter().enumerate() {
+        group(&field.get("groups").at(index), settings, plan, config)?;
+    }
+    for (index, fuzzer) in clients.fuzzers.iter().enumerate() {
+        let field = field.get("fuzzers").at(index);
+        client(&field, fuzzer.id, fuzzer.connection, AGE_MAX)?;
+        field.within("classic_share", fuzzer.classic_share, 0..=4)?;
+        field.within("rarity", fuzzer.rarity, 1..=1000)?;
+        subscription(&field, &fuzzer.topics, plan)?;
+    }
+    for (index, client) in clients.malformed.iter().enumerate() {
+        let field = field.get("malformed").at(index);
+        field.within("id", client.id, 1..=CLIENT_IDS - 1)?;
+        field.within("interval", client.interval, millis(1, 60_000))?;
+    }
+    field.require(
+        "probe_interval",
+        !(1..MILLISECOND).contains(&clients.probe_interval.0),
+        "expected 0s for none, or at least 1ms",
+    )?;
+    let (field, admin) = (field.get("admin"), &clients.admin);
+    field.within("interval", Nanos(admin.interval), millis(10, 5000))?;
+    topic_ids(&field, "trimmed_topics", &admin.trimmed_topics, plan)?;
+    topic_ids(&field, "deleted_topics", &admin.deleted_topics, plan)?;
+    let subscribed = clients.groups.iter().flat_map(|group| &group.topics);
+    let mut kept = subscribed.chain(&admin.trimmed_topics).chain(
+        clients
+            .producers
+            .iter()
+            .flat_map(|producer| &producer.trimmed_topics),
+    );
+    field.require(
+        "deleted_topics",
+        !kept.any(|id| admin.deleted_topics.contains(id)),
+        "expected topics that are neither trimmed nor read by a group",
+    )?;
+    connection(&field, admin.connection, AGE_MAX)
+}
+
+fn producer(field: &Field<'_>, producer: &producer::Settings, plan: &Plan) -> Checked {
+    client(
+        field,
+        producer.id,
+        producer.connection,
+        producer_age_max(producer.codec),
+    )?;
+    field.require(
+        "idempotent",
+        !producer.idempotent || producer.acks == -1,
+        "expected false, unless acks is \"all\"",
+    )?;
+    field.within("max_in_flight", producer.max_in_flight, 1..=5)?;
+    // The liveness deadlines assume batches of at most this size.
+    field.within("records_max", producer.records_max, 1..=12)?;
+    field.within("value_bytes_max", producer.value_bytes_max, 1..=2000)?;
+    field.within("interval", Nanos(producer.interval), millis(1, 60_000))?;
+    field.within(
+        "delivery_timeout",
+        Nanos(producer.delivery_timeout),
+        millis(1000, 3_600_000),
+    )?;
+    field.within(
+        "retry_backoff",
+        Nanos(producer.retry_backoff),
+        millis(1, 5000),
+    )?;
+    field.within("disorder_ms", producer.disorder_ms, 0..=3_600_000)?;
+    for error_ms in &producer.clock_errors_ms {
+        field.within(
+            "clock_errors_ms",
+            *error_ms,
+            -12 * 3_600_000..=48 * 3_600_000,
+        )?;
+    }
+    topic_ids(field, "trimmed_topics", &producer.trimmed_topics, plan)?;
+    partitions(field, "partitions", &producer.partitions, plan)
+}
+
+fn consumer(field: &Field<'_>, consumer: &consumer::Settings, plan: &Plan) -> Checked {
+    client(field, consumer.id, consumer.connection, AGE_MAX)?;
+    field.within("max_wait_ms", consumer.max_wait_ms, 0..=300_000)?;
+    for (name, bytes) in [
+        ("min_bytes", consumer.min_bytes),
+        ("max_bytes", consumer.max_bytes),
+        ("partition_max_bytes", consumer.partition_max_bytes),
+    ] {
+        field.within(name, bytes, 1..=i32::MAX)?;
+    }
+    field.within("pause", Nanos(consumer.pause), millis(1, 5000))?;
+    partitions(field, "partitions", &consumer.partitions, plan)
+}
+
+fn group(field: &Field<'_>, group: &Group, plan: &Plan, config: &Config) -> Checked {
+    field.within("id", group.id, 0..=fuzzer::GROUP - 1)?;
+    subscription(field, &group.topics, plan)?;
+    let is_valid = match group.protocols[..] {
+        [_] => true,
+        [first, second] => {
+            (first == GroupProtocol::Consumer) != (second == GroupProtocol::Consumer)
+                && allows_migration(config)
+        }
+        _ => false,
+    };
+    field.require("protocols", is_valid, "expected one protocol, or \"consumer\" and a classic one if the brokers allow migration both ways")?;
+    field.require(
+        "members",
+        !group.members.is_empty(),
+        "expected at least one member",
+    )?;
+    for (index, member) in group.members.iter().enumerate() {
+        let field = field.get("members").at(index);
+        client(
+            &field,
+            member.id,
+            member.connection,
+            member_age_max(group, member.is_static),
+        )?;
+        field.within(
+            "rebalance_timeout_ms",
+            member.rebalance_timeout_ms,
+            1000..=20_000,
+        )?;
+        field.within(
+            "heartbeat_interval",
+            member.heartbeat_interval,
+            millis(10, 1000),
+        )?;
+        field.within("poll_interval", member.poll_interval, millis(10, 5000))?;
+        field.within(
+            "commit_interval",
+            member.commit_interval,
+            millis(10, 30_000),
+        )?;
+        field.within(
+            "metadata_max_age",
+            member.metadata_max_age,
+            millis(100, 300_000),
+        )?;
+    }
+    Ok(())
+}
+
+fn client(field: &Field<'_>, id: ClientId, profile: Profile, age_max: i16) -> Checked {
+    field.within("id", id, 1..=CLIENT_IDS - 1)?;
+    connection(field, profile, age_max)
+}
+
+fn connection(client: &Field<'_>, profile: Profile, age_max: i16) -> Checked {
+    let field = client.get("connection");
+    field.within("versions_behind", profile.age, -1..=age_max)?;
+    field.within(
+        "request_timeout",
+        Nanos(profile.request_timeout),
+        millis(1000, 30_000),
+    )?;
+    field.within("backoff", Nanos(profile.backoff), millis(1, 1000))
+}
+
+fn subscription(field: &Field<'_>, ids: &[TopicNo], plan: &Plan) -> Checked {
+    field.require("topics", !ids.is_empty(), "expected at least one topic")?;
+    topic_ids(field, "topics", ids, plan)
+}
+
+fn topic_ids(field: &Field<'_>, name: &str, ids: &[TopicNo], plan: &Plan) -> Checked {
+    let known: Vec<TopicNo> = plan.topics.iter().map(|topic| topic.id).collect();
+    ids.iter().try_for_each(|id| {
+        field.require(
+            name,
+            known.contains(id),
+            format_args!("unknown topic {id}, expected one of {known:?}"),
+        )
+    })
+}
+
+fn partitions(field: &Field<'_>, name: &str, partitions: &[Tp], plan: &Plan) -> Checked {
+    field.require(
+        name,
+        !partitions.is_empty(),
+        "expected at least one partition",
+    )?;
+    let known: BTreeSet<Tp> = plan
+        .topics
+        .iter()
+        .flat_map(NewTopic::all_partitions)
+        .collect();
+    partitions
+        .iter()
+        .find(|tp| !known.contains(tp))
+        .map_or(Ok(()), |tp| {
+            let known: Vec<String> = known.iter().copied().map(partition_name).collect();
+            Err(field.get(name).error(format!(
+                "unknown partition {}, expected one of {}",
+                partition_name(*tp),
+                known.join(", ")
+            )))
+        })
+}
+
+/// At least one of `kinds` must be possible with this many nodes.
+pub(super) fn possible(field: &Field<'_>, kinds: &BTreeSet<Fault>, nodes: usize) -> Checked {
+    match kinds.iter().map(|kind| (kind.spec().nodes_min, kind)).min() {
+        Some((needed, kind)) if needed > nodes => Err(field.error(format!(
+            "{kind} needs at least {needed} nodes, but the run has {nodes}; see --nodes"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Checked {
+    let (kind, spec, duration) = (fault.kind, fault.kind.spec(), plan.duration);
+    let is_crash = matches!(kind, Fault::ProcessCrash | Fault::PowerCut);
+    match When::required_by(kind) {
+        Some(at) => field.require(
+            "at",
+            fault.at == at,
+            format_args!("expected \"{at}\" for {kind}"),
+        )?,
+        None => {
+            let is_valid = fault
+                .time()
+                .map_or(is_crash && fault.at != When::Failover, |time| {
+                    time < duration.0
+                });
+            field.require(
+                "at",
+                is_valid,
+                format_args!(
+                    "{} is out of range, expected a time below the duration of {duration}",
+                    fault.at
+                ),
+            )?;
+        }
+    }
+    let is_failover = fault.at == When::Failover;
+    for (name, is_set, applies) in [
+        (
+            "node",
+            fault.node.is_some(),
+            matches!(spec.scope, Scope::Node | Scope::Link),
+        ),
+        (
+            "peer",
+            fault.peer.is_some(),
+            spec.scope == Scope::Link || (is_failover && kind != Fault::LastingStop),
+        ),
+        (
+            "client",
+            fault.client.is_some(),
+            spec.scope == Scope::Client,
+        ),
+        (
+            "duration",
+            fault.duration.is_some(),
+            spec.duration_ms.is_some(),
+        ),
+        (
+            "trigger",
+            fault.trigger.is_some(),
+            (is_crash || kind == Fault::CleanRestart) && fault.time().is_some(),
+        ),
+    ] {
+        field.require(
+            name,
+            !is_set || applies,
+            format_args!(
+                "{kind} takes no {name}; `trialog sim faults` lists the fields of each kind"
+            ),
+        )?;
+    }
+    for (name, target) in [("node", fault.node), ("peer", fault.peer)] {
+        match target {
+            Some(NodeTarget::Id(id)) => field.within(name, id, 1..=plan.nodes)?,
+            Some(NodeTarget::Leader(tp) | NodeTarget::Follower(tp)) => {
+                partitions(field, name, &[tp], plan)?
+            }
+            Some(NodeTarget::All) => field.require(
+                name,
+                !is_failover,
+                "expected a single node, so that the others can take over",
+            )?,
+            Some(NodeTarget::Controller | NodeTarget::Busiest) | None => {}
+        }
+    }
+    field.require(
+        "peer",
+        fault
+            .peer
+            .is_none_or(|peer| peer == NodeTarget::All || Some(peer) != fault.node),
+        "expected another node than `node`",
+    )?;
+    if let Some(duration) = fault.duration.filter(|_| fault.time().is_none()) {
+        field.within("duration", duration, millis(0, 10_000))?;
+    }
+    let needs_directory_ids = matches!(kind, Fault::LastingDiskFull | Fault::LastingReserveGone);
+    field.require(
+        "kind",
+        !needs_directory_ids || plan.cluster.metadata_version != MetadataVersion::Kafka36,
+        format_args!("{kind} needs a cluster.metadata_version of \"3.9\" or \"latest\""),
+    )?;
+    let clients = if kind == Fault::MemberDies {
+        plan.clients.member_ids()
+    } else {
+        plan.clients.ids()
+    };
+    let is_known =
+        spec.scope != Scope::Client || fault.client.is_some_and(|id| clients.contains(&id));
+    field.require(
+        "client",
+        is_known,
+        format_args!("expected one of the clients that {kind} can target: {clients:?}"),
+    )
+}

@@ -1,0 +1,373 @@
+//! Shrinks a failing plan: removes time, faults, clients, topics and settings while the same invariant fails.
+//!
+//! Any change shifts the timing of everything after it, so a smaller plan fails only with some probability. The search therefore makes
+//! runs short first, and repeats its passes with other nodes and times. The caller provides threads and the time limit.
+
+use std::collections::BTreeSet;
+
+use crate::check::Invariant;
+use crate::client::{MILLISECOND, SECOND};
+use crate::plan::{Minimum, NodeTarget, Plan, PlannedFault, Template, When};
+use crate::report::Report;
+use crate::text::Nanos;
+use crate::world::{RunOptions, World};
+
+/// A smaller plan may fail this much later than the current one. Disks are audited every five seconds.
+const SLACK: u64 = 6 * SECOND;
+/// The search ends after this many rounds without progress, or one per remaining fault if that is fewer.
+const IDLE_ROUNDS_MAX: usize = 12;
+
+/// A plan and its failed run.
+#[derive(Clone, Debug)]
+pub struct Failing {
+    /// The plan.
+    pub plan: Plan,
+    /// Its report, which has a violation.
+    pub report: Report,
+}
+
+/// Runs one candidate, and returns it if it fails in the same way.
+pub type Attempt<'a> = &'a (dyn Fn(usize) -> Option<Failing> + Sync);
+
+/// Executes candidates for the search.
+pub trait Runner {
+    /// The lowest index below `count` whose attempt succeeds. Attempts may run in parallel. None starts after the time limit.
+    fn first(&mut self, count: usize, attempt: Attempt<'_>) -> Option<(usize, Failing)>;
+    /// Has the time limit passed?
+    fn is_expired(&self) -> bool;
+    /// The search has found a smaller plan.
+    fn improved(&mut self, best: &Failing);
+}
+
+/// Returns the smallest failing plan found. Unless the time runs out, the result does not depend on the runner.
+///
+/// # Panics
+/// If the report has no violation.
+pub fn shrink(failing: Failing, runner: &mut dyn Runner) -> Failing {
+    let invariant = failing
+        .report
+        .violation
+        .as_ref()
+        .expect("a failed run")
+        .invariant;
+    let mut search = Search {
+        best: failing,
+        invariant,
+        runner,
+        round: 0,
+        improvements: 0,
+    };
+    search.best.plan.minimum.fault_kinds = 0;
+    search.best.truncate(SLACK);
+    let mut idle_rounds = 0;
+    while idle_rounds < search.best.plan.faults.len().clamp(1, IDLE_ROUNDS_MAX)
+        && !search.runner.is_expired()
+    {
+        let before = search.improvements;
+        search.apply(suffixes);
+        if idle_rounds == 0 {
+            search.apply(client_kinds);
+        }
+        search.apply(fault_kinds);
+        search.remove_fault_chunks();
+        search.apply(gaps);
+        // These passes do not vary, so they are worth repeating only on a changed plan.
+        if idle_rounds == 0 {
+            search.apply(workload);
+        }
+        idle_rounds = if search.improvements == before {
+            idle_rounds + 1
+        } else {
+            0
+        };
+        search.round += 1;
+    }
+    search.apply(settings);
+    search.remove_fault_chunks();
+    search.best.truncate(SECOND);
+    search.best
+}
+
+impl Failing {
+    fn failed_at(&self) -> u64 {
+        self.report
+            .violation
+            .as_ref()
+            .map_or(0, |violation| violation.at)
+    }
+
+    fn fails_in_first_phase(&self) -> bool {
+        self.failed_at() < self.plan.duration.0
+    }
+
+    /// Drops what comes after the violation. That cannot change the run, so it needs none.
+    fn truncate(&mut self, slack: u64) {
+        if self.fails_in_first_phase() {
+            let end = self.failed_at();
+            self.plan.faults.retain(|fault| fault.at <= When::At(end));
+            self.plan.duration = self.plan.duration.min(Nanos(end / SECOND * SECOND + slack));
+            self.plan.minimum = Minimum::default();
+        }
+    }
+}
+
+/// A reduction. It names elements by id, so it still applies after other edits.
+type Edit = Box<dyn Fn(&mut Plan) + Sync>;
+
+fn edit(change: impl Fn(&mut Plan) + Sync + 'static) -> Edit {
+    Box::new(change)
+}
+
+struct Search<'a> {
+    best: Failing,
+    invariant: Invariant,
+    runner: &'a mut dyn Runner,
+    round: usize,
+    improvements: usize,
+}
+
+impl Search<'_> {
+    /// Tries the edits of a pass in order, and keeps each one after which the plan still fails.
+    fn apply(&mut self, pass: impl Fn(&Plan, usize) -> Vec<Edit>) {
+        let edits = pass(&self.best.plan, self.round);
+        let mut remaining = edits.as_slice();
+        loop {
+            let (best, invariant) = (&self.best, self.invariant);
+            let Some((index, smaller)) = self.runner.first(remaining.len(), &|index| {
+                attempt(best, &remaining[index], invariant)
+            }) else {
+                return;
+            };
+            remaining = &remaining[index + 1..];
+            self.best = smaller;
+            self.best.truncate(SLACK);
+            self.improvements += 1;
+            self.runner.improved(&self.best);
+        }
+    }
+
+    /// Removes halves, then quarters and so on. Late faults go first, because their removal disturbs the least.
+    fn remove_fault_chunks(&mut self) {
+        let mut size = usize::MAX;
+        while size > 1 {
+            size = size.min(self.best.plan.faults.len()).div_ceil(2).max(1);
+            self.apply(|plan, round| {
+                let chunks = plan.faults.rchunks(size).map(|chunk| {
+                    let ids: BTreeSet<u64> = chunk.iter().map(|fault| fault.id).collect();
+                    remove_faults(move |fault| ids.contains(&fault.id), round)
+                });
+                chunks.collect()
+            });
+        }
+    }
+}
+
+fn attempt(best: &Failing, edit: &Edit, invariant: Invariant) -> Option<Failing> {
+    let mut plan = best.plan.clone();
+    edit(&mut plan);
+    if plan == best.plan {
+        return None;
+    }
+    // The saved plan must be valid, and leave nothing for the seed to draw.
+    let saved = Template {
+        document: plan.to_json().parse().ok()?,
+        ..Template::default()
+    };
+    saved
+        .draw(plan.seed)
+        .ok()
+        .filter(|loaded| *loaded == plan)?;
+    let stop_at = best.fails_in_first_phase().then_some(plan.duration.0);
+    let report = World::new(
+        &plan,
+        RunOptions {
+            stop_at,
+            ..RunOptions::default()
+        },
+    )
+    .run(&plan);
+    let is_same = report.violation.as_ref()?.invariant == invariant
+        && (report.mattered > 0) == (best.report.mattered > 0);
+    is_same.then_some(Failing { plan, report })
+}
+
+/// Moves everything from the time `from` on earlier by `amount`.
+fn advance(plan: &mut Plan, from: u64, amount: u64) {
+    for fault in &mut plan.faults {
+        if let Some(time) = fault.time().filter(|time| *time >= from) {
+            fault.at = When::At(time.saturating_sub(amount));
+        }
+    }
+    plan.faults.sort_by_key(|fault| fault.at);
+    plan.duration.0 = plan.duration.0.saturating_sub(amount);
+}
+
+/// Moves the faults from the time `from` on to other nodes. Without the removed faults, other nodes may have the roles that matter.
+fn rotate(plan: &mut Plan, from: When, steps: usize) {
+    let later = plan.faults.iter_mut().filter(|fault| fault.at >= from);
+    for target in later.flat_map(|fault| [&mut fault.node, &mut fault.peer]) {
+        if let Some(NodeTarget::Id(id)) = target {
+            *id = (*id - 1 + steps) % plan.nodes + 1;
+        }
+    }
+}
+
+/// From the third round on, the faults after the removed ones also get other times or nodes.
+fn remove_faults(
+    is_removed: impl Fn(&PlannedFault) -> bool + Sync + 'static,
+    round: usize,
+) -> Edit {
+    edit(move |plan| {
+        let Some(first) = plan.faults.iter().copied().find(&is_removed) else {
+            return;
+        };
+        plan.faults.retain(|fault| !is_removed(fault));
+        if let Some(time) = first.time().filter(|_| round >= 2) {
+            rotate(plan, first.at, round % 2 * (round / 2));
+            advance(plan, time, round as u64 * 7 * MILLISECOND);
+        }
+    })
+}
+
+/// Keeps only the last few timed faults, and moves them to the start. These runs are the shortest, and often remove most of the plan.
+fn suffixes(plan: &Plan, round: usize) -> Vec<Edit> {
+    let start = (2000 + 370 * (round as u64 % 8)) * MILLISECOND;
+    let mut edits = vec![edit(move |plan| {
+        plan.faults.retain(|fault| fault.time().is_none());
+        plan.duration = plan.duration.min(Nanos(start));
+    })];
+    for (kept, steps) in [1, 2, 4, 8, 16, 32]
+        .into_iter()
+        .flat_map(|kept| (0..plan.nodes.min(3)).map(move |steps| (kept, steps)))
+    {
+        edits.push(edit(move |plan| {
+            let timed = plan.faults.iter().filter_map(PlannedFault::time).count();
+            if timed > kept {
+                plan.faults.drain(..timed - kept);
+                let first = plan.faults[0].time().unwrap_or(0);
+                advance(plan, first, first.saturating_sub(start));
+                rotate(plan, When::At(0), steps);
+            }
+        }));
+    }
+    edits
+}
+
+/// Removes all kinds of fault but one, or one kind.
+fn fault_kinds(plan: &Plan, round: usize) -> Vec<Edit> {
+    let kinds: BTreeSet<_> = plan.faults.iter().map(|fault| fault.kind).collect();
+    let others = kinds.iter().map(|&kind| {
+        remove_faults(
+            move |fault| fault.kind != kind && fault.time().is_some(),
+            round,
+        )
+    });
+    others
+        .chain(
+            kinds
+                .iter()
+                .map(|&kind| remove_faults(move |fault| fault.kind == kind, round)),
+        )
+        .collect()
+}
+
+/// Shortens the idle time before each fault, and before the end of the first phase.
+fn gaps(plan: &Plan, round: usize) -> Vec<Edit> {
+    let ends = plan
+        .faults
+        .iter()
+        .filter(|fault| fault.time().is_some())
+        .map(|fault| Some(fault.id))
+        .chain([None]);
+    let cuts = ends.flat_map(|id| [85, 50].map(|percent| (id, percent - round as u64 % 10)));
+    let edits = cuts.map(|(id, percent)| {
+        edit(move |plan| {
+            let fault = plan.faults.iter().find(|fault| Some(fault.id) == id);
+            let end = fault
+                .and_then(PlannedFault::time)
+                .unwrap_or(plan.duration.0);
+            let previous = plan
+                .faults
+                .iter()
+                .filter_map(PlannedFault::time)
+                .filter(|time| *time < end)
+                .max();
+            let gap = end - previous.unwrap_or(0);
+            if gap > if fault.is_some() { 3 * SECOND } else { SLACK } {
+                advance(plan, end, gap / MILLISECOND * percent / 100 * MILLISECOND);
+            }
+        })
+    });
+    edits.collect()
+}
+
+/// Removes whole kinds of client, which makes every later run cheaper.
+fn client_kinds(plan: &Plan, _round: usize) -> Vec<Edit> {
+    let kinds = plan.clients.ids_by_kind();
+    let all_but_producers = kinds[..kinds.len() - 1].concat();
+    let mut edits = vec![edit(|plan| plan.minimum = Minimum::default())];
+    edits.extend(
+        [all_but_producers]
+            .into_iter()
+            .chain(kinds)
+            .map(|ids| edit(move |plan| plan.remove_clients(&ids))),
+    );
+    edits.push(edit(|plan| plan.clients.probe_interval = Nanos(0)));
+    edits.push(edit(|plan| plan.clients.admin.tasks.clear()));
+    edits
+}
+
+/// Removes single topics, partitions, clients and admin tasks.
+fn workload(plan: &Plan, _round: usize) -> Vec<Edit> {
+    let mut edits = Vec::new();
+    for id in plan.topics.iter().rev().map(|topic| topic.id) {
+        edits.extend([0, 1].map(|partitions| edit(move |plan| plan.reduce_topic(id, partitions))));
+    }
+    edits.extend(
+        plan.clients
+            .ids()
+            .into_iter()
+            .map(|id| edit(move |plan| plan.remove_clients(&[id]))),
+    );
+    edits.extend(
+        plan.clients
+            .admin
+            .tasks
+            .iter()
+            .map(|&task| edit(move |plan| plan.clients.admin.tasks.retain(|other| *other != task))),
+    );
+    edits
+}
+
+/// Restores the defaults of properties and sizes, and removes triggers.
+fn settings(plan: &Plan, _round: usize) -> Vec<Edit> {
+    let mut edits = vec![edit(|plan| plan.cluster.sizes = Default::default())];
+    for id in plan.faults.iter().map(|fault| fault.id) {
+        edits.push(edit(move |plan| {
+            plan.faults
+                .iter_mut()
+                .filter(|fault| fault.id == id)
+                .for_each(|fault| fault.trigger = None)
+        }));
+    }
+    for (index, topic) in plan.topics.iter().enumerate() {
+        edits.push(edit(move |plan| plan.topics[index].configs.clear()));
+        edits.extend(
+            topic
+                .configs
+                .keys()
+                .cloned()
+                .map(|name| edit(move |plan| drop(plan.topics[index].configs.remove(&name)))),
+        );
+    }
+    // Properties with a common prefix may depend on each other, so they go together.
+    let prefixes: BTreeSet<String> = plan
+        .properties
+        .keys()
+        .filter_map(|name| Some(name.split_inclusive('.').next()?.to_owned()))
+        .collect();
+    edits.extend(prefixes.into_iter().map(|prefix| {
+        edit(move |plan| plan.properties.retain(|name, _| !name.starts_with(&prefix)))
+    }));
+    edits
+}

@@ -1,0 +1,201 @@
+//! Faults that damage synced data: flipped bits, unreadable sectors and misdirected writes.
+
+use super::{Active, disk};
+use crate::check::Tp;
+use crate::disk::{Disk, Place};
+use crate::faults::Fault;
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::World;
+
+/// Log directory, partition directory, file name and partition.
+type LogFile = (usize, String, String, Tp);
+
+/// Damages a sealed segment below the durable frontier. The partition may become unavailable, but must never return wrong data.
+pub(super) fn of_segment(world: &mut World, mut fault: Active) {
+    let files = sealed(world, fault.machine);
+    if fault.planned.kind != Fault::MisdirectedWrite {
+        return damage(world, fault, &files);
+    }
+    let disk = &mut world.machines[fault.machine].disk;
+    if let [Some(from), Some(to)] = [(); 2].map(|()| draw_byte(disk, &mut fault, &files))
+        && disk.misdirect(&from.0, &to.0)
+    {
+        record(world, &fault, &[from, to]);
+    }
+}
+
+/// Damages an index, producer snapshot or other small file of a partition. Bits flip only where the node can detect it.
+pub(super) fn of_derived_file(world: &mut World, mut fault: Active) {
+    let ending = fault
+        .draws
+        .pick(&[".index", ".snapshot", "partition.metadata"]);
+    let disk = &world.machines[fault.machine].disk;
+    let mut files = Vec::new();
+    for (root, dir, tp) in world.partitions(fault.machine) {
+        for name in disk.list(root, &[&dir]).unwrap_or_default() {
+            let is_target = match fault.planned.kind {
+                Fault::RotBeside => name.ends_with(ending),
+                _ => !name.ends_with(".log"),
+            };
+            if is_target && disk.is_settled(root, &[&dir], &name) {
+                files.push((root, dir.clone(), name, tp));
+            }
+        }
+    }
+    damage(world, fault, &files);
+}
+
+/// Damages a file that the whole node needs, until an operator restores it. The node restarts, and must not treat the file as missing.
+pub(super) fn of_node_file(world: &mut World, mut fault: Active) {
+    let (kind, machine) = (fault.planned.kind, &mut world.machines[fault.machine]);
+    let Some((root, dir, name, len)) = fault.draws.choose(node_files(&machine.disk, kind)) else {
+        return;
+    };
+    let (path, byte) = (Vec::from_iter(dir.as_deref()), fault.draws.index(len));
+    match kind {
+        Fault::RotOfNode => machine.disk.rot_for_a_while(root, &path, &name, byte),
+        _ => machine.disk.spoil_for_a_while(root, &path, &name, byte),
+    }
+    machine.hurt = true;
+    crash_after(
+        world,
+        &mut fault,
+        [path, vec![&name]].concat().join("/"),
+        Some(byte),
+    );
+    disk::schedule_repair(world, &fault);
+}
+
+/// Flips a bit in a number that decides which records are deleted, so that the file still looks valid. The node restarts and reads it.
+pub(super) fn of_number(world: &mut World, mut fault: Active) {
+    let path = match fault.draws.one_in(2) {
+        true => flip_start_offset(world, fault.machine, fault.draws.pick(&[1, 2, 4])),
+        false => flip_time_index(world, fault.machine),
+    };
+    if let Some(path) = path {
+        crash_after(world, &mut fault, path, None);
+    }
+}
+
+fn crash_after(world: &mut World, fault: &mut Active, path: String, byte: Option<usize>) {
+    world.emit_fault(fault.machine, || Injection::Corruption {
+        fault: fault.name(),
+        path,
+        byte,
+    });
+    world.injector.count(fault.name());
+    world.inject(&fault.step(Fault::ProcessCrash, fault.machine));
+}
+
+fn damage(world: &mut World, mut fault: Active, files: &[LogFile]) {
+    let disk = &mut world.machines[fault.machine].disk;
+    let Some((byte, tp)) = draw_byte(disk, &mut fault, files) else {
+        return;
+    };
+    match fault.planned.kind {
+        Fault::Rot | Fault::RotBeside => disk.rot(byte.root, &[byte.dir], byte.name, byte.at),
+        _ => disk.spoil(byte.root, &[byte.dir], byte.name, byte.at),
+    }
+    record(world, &fault, &[(byte, tp)]);
+}
+
+fn draw_byte<'a>(disk: &Disk, fault: &mut Active, files: &'a [LogFile]) -> Option<(Place<'a>, Tp)> {
+    let (root, dir, name, tp) = fault.draws.choose(files)?;
+    let at = fault.draws.index(disk.content(*root, &[dir], name)?.len());
+    Some((
+        Place {
+            root: *root,
+            dir,
+            name,
+            at,
+        },
+        *tp,
+    ))
+}
+
+fn record(world: &mut World, fault: &Active, damaged: &[(Place<'_>, Tp)]) {
+    for (Place { dir, name, at, .. }, tp) in damaged {
+        world.emit_fault(fault.machine, || Injection::Corruption {
+            fault: fault.name(),
+            path: format!("{dir}/{name}"),
+            byte: Some(*at),
+        });
+        world.checker.rots(fault.machine, *tp);
+    }
+    world.injector.count(fault.name());
+}
+
+/// The synced checkpoints and files of internal logs, each with the number of bytes that `fault` may damage.
+fn node_files(disk: &Disk, fault: Fault) -> Vec<(usize, Option<String>, String, usize)> {
+    let mut files = Vec::new();
+    for root in 0..disk.roots() {
+        let dirs = disk.list(root, &[]).unwrap_or_default();
+        let dirs = dirs.into_iter().filter(|name| name.starts_with("__"));
+        for dir in dirs.map(Some).chain([None]) {
+            let path: Vec<&str> = dir.as_deref().into_iter().collect();
+            let names = disk.list(root, &path).unwrap_or_default();
+            for name in names {
+                let size = disk.content(root, &path, &name).map_or(0, <[u8]>::len);
+                // Only checksums reveal a flipped bit, and one in the last synced records passes for a torn tail.
+                let len = match (fault, name.rsplit_once('.')) {
+                    (Fault::RotOfNode, Some((_, "log"))) => {
+                        disk.synced_long_ago(root, &path, &name)
+                    }
+                    (Fault::RotOfNode, Some((_, "checkpoint"))) => size,
+                    (Fault::RotOfNode, _) => 0,
+                    _ => size,
+                };
+                if len > 0 && disk.is_settled(root, &path, &name) {
+                    files.push((root, dir.clone(), name, len));
+                }
+            }
+        }
+    }
+    files
+}
+
+fn flip_start_offset(world: &mut World, machine: MachineId, bit: u8) -> Option<String> {
+    const FILE: &str = "log-start-offset-checkpoint";
+    let disk = &mut world.machines[machine].disk;
+    let text = str::from_utf8(disk.content(0, &[], FILE)?).ok()?;
+    let line = text.find("topic-")?;
+    let last_digit = line + text[line..].find('\n')? - 1;
+    disk.flip(0, &[], FILE, last_digit, bit);
+    world.checker.start_offsets_rot();
+    Some(FILE.to_owned())
+}
+
+/// The only entry in the time index of a log's oldest segment becomes 35 years older.
+fn flip_time_index(world: &mut World, machine: MachineId) -> Option<String> {
+    let mut sealed = sealed(world, machine);
+    // The broker does believe the index of a segment whose file has outlived the retention.
+    sealed.retain(|(.., tp)| world.checker.rules(tp.topic).retention_ms.is_none());
+    sealed.dedup_by_key(|(.., tp)| *tp);
+    let disk = &mut world.machines[machine].disk;
+    let (root, dir, name, tp) = sealed.into_iter().find_map(|(root, dir, name, tp)| {
+        let name = name.replace(".log", ".timeindex");
+        let index = disk.content(root, &[&dir], &name)?;
+        (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
+    })?;
+    disk.flip(root, &[&dir], &name, 2, 1);
+    world.checker.time_index_rots(tp);
+    Some(format!("{dir}/{name}"))
+}
+
+/// Root, directory and name of every segment that is sealed, synced and followed by one that is synced.
+fn sealed(world: &World, machine: MachineId) -> Vec<LogFile> {
+    let mut sealed: Vec<LogFile> = Vec::new();
+    let disk = &world.machines[machine].disk;
+    for (root, dir, tp) in world.partitions(machine) {
+        let mut logs = disk.list(root, &[&dir]).unwrap_or_default();
+        logs.retain(|name| name.ends_with(".log"));
+        let active = logs.pop();
+        if active.is_some_and(|active| disk.is_settled(root, &[&dir], &active)) {
+            logs.retain(|name| disk.is_settled(root, &[&dir], name));
+            let logs = logs.into_iter();
+            sealed.extend(logs.map(|name| (root, dir.clone(), name, tp)));
+        }
+    }
+    sealed
+}

@@ -1,0 +1,81 @@
+//! `duplicate-log`: a node crashes, and finds an outdated copy of a log in its other log directory.
+
+use trialog_core::ids::NodeId;
+use trialog_core::io::Name;
+
+use super::{Active, Done, Signal, Targeted};
+use crate::client::SECOND;
+use crate::faults::Fault;
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::World;
+use crate::world::node::newest;
+
+/// The synced files of a log.
+#[derive(Debug)]
+struct Duplicate {
+    root: usize,
+    dir: String,
+    files: Vec<(String, Vec<u8>)>,
+}
+
+pub(in crate::world::inject) fn arm(world: &mut World, mut fault: Active) {
+    let (machine, disk) = (fault.machine, &world.machines[fault.machine].disk);
+    let logs = world.partitions(machine).filter(|(root, dir, _)| {
+        disk.roots() == 2 && is_assigned_to(world, machine, *root, dir) == Some(true)
+    });
+    let Some((root, dir, _)) = fault.draws.choose(logs) else {
+        return;
+    };
+    let files = disk
+        .lasting(root, &dir)
+        .into_iter()
+        .map(|(name, content)| (name.to_owned(), content.to_vec()))
+        .collect();
+    world.inject_after(2 * SECOND, fault.step(Fault::ProcessCrash, machine));
+    world.arm(fault, Duplicate { root, dir, files });
+}
+
+impl Targeted for Duplicate {
+    fn observe(
+        &mut self,
+        world: &mut World,
+        fault: &mut Active,
+        machine: MachineId,
+        signal: &mut Signal<'_>,
+    ) -> Option<Done> {
+        (matches!(signal, Signal::Starting { .. }) && machine == fault.machine).then_some(())?;
+        let (disk, dir, other) = (
+            &mut world.machines[machine].disk,
+            self.dir.as_str(),
+            1 - self.root,
+        );
+        let is_free = disk.list(other, &[dir]).is_none() && disk.lasting(other, dir).is_empty();
+        if is_free
+            && disk
+                .content(self.root, &[dir], "partition.metadata")
+                .is_some()
+        {
+            for (name, content) in &self.files {
+                if let Some(name) = Name::new(name) {
+                    disk.install(other, Name::new(dir).as_ref(), &name, content);
+                }
+            }
+            world.emit_fault(machine, || Injection::DuplicateLog {
+                log: dir.to_owned(),
+                directory: other,
+            });
+            world.injector.count(fault.name());
+        }
+        Some(Done)
+    }
+}
+
+/// Does the metadata place the log `dir` of a machine in the log directory `root`?
+fn is_assigned_to(world: &World, machine: MachineId, root: usize, dir: &str) -> Option<bool> {
+    let (name, index) = dir.rsplit_once('-')?;
+    let topic = newest(&world.machines)?.topics.by_name(name)?;
+    let state = topic.partitions.get(&index.parse().ok()?)?;
+    let assigned = state.directory(NodeId(i32::try_from(machine + 1).ok()?));
+    Some(assigned == world.machines[machine].node()?.store().directory_id(root))
+}

@@ -1,0 +1,215 @@
+//! The checkers that look inside the nodes, and the points of a step at which each checker is called.
+
+use trialog_core::ids::{ConnId, Offset};
+use trialog_core::io::{Effect, Input, Parts};
+use trialog_core::wire::ApiKey;
+
+use super::handover::Handovers;
+use super::node::sight;
+use crate::check::Checker;
+use crate::check::cluster::ClusterChecker;
+use crate::check::coordinator::{Coordinators, Step};
+use crate::check::fencing::Fencing;
+use crate::check::quorum::Quorum;
+use crate::check::replicas::Replicas;
+use crate::client::api_probe;
+use crate::coverage::Coverage;
+use crate::machine::Machine;
+use crate::net::{MachineId, Talk, talk};
+use crate::plan::Plan;
+
+#[derive(Debug)]
+pub(super) struct Monitors {
+    quorum: Quorum,
+    replicas: Replicas,
+    /// False in scenarios, which may request unclean elections.
+    compares_replicas: bool,
+    fencing: Fencing,
+    cluster: ClusterChecker,
+    coordinators: Coordinators,
+    pub handovers: Handovers,
+    /// The offset of the newest metadata image that any node has had.
+    pub newest: Offset,
+}
+
+impl Monitors {
+    pub fn new() -> Monitors {
+        Monitors {
+            quorum: Quorum::default(),
+            replicas: Replicas::default(),
+            compares_replicas: false,
+            fencing: Fencing::default(),
+            cluster: ClusterChecker::default(),
+            coordinators: Coordinators::default(),
+            handovers: Handovers::default(),
+            newest: Offset(-1),
+        }
+    }
+
+    pub fn for_plan(plan: &Plan) -> Monitors {
+        let mut monitors = Monitors {
+            compares_replicas: true,
+            ..Monitors::new()
+        };
+        monitors
+            .quorum
+            .set_observers(plan.nodes - plan.cluster.controllers);
+        monitors
+    }
+
+    pub fn coverage(&self) -> &Coverage {
+        self.cluster.coverage()
+    }
+
+    /// A node is about to receive `input`. Returns the API if that is a request of another node.
+    pub fn before_step(
+        &mut self,
+        now: u64,
+        machine: MachineId,
+        machines: &[Machine],
+        input: &Input,
+        checker: &mut Checker,
+    ) -> Option<ApiKey> {
+        checker.broker_wall(machines[machine].clock.now(now).wall.0);
+        self.cluster.before_step(machine, machines, input, now);
+        if let Input::Closed { conn, .. } = input {
+            checker.connection_ends(*conn);
+        }
+        let Input::Frame { conn, frame } = input else {
+            return None;
+        };
+        let node = machines[machine]
+            .node()
+            .filter(|_| !api_probe::owns(*conn))?;
+        match talk(*conn) {
+            Talk::AnswersClient => {
+                checker.request_comes(machine, *conn, frame, node.image());
+                None
+            }
+            Talk::AnswersNode => {
+                self.fencing
+                    .request_comes((machine, node), *conn, frame, checker);
+                checker.peer_request_comes(machine, *conn, frame);
+                self.quorum.request_comes(*conn, frame, checker)
+            }
+            Talk::Asks => None,
+        }
+    }
+
+    /// A node has made a step, whose effects are not carried out yet.
+    pub fn after_step(
+        &mut self,
+        now: u64,
+        machine: MachineId,
+        machines: &mut [Machine],
+        effects: &[Effect],
+        checker: &mut Checker,
+    ) {
+        self.cluster.after_step(machine, machines, effects, checker);
+        let host = &mut machines[machine];
+        let Some(trace) = host.group_trace() else {
+            return;
+        };
+        trace.enable();
+        let events = trace.take();
+        let Some(node) = host.node() else { return };
+        let step = Step {
+            machine,
+            incarnation: host.life,
+            node,
+            now: host.clock.now(now),
+        };
+        self.coordinators.stepped(&step, events, checker);
+    }
+
+    /// A node sends a frame.
+    pub fn on_send(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        conn: ConnId,
+        parts: &Parts,
+        checker: &mut Checker,
+    ) {
+        let is_to_peer = talk(conn) == Talk::AnswersNode;
+        if let Some(node) = machines[machine].node()
+            && (talk(conn) == Talk::AnswersClient || is_to_peer && checker.awaits_response(conn))
+        {
+            checker.answer_leaves(conn, parts, &sight(machines, machine, node));
+        }
+        if is_to_peer {
+            self.quorum.answer_leaves(machine, conn, parts, checker);
+            self.fencing
+                .answer_leaves((machine, &machines[machine].disk), conn, parts, checker);
+        }
+    }
+
+    /// The effects of a step are carried out. Returns whether the node is the first of a cluster to have its metadata image.
+    pub fn after_effects(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        checker: &mut Checker,
+    ) -> bool {
+        let offset = |machine: &Machine| {
+            machine
+                .node()
+                .map_or(Offset(-1), |node| node.image().offset)
+        };
+        let is_newest = offset(&machines[machine]) > self.newest;
+        self.newest = self.newest.max(offset(&machines[machine]));
+        if machines.len() == 1 {
+            return false;
+        }
+        let node = machines[machine].node();
+        if let Some(node) = node.filter(|_| is_newest) {
+            checker.metadata_is(node.image());
+            super::inject::check_no_clone(node.image(), checker);
+            self.fencing.metadata_is(node.image(), checker);
+            if self.compares_replicas {
+                self.replicas.metadata_is(node.image(), machines, checker);
+            }
+        }
+        checker.metadata_spreads(
+            self.newest,
+            machines.iter().map(offset).min().unwrap_or(Offset(-1)),
+        );
+        self.replicas.stepped(machine, machines, checker);
+        if let Some(node) = node {
+            self.fencing.stepped(node, checker);
+        }
+        is_newest
+    }
+
+    pub fn power_failed(
+        &mut self,
+        machine: MachineId,
+        machines: &[Machine],
+        checker: &mut Checker,
+    ) {
+        self.replicas.power_failed(machine, machines, checker);
+    }
+
+    pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
+        self.quorum.audit(
+            &Vec::from_iter(machines.iter().map(|machine| &machine.disk)),
+            checker,
+        );
+        self.replicas.audit(machines, checker);
+        self.fencing.audit(machines, checker);
+        self.cluster.audit(machines, checker);
+    }
+
+    /// Is all committed metadata on the disks of every machine but `except`?
+    pub fn others_hold_metadata(
+        &mut self,
+        except: MachineId,
+        machines: &[Machine],
+        checker: &mut Checker,
+    ) -> bool {
+        let mut disks = Vec::from_iter(machines.iter().map(|machine| &machine.disk));
+        self.quorum.audit(&disks, checker);
+        disks.remove(except);
+        self.quorum.is_held_by_all(&disks)
+    }
+}
