@@ -593,6 +593,11 @@ impl Broker {
             * 1024
     }
 
+    /// The file with its stdout and stderr.
+    pub fn log_path(&self) -> &Path {
+        &self.log
+    }
+
     /// The last lines of what it wrote.
     pub fn log_tail(&self) -> String {
         let text = String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned();

@@ -7,6 +7,7 @@ mod creation;
 mod describing;
 mod disk;
 mod durability;
+mod events;
 mod fetch_sessions;
 mod hostile;
 mod new_logs;

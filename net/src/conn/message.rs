@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Token};
 
-use crate::events::Nuisance;
+use crate::events::ConnectionWarning;
 
 /// What the core decided about a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +62,9 @@ pub enum Message {
         bytes: u64,
     },
     /// A rate-limited warning.
-    Nuisance {
+    Warning {
         /// Of which kind.
-        kind: Nuisance,
+        kind: ConnectionWarning,
         /// The sentence.
         line: String,
     },

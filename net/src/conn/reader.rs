@@ -18,7 +18,7 @@ use trialog_core::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
 
 use super::halves::{self, ReadHalf};
 use super::message::{Control, Message};
-use crate::events::Nuisance;
+use crate::events::ConnectionWarning;
 use crate::frame_memory::{FREE, FrameMemory, Reservation};
 
 /// Bytes of complete frames that may wait for the driver. This bounds what a network thread reads before a pause reaches it.
@@ -76,7 +76,7 @@ pub(super) async fn run(
             () = overdue(reservation.as_mut(), memory) => {
                 let received = buffer.decoder.buffered().saturating_sub(LENGTH_BYTES);
                 let cause = format!("it stalled after {received} of {len} bytes of a message while other connections waited for memory. Check that peer and its network.");
-                break (CloseReason::Failed, Nuisance::SlowFrame, cause);
+                break (CloseReason::Failed, ConnectionWarning::SlowFrame, cause);
             }
         };
         buffer.backlogged = space.get_ref().len() == space.get_ref().capacity();
@@ -119,7 +119,11 @@ pub(super) async fn run(
             let cause = format!(
                 "{error}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or raise socket.request.max.bytes."
             );
-            break (CloseReason::FrameLimit, Nuisance::FrameLimit, cause);
+            break (
+                CloseReason::FrameLimit,
+                ConnectionWarning::FrameLimit,
+                cause,
+            );
         }
     };
     // Other connections may be waiting for this memory, so release it before waiting for the inbox.
@@ -128,7 +132,7 @@ pub(super) async fn run(
     drop(unfinished);
     let line = format!("Closed connection {conn} with {peer}: {cause}");
     // The driver may have ended.
-    let _ = inbox.send(Message::Nuisance { kind, line }).await;
+    let _ = inbox.send(Message::Warning { kind, line }).await;
     reason
 }
 

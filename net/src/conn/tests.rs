@@ -63,7 +63,7 @@ async fn a_paused_peer_does_not_keep_its_reservation_from_others() {
     assert!(reservation.is_ok(), "nothing comes of its frame");
     let message = served.inbox.recv().await;
     assert!(
-        matches!(message, Some(Message::Nuisance { .. })),
+        matches!(message, Some(Message::Warning { .. })),
         "{message:?}"
     );
     let message = served.inbox.recv().await;

@@ -39,7 +39,7 @@ use crate::admission::{Admission, Class, ConnectionLimits, Decision};
 use crate::clock::Clock;
 use crate::conn::{self, Message};
 use crate::disk::{Completion, Disk};
-use crate::events::{Nuisance, Teller};
+use crate::events::{ConnectionWarning, EventLog};
 use crate::frame_memory::FrameMemory;
 use crate::socket::SocketOptions;
 use crate::work::{JobResult, Work};
@@ -122,7 +122,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         admission: Admission::new(world.connection_limits),
         disk: world.disk,
         work: world.threads.work,
-        teller: Teller::default(),
+        event_log: EventLog::default(),
         hooks: world.hooks,
         sync_starts: SyncStarts::new(),
         step_time: StepTime::new(),
@@ -151,7 +151,7 @@ struct Driver<M> {
     admission: Admission,
     disk: Box<dyn Disk>,
     work: Work,
-    teller: Teller,
+    event_log: EventLog,
     hooks: Hooks<M>,
     sync_starts: SyncStarts,
     step_time: StepTime,
@@ -275,7 +275,8 @@ impl<M: Machine> Driver<M> {
             self.machine.step(now, input, &mut self.effects)
         });
         for event in &self.effects.events {
-            self.teller.tell(event, |conn| self.connections.peer(conn));
+            self.event_log
+                .log(event, |conn| self.connections.peer(conn));
         }
         self.hooks
             .after_step(now, &self.effects, &mut self.sync_starts);
@@ -344,7 +345,7 @@ impl<M: Machine> Driver<M> {
                     self.step(Input::Sent { conn, bytes });
                 }
             }
-            Message::Nuisance { kind, line } => self.teller.nuisance(kind, format_args!("{line}")),
+            Message::Warning { kind, line } => self.event_log.warn(kind, format_args!("{line}")),
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
@@ -413,7 +414,7 @@ impl<M: Machine> Driver<M> {
 
     fn log_rejection(&mut self, peer: &str) {
         let open = self.connections.count();
-        self.teller.nuisance(Nuisance::Refused, format_args!("Rejected a connection from {peer}: {open} connections are open, and the file descriptor limit allows no more on this listener. Raise `ulimit -n` and restart the node, or close idle clients."));
+        self.event_log.warn(ConnectionWarning::LimitReached, format_args!("Rejected a connection from {peer}: {open} connections are open, and the file descriptor limit allows no more on this listener. Raise `ulimit -n` and restart the node, or close idle clients."));
     }
 }
 

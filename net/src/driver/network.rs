@@ -14,7 +14,7 @@ use trialog_core::io::{Parts, Token};
 
 use crate::admission::ACCEPTED_MAX;
 use crate::conn::{self, Control, Message};
-use crate::events::Nuisance;
+use crate::events::ConnectionWarning;
 use crate::frame_memory::FrameMemory;
 use crate::socket::SocketOptions;
 
@@ -54,9 +54,9 @@ impl Network {
         let (inbox, sockets) = (self.inbox.clone(), self.sockets);
         drop(self.runtime.spawn(async move {
             let warn = |line| {
-                let kind = Nuisance::Unreachable;
+                let kind = ConnectionWarning::Unreachable;
                 // A busy driver may miss a warning: the next attempt repeats it.
-                let _ = inbox.try_send(Message::Nuisance { kind, line });
+                let _ = inbox.try_send(Message::Warning { kind, line });
             };
             let result = crate::connect::connect(&host, port, timeout, warn).await;
             let result = result.inspect(|stream| sockets.apply_to_outgoing(stream));
@@ -101,11 +101,11 @@ pub(super) async fn accept(socket: TcpListener, listener: ListenerId, inbox: Sen
                     .await;
             }
             Err(error) => {
-                let kind = Nuisance::NotAccepted;
+                let kind = ConnectionWarning::NotAccepted;
                 let line = format!(
                     "Cannot accept a connection: {error}. If file descriptors ran out, raise `ulimit -n` and restart the node."
                 );
-                let _ = inbox.send(Message::Nuisance { kind, line }).await;
+                let _ = inbox.send(Message::Warning { kind, line }).await;
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -10,6 +10,7 @@ mod docs;
 mod hostile;
 mod identity;
 mod joining;
+mod logs;
 mod many_partitions;
 mod readme;
 mod record;

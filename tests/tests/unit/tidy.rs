@@ -134,6 +134,29 @@ fn schemas_are_in_their_one_form() {
     check("schemas", complaints.collect());
 }
 
+/// Metrics, and any other rule for all responses, depend on there being one way out.
+#[test]
+fn responses_finish_at_one_call_site() {
+    const COMPLETION: &str = "core/src/api/connection/completion.rs";
+    let mut sources = tree();
+    sources.retain(|path| {
+        path.starts_with("core/src/") && path.ends_with(".rs") && !path.contains("/tests")
+    });
+    let sites = |within: &str, code: &str| {
+        let paths = sources
+            .iter()
+            .filter(|path| path.starts_with(within) && !path.starts_with("core/src/peer/"));
+        Vec::from_iter(paths.flat_map(|path| vec![path.as_str(); read(path).matches(code).count()]))
+    };
+    assert_eq!(sites("core/src/", "Effect::Send {"), [COMPLETION]);
+    assert_eq!(sites("core/src/", "Event::RequestCompleted("), [COMPLETION]);
+    // The first is for a frame whose header cannot be decoded.
+    assert_eq!(
+        sites("core/src/api/connection", ".finish("),
+        ["core/src/api/connection.rs", COMPLETION]
+    );
+}
+
 #[test]
 fn the_map_is_fresh() {
     let map = read("ARCHITECTURE.md");

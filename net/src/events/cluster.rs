@@ -1,0 +1,150 @@
+//! Log lines about partitions, brokers, the quorum and peers. A failure that a start or a clean stop explains is not a warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use trialog_core::event::{BrokerState, ClusterEvent, Level, PeerFailure};
+use trialog_core::ids::NodeId;
+
+use super::CHANGES;
+use super::limiter::Limiter;
+
+/// How often a peer that stays unreachable is logged.
+const PEER_REMINDER: Duration = Duration::from_secs(60);
+
+/// What the levels of these lines depend on.
+#[derive(Default)]
+pub(super) struct ClusterLog {
+    pub is_ready: bool,
+    pub is_stopping: bool,
+    /// Brokers that are shutting down, or did so cleanly.
+    stopped: BTreeSet<NodeId>,
+    /// The last line about each failing peer. A node has several connections to a peer, which fail together.
+    failing: BTreeMap<NodeId, (Instant, Level)>,
+}
+
+impl ClusterLog {
+    pub fn log(&mut self, limiter: &mut Limiter, event: &ClusterEvent) {
+        let warn = if self.is_stopping {
+            Level::Info
+        } else {
+            Level::Warn
+        };
+        match event {
+            ClusterEvent::LeaderChanged {
+                topic,
+                partition,
+                leader,
+                previous,
+                epoch,
+            } => {
+                let (level, name, message) = match *leader {
+                    NodeId::NONE => (warn, "leader_lost", "A partition has no leader."),
+                    _ => (
+                        Level::Info,
+                        "leader_changed",
+                        "A partition has a new leader.",
+                    ),
+                };
+                log!(limiter, CHANGES, (topic, partition); level, name, topic = topic.as_str(), partition = partition.0,
+                    leader = leader.0, previous = previous.0, epoch = epoch.0, "{message}");
+            }
+            ClusterEvent::IsrChanged {
+                topic,
+                partition,
+                isr,
+                previous,
+            } => {
+                let (name, message) = match previous.iter().all(|id| isr.contains(id)) {
+                    true => ("isr_expanded", "The ISR expanded."),
+                    false => ("isr_shrank", "The ISR shrank."),
+                };
+                log!(limiter, CHANGES, (topic, partition); Level::Info, name, topic = topic.as_str(), partition = partition.0,
+                    isr = list(isr), previous_isr = list(previous), "{message}");
+            }
+            ClusterEvent::UncleanElection {
+                topic,
+                partition,
+                leader,
+            } => {
+                log!(
+                    Level::Warn,
+                    "unclean_election",
+                    topic = topic.as_str(),
+                    partition = partition.0,
+                    leader = leader.0,
+                    "Elected a leader that was not in sync. Committed records may be lost."
+                );
+            }
+            ClusterEvent::BrokerChanged { broker, state } => {
+                let (level, name, message) = match state {
+                    BrokerState::Active => (Level::Info, "broker_active", "A broker is active."),
+                    BrokerState::ShuttingDown => {
+                        (Level::Info, "broker_stopping", "A broker is shutting down.")
+                    }
+                    BrokerState::Stopped => {
+                        (Level::Info, "broker_stopped", "A broker has stopped.")
+                    }
+                    BrokerState::Fenced => (
+                        warn,
+                        "broker_fenced",
+                        "A broker was fenced: it missed its heartbeats, or ended without a controlled shutdown.",
+                    ),
+                };
+                match state {
+                    BrokerState::ShuttingDown | BrokerState::Stopped => {
+                        self.stopped.insert(*broker)
+                    }
+                    BrokerState::Active | BrokerState::Fenced => self.stopped.remove(broker),
+                };
+                log!(limiter, CHANGES, broker; level, name, broker = broker.0, "{message}");
+            }
+            ClusterEvent::ElectionStarted { epoch } => {
+                log!(limiter, CHANGES, (); Level::Info, "election_started", epoch = epoch.0, "This node started a controller election.");
+            }
+            ClusterEvent::ControllerElected { leader, epoch } => {
+                log!(limiter, CHANGES, leader; Level::Info, "controller_elected", leader = leader.0, epoch = epoch.0,
+                    "Node {leader} is the active controller.");
+            }
+            ClusterEvent::QuorumUnavailable { seconds } => {
+                log!(
+                    warn,
+                    "quorum_unavailable",
+                    seconds,
+                    "No active controller is reachable, so leaders and topics cannot change. Check that a majority of the controllers is running."
+                );
+            }
+            ClusterEvent::PeerFailed {
+                peer,
+                address,
+                cause,
+                failures,
+            } => {
+                // A single disconnect says little; the next attempt shows whether the peer is gone.
+                let is_expected = !self.is_ready
+                    || self.stopped.contains(peer)
+                    || (*cause == PeerFailure::Disconnected && *failures == 1);
+                let (now, level) = (Instant::now(), if is_expected { Level::Info } else { warn });
+                if self
+                    .failing
+                    .get(peer)
+                    .is_none_or(|(at, logged)| level > *logged || now - *at >= PEER_REMINDER)
+                {
+                    self.failing.insert(*peer, (now, level));
+                    log!(limiter, CHANGES, peer; level, "peer_failed", peer = peer.0, address = super::shorten(address),
+                        cause = cause.name(), failures, "A connection to another node failed.");
+                }
+            }
+            ClusterEvent::PeerRecovered { peer } => {
+                if self.failing.remove(peer).is_some() {
+                    log!(limiter, CHANGES, peer; Level::Info, "peer_recovered", peer = peer.0, "Reconnected to another node.");
+                }
+            }
+        }
+    }
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(",")
+}

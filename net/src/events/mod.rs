@@ -1,0 +1,289 @@
+//! Writes the core's events as `tracing` lines. Each has a stable `event` name and its data in fields; `docs/logging.md` lists them.
+//!
+//! Text that clients choose goes into string fields, which both log formats escape.
+
+/// `log!([limiter, quota, subject;] level, event name, fields…, message)`. Debug logging lifts the limits.
+macro_rules! log {
+    ($limiter:expr, $quota:expr, $subject:expr; $level:expr, $name:expr, $($rest:tt)+) => {
+        if tracing::enabled!(tracing::Level::DEBUG) || $limiter.allows(Instant::now(), $name, $subject, $quota) {
+            log!($level, $name, $($rest)+);
+        }
+    };
+    ($level:expr, $name:expr, $($rest:tt)+) => {
+        match $level {
+            Level::Debug => tracing::debug!(event = $name, $($rest)+),
+            Level::Info => tracing::info!(event = $name, $($rest)+),
+            Level::Warn => tracing::warn!(event = $name, $($rest)+),
+            Level::Error => tracing::error!(event = $name, $($rest)+),
+        }
+    };
+}
+
+mod cluster;
+mod limiter;
+
+use std::fmt::Arguments;
+
+use cluster::ClusterLog;
+use limiter::{Limiter, Quota};
+use tokio::time::Instant;
+use tracing::{debug, error, info, trace, warn};
+use trialog_core::event::{Event, EvictionReason, GroupEvent, Level};
+use trialog_core::ids::ConnId;
+use trialog_core::io::CloseWhy;
+
+/// For changes of partitions, groups and nodes.
+const CHANGES: Quota = Quota {
+    per_subject: 10,
+    total: 100,
+};
+/// For lines whose subject is their entire text. Each may name a partition that needs attention.
+const DISTINCT: Quota = Quota {
+    per_subject: 1,
+    total: 1_000,
+};
+/// For lines that any client can cause.
+const CONNECTIONS: Quota = Quota {
+    per_subject: 3,
+    total: 3,
+};
+/// Clients may choose ids of 32 KiB.
+const FIELD_BYTES_MAX: usize = 256;
+
+/// Stands for the address of a peer that has already disconnected.
+pub(crate) const UNKNOWN_PEER: &str = "a disconnected peer";
+
+/// The kinds of warning about connections. Each is limited separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionWarning {
+    /// A connection limit is reached.
+    LimitReached,
+    /// A connection could not be accepted.
+    NotAccepted,
+    /// Another node cannot be resolved or reached.
+    Unreachable,
+    /// A frame's length is negative or above the limit.
+    FrameLimit,
+    /// A frame came too slowly while others waited for its memory.
+    SlowFrame,
+    /// [`CloseWhy::Malformed`]
+    Malformed,
+    /// [`CloseWhy::Unsupported`]
+    Unsupported,
+    /// [`CloseWhy::Stalled`]
+    Stalled,
+}
+
+impl ConnectionWarning {
+    fn name(self) -> &'static str {
+        match self {
+            Self::LimitReached => "connection_limit",
+            Self::NotAccepted => "accept_failed",
+            Self::Unreachable => "connect_failed",
+            Self::FrameLimit => "frame_too_large",
+            Self::SlowFrame => "frame_too_slow",
+            Self::Malformed => "request_malformed",
+            Self::Unsupported => "request_unsupported",
+            Self::Stalled => "client_stalled",
+        }
+    }
+}
+
+/// Writes the log of one node.
+#[derive(Default)]
+pub struct EventLog {
+    limiter: Limiter,
+    cluster: ClusterLog,
+}
+
+impl EventLog {
+    /// Logs one event. `peer` returns the remote address of a connection.
+    pub fn log<'a>(&mut self, event: &Event, peer: impl FnOnce(ConnId) -> Option<&'a str>) {
+        if !matches!(event, Event::Mark(_) | Event::Traffic { .. }) {
+            self.end_window_if_over();
+        }
+        match event {
+            Event::Mark(mark) => trace!(event = "mark", ?mark),
+            Event::Traffic { .. } | Event::TrafficFailed { .. } => {}
+            Event::RequestCompleted(request) => trace!(
+                target: "requests",
+                event = "request",
+                api = request.api.name(),
+                version = request.version,
+                address = peer(request.conn),
+                request_bytes = request.request_bytes,
+                response_bytes = request.response_bytes,
+                latency_us = u64::try_from(request.latency.as_micros()).unwrap_or(u64::MAX),
+                error = request.errors.iter().find_map(|(code, _)| code.name()),
+                "Completed a request."
+            ),
+            Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
+            Event::Group(group, event) => self.log_group(shorten(group), event),
+            Event::PropertyIgnored {
+                kind,
+                resource,
+                property,
+            } => {
+                log!(self.limiter, CHANGES, (kind, property); Level::Warn, "property_ignored", kind, resource = shorten(resource),
+                    property = shorten(property), "A dynamic property is stored, but has no effect in this release.");
+            }
+            Event::Ready { partitions } => {
+                self.cluster.is_ready = true;
+                info!(
+                    event = "ready",
+                    partitions, "Ready: {partitions} partition logs are open."
+                );
+            }
+            Event::Stopping => {
+                self.cluster.is_stopping = true;
+                info!(
+                    event = "stopping",
+                    "Stopping: completing in-flight requests and syncing the logs."
+                );
+            }
+            Event::ConnectionClosed { conn, why } => {
+                self.log_closed(*conn, peer(*conn).unwrap_or(UNKNOWN_PEER), why)
+            }
+            Event::LogOpened {
+                log,
+                start,
+                end,
+                recovered,
+            } => {
+                debug!(
+                    event = "log_opened",
+                    log,
+                    start = start.0,
+                    end = end.0,
+                    recovered,
+                    "Opened a log."
+                );
+            }
+            Event::TailCut { log, end, bytes } => warn!(
+                event = "log_truncated",
+                log,
+                end = end.0,
+                bytes,
+                "Truncated incomplete writes after an unclean shutdown. They were never acknowledged as durable, so no action is needed."
+            ),
+            Event::PartitionOffline { log, message } => error!(
+                event = "partition_offline",
+                log,
+                "Partition {log} is offline: {}",
+                one_line(message)
+            ),
+            Event::DirectoryFailed { path, message } => error!(
+                event = "directory_failed",
+                path,
+                "Log directory {path} failed, and all its partitions are offline: {}",
+                one_line(message)
+            ),
+            Event::Note {
+                level: Level::Debug,
+                message,
+            } => debug!(event = "message", "{}", one_line(message)),
+            Event::Note { level, message } => {
+                log!(self.limiter, DISTINCT, message; level, "message", "{}", one_line(message));
+            }
+        }
+    }
+
+    /// Logs a warning about a connection, within the limit for its kind.
+    pub fn warn(&mut self, kind: ConnectionWarning, line: Arguments<'_>) {
+        self.end_window_if_over();
+        log!(self.limiter, CONNECTIONS, (); Level::Warn, kind.name(), "{}", one_line(&line.to_string()));
+    }
+
+    fn log_group(&mut self, group: &str, event: &GroupEvent) {
+        match event {
+            GroupEvent::RebalanceStarted {
+                generation,
+                reason,
+                member,
+            } => {
+                log!(self.limiter, CHANGES, group; Level::Info, "rebalance_started", group, generation, reason = reason.name(),
+                    member = member.as_deref().map(shorten), "A group is rebalancing.");
+            }
+            GroupEvent::RebalanceCompleted {
+                generation,
+                members,
+            } => {
+                log!(self.limiter, CHANGES, group; Level::Info, "rebalance_completed", group, generation, members, "A group has rebalanced.");
+            }
+            GroupEvent::MemberEvicted { member, reason } => {
+                let cause = match reason {
+                    EvictionReason::SessionTimeout => {
+                        "sent no heartbeat within its session timeout"
+                    }
+                    EvictionReason::RebalanceTimeout => {
+                        "did not follow a rebalance within its max.poll.interval.ms"
+                    }
+                };
+                log!(self.limiter, CHANGES, group; Level::Warn, "member_evicted", group, member = shorten(member), reason = reason.name(),
+                    "Removed a group member that {cause}.");
+            }
+        }
+    }
+
+    fn log_closed(&mut self, conn: ConnId, peer: &str, why: &CloseWhy) {
+        match why {
+            CloseWhy::Malformed(what) => self.warn(
+                ConnectionWarning::Malformed,
+                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT."),
+            ),
+            CloseWhy::Unsupported { key, version } => self.warn(
+                ConnectionWarning::Unsupported,
+                format_args!("Closed connection {conn} with {peer}: this listener does not support API key {key} version {version}. Check the port that the client uses, and docs/compatibility.md for the supported APIs."),
+            ),
+            CloseWhy::Stalled => self.warn(
+                ConnectionWarning::Stalled,
+                format_args!("Closed connection {conn} with {peer}: the client does not read its responses. Check whether it hangs or is overloaded."),
+            ),
+            CloseWhy::TooManyConnections { of: Some(address), limit } => self.warn(
+                ConnectionWarning::LimitReached,
+                format_args!("Closed connection {conn} with {peer}: {address} reached its limit of {limit} connections. Raise max.connections.per.ip or max.connections.per.ip.overrides, or close idle clients."),
+            ),
+            CloseWhy::TooManyConnections { of: None, limit } => self.warn(
+                ConnectionWarning::LimitReached,
+                format_args!("Closed connection {conn} with {peer}: the limit of {limit} connections is reached. Raise max.connections, or close idle clients."),
+            ),
+            CloseWhy::Idle
+            | CloseWhy::Shutdown
+            | CloseWhy::AcksZeroFailed
+            | CloseWhy::NewController
+            | CloseWhy::Done => {
+                debug!(event = "connection_closed", ?why, "Closed connection {conn} with {peer}.");
+            }
+        }
+    }
+
+    fn end_window_if_over(&mut self) {
+        if self.limiter.is_window_over(Instant::now) {
+            self.end_window();
+        }
+    }
+
+    fn end_window(&mut self) {
+        for (name, count) in self.limiter.reset() {
+            info!(
+                event = "suppressed",
+                name, count, "Left out repeated log lines."
+            );
+        }
+    }
+}
+
+impl Drop for EventLog {
+    fn drop(&mut self) {
+        self.end_window();
+    }
+}
+
+fn shorten(text: &str) -> &str {
+    &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]
+}
+
+/// The text format does not escape messages, and some of them quote file or host names.
+fn one_line(message: &str) -> String {
+    message.replace(char::is_control, " ")
+}
