@@ -3,7 +3,6 @@
 //! Network, disk, clocks, processes, clients and checkers are data here; nothing owns a file, a thread or a wall clock.
 #![forbid(unsafe_code)]
 
-mod brief;
 pub mod capture;
 pub mod check;
 pub mod choice;
@@ -23,17 +22,18 @@ pub mod report;
 pub mod script;
 pub mod shrink;
 mod text;
-mod trace;
+pub mod trace;
 mod world;
 
 pub use check::{About, Invariant, Violation};
 pub use plan::{NODES_MAX, Plan, Template};
 pub use report::{Report, Verdict};
 pub use text::Nanos;
-pub use trace::LINES_MAX as STORY_LINES_MAX;
 pub use world::RunOptions;
 
 use trialog_core::mutant::Mutant;
+
+use trace::{Rank, Trace, Tracer};
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +46,6 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// Run healthy nodes, and report which mutants would have changed the run.
     pub probes: bool,
-    /// Keep the events as text.
-    pub keep_log: bool,
 }
 
 impl Default for Options {
@@ -57,7 +55,6 @@ impl Default for Options {
             nodes: 1,
             mutant: None,
             probes: false,
-            keep_log: false,
         }
     }
 }
@@ -86,7 +83,6 @@ impl Options {
 pub fn run(seed: u64, options: &Options) -> Report {
     let run_options = RunOptions {
         probes: options.probes,
-        keep_log: options.keep_log,
         stop_at: None,
     };
     run_with(&options.plan(seed), run_options)
@@ -104,8 +100,27 @@ pub fn run_with(plan: &Plan, options: RunOptions) -> Report {
     world::World::new(plan, options).run(plan)
 }
 
-/// Runs a plan again and returns the trace of its violation, in at most [`STORY_LINES_MAX`] lines.
+/// [`run_plan`] with the events of the run. Those that rank below `detail` may be missing.
 #[must_use]
-pub fn story(plan: &Plan, violation: &Violation) -> Vec<String> {
-    world::World::new(plan, RunOptions::default()).tell(violation)
+pub fn trace_plan(plan: &Plan, detail: Rank) -> (Report, Trace) {
+    let run = |watched: Option<&str>| {
+        world::World::new(plan, RunOptions::default())
+            .run_traced(plan, Tracer::of_simulation(detail, watched))
+    };
+    let (report, trace) = run(None);
+    // Reading files is too slow for all logs, and only the violation identifies the one that matters.
+    let needs_files =
+        report
+            .violation
+            .as_ref()
+            .is_some_and(|violation| match violation.invariant {
+                Invariant::Derived | Invariant::Damaged | Invariant::Unsynced => true,
+                Invariant::Lost | Invariant::Undeleted => plan.nodes == 1,
+                _ => false,
+            });
+    if needs_files {
+        run(trace.affected_log())
+    } else {
+        (report, trace)
+    }
 }

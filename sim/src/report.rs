@@ -65,8 +65,6 @@ pub struct Report {
     pub verdict: Verdict,
     /// The first violation.
     pub violation: Option<Violation>,
-    /// The events, one a line, if they were asked for.
-    pub log: Vec<String>,
 }
 
 impl Report {

@@ -2,12 +2,15 @@
 //!
 //! Owns threads, progress and wall time of the runs; a run itself is data from `trialog_sim`. stdout carries results only.
 
+mod events;
 mod faults;
 mod merge;
 mod mutants;
 mod pool;
 mod record;
+mod recording;
 mod replay;
+mod report;
 mod run;
 mod script;
 mod shrink;
@@ -17,7 +20,7 @@ mod summary;
 use std::str::FromStr;
 
 use clap::Subcommand;
-use trialog_sim::{NODES_MAX, Report};
+use trialog_sim::NODES_MAX;
 
 use crate::exit::Failure;
 
@@ -28,6 +31,8 @@ pub enum Command {
     Run(run::Args),
     /// Run a seed or plan again with its event log, or re-execute a recording of a real node.
     Replay(replay::Args),
+    /// Write an offline HTML report of a seed or plan: a timeline of the nodes, their offsets and their messages.
+    Report(report::Args),
     /// Remove faults, clients, topics and time from a failing run while the same invariant fails.
     Shrink(shrink::Args),
     /// Combine the results of several shards, and group their failures by invariant.
@@ -45,6 +50,7 @@ pub fn run(command: Command) -> Result<(), Failure> {
     match command {
         Command::Run(args) => run::run(&args),
         Command::Replay(args) => replay::run(&args),
+        Command::Report(args) => report::run(&args),
         Command::Shrink(args) => shrink::run(&args),
         Command::Merge(args) => merge::run(&args),
         Command::Faults(args) => faults::run(&args),
@@ -113,16 +119,6 @@ fn nodes(text: &str) -> Result<usize, String> {
         .ok()
         .filter(|nodes| (1..=NODES_MAX).contains(nodes));
     nodes.ok_or_else(|| format!("a simulation has 1 to {NODES_MAX} nodes"))
-}
-
-/// The trace of a violation and its replay command; nothing if there is none. Runs the plan again.
-fn failure_trace(loaded: &source::Loaded, report: &Report) -> Vec<String> {
-    let Some(violation) = &report.violation else {
-        return Vec::new();
-    };
-    let mut trace = trialog_sim::story(&loaded.plan, violation);
-    trace.push(again(&loaded.replay));
-    trace
 }
 
 fn again(replay: &str) -> String {

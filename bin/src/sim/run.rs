@@ -12,7 +12,7 @@ use super::pool::{self, Timed};
 use super::record::{Batch, Record, Shard};
 use super::source::{Loaded, Source, unwritable};
 use super::summary::Summary;
-use super::{Seeds, again, failure_trace};
+use super::{Seeds, again, report};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim run`.
@@ -127,7 +127,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 }
 
 fn save_failure(loaded: Loaded, report: &Report, directory: &Path) -> Result<Loaded, Failure> {
-    Loaded::save(loaded.plan, report, &directory.join("plan.json"))
+    let saved = Loaded::save(loaded.plan, report, &directory.join("plan.json"))?;
+    report::write(&saved, &directory.join("report.html"))?;
+    Ok(saved)
 }
 
 /// Each shard has its own file, so that shards can share a directory.
@@ -154,7 +156,7 @@ struct Output<'a> {
 impl Output<'_> {
     fn add(&mut self, loaded: Loaded, timed: &Timed) -> Result<(), Failure> {
         let trace = if self.summary.violated < TRACES_MAX {
-            failure_trace(&loaded, &timed.report)
+            report::explain(&loaded, &timed.report)
         } else {
             Vec::new()
         };

@@ -127,6 +127,12 @@ pub enum Phase {
 }
 
 impl Injection {
+    /// Whether it stays in effect until [`Injection::End`].
+    #[must_use]
+    pub fn is_lasting(&self) -> bool {
+        matches!(self, Self::Begin { fault } if fault.starts_with("lasting-"))
+    }
+
     /// How long its effect lasts; `None` if it is instantaneous or open-ended.
     #[must_use]
     pub fn duration_ns(&self) -> Option<u64> {

@@ -105,7 +105,7 @@ impl World {
             choices: &mut self.choices,
         };
         let probe = Probe::draw(&mut target, is_controller)?;
-        self.note_of(machine, || format!("probe: {probe:?}"));
+        self.emit_io(Some(machine), |_| format!("probe: {probe:?}"));
         let frame = probe.frame.clone();
         self.api_probes.connections.insert(
             conn,

@@ -174,17 +174,16 @@ impl World {
     /// Something reaches a client on one of its connections, or its own time has come.
     pub(super) fn client(&mut self, client: ClientId, event: Option<(Line, ToClient)>) {
         let (line, event) = event.unzip();
-        if self.log.is_some()
-            && let Some(event) = &event
-        {
-            let name = self.clients[client].name();
-            let line = match event {
-                ToClient::Bytes(bytes) => format!("{name} gets {} bytes", bytes.len()),
-                ToClient::Connected | ToClient::Failed | ToClient::Closed => {
-                    format!("{name}: {event:?}")
+        if let Some(event) = &event {
+            self.emit_io(None, |world| {
+                let name = world.clients[client].name();
+                match event {
+                    ToClient::Bytes(bytes) => format!("{name} gets {} bytes", bytes.len()),
+                    ToClient::Connected | ToClient::Failed | ToClient::Closed => {
+                        format!("{name}: {event:?}")
+                    }
                 }
-            };
-            self.note(|| line);
+            });
         }
         if matches!(event, Some(ToClient::Failed)) {
             self.injector.count("refused-connect");
@@ -206,14 +205,14 @@ impl World {
         if innocent {
             self.checker.is_about(About::Client(client));
         }
-        if self.log.is_some()
-            && let Client::Member(_) = &self.clients[client]
-        {
-            let (name, stands) = (
-                self.clients[client].name(),
-                self.clients[client].waits_for(),
-            );
-            self.note(|| format!("{name}: {stands}"));
+        if let Client::Member(_) = &self.clients[client] {
+            self.emit_io(None, |world| {
+                format!(
+                    "{}: {}",
+                    world.clients[client].name(),
+                    world.clients[client].waits_for()
+                )
+            });
         }
         self.act(client, acts, false);
         self.wake_client(client, slack);

@@ -9,7 +9,6 @@ mod clients;
 mod ending;
 mod handover;
 mod inject;
-mod leadership;
 mod liveness;
 mod monitors;
 mod node;
@@ -34,7 +33,7 @@ use crate::machine::{self, Machine};
 use crate::net::{MachineId, Net};
 use crate::plan::Plan;
 use crate::report::{Report, Verdict};
-use crate::trace::Tale;
+use crate::trace::Tracer;
 use ending::{Phases, Stage};
 use inject::{Injector, Signal};
 use monitors::Monitors;
@@ -47,8 +46,6 @@ const AUDIT_INTERVAL: u64 = 5 * SECOND;
 pub struct RunOptions {
     /// Run without a mutant, and report which mutants would have changed the run.
     pub probes: bool,
-    /// Keep the events as text.
-    pub keep_log: bool,
     /// Stop at this simulated time, in nanoseconds.
     pub stop_at: Option<u64>,
 }
@@ -74,9 +71,7 @@ pub(crate) struct World {
     /// A buffer that all steps reuse.
     effects: Effects,
     marks: BTreeMap<Mark, u64>,
-    leadership: leadership::Told,
-    log: Option<Vec<String>>,
-    trace: Option<Box<Tale>>,
+    tracer: Option<Box<Tracer>>,
 }
 
 impl World {
@@ -91,16 +86,10 @@ impl World {
         }
         let machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
         let mut world = World::assemble(plan.seed, machines, net);
-        world.log = options.keep_log.then(Vec::new);
         world.phases = Phases::new(plan, options.stop_at);
         world.monitors = Monitors::for_plan(plan);
         if options.probes {
             world.machines.iter_mut().for_each(Machine::probe);
-        }
-        for machine in 0..plan.nodes {
-            for (name, value) in world.machines[machine].properties().clone() {
-                world.note_of(machine, || format!("{name}={value}"));
-            }
         }
         world
             .checker
@@ -144,9 +133,7 @@ impl World {
             monitors: Monitors::new(),
             effects: Effects::default(),
             marks: BTreeMap::new(),
-            leadership: leadership::Told::new(),
-            log: None,
-            trace: None,
+            tracer: None,
         };
         world.checker.set_topic_defaults(world.machines[0].config());
         for machine in 0..world.machines.len() {
@@ -186,12 +173,8 @@ impl World {
         self.run_disaster();
     }
 
-    fn report(mut self, plan: &Plan) -> Report {
+    fn report(self, plan: &Plan) -> Report {
         let violation = self.checker.violation().cloned();
-        if let Some(violation) = &violation {
-            let (name, message) = (violation.invariant.name(), violation.message.clone());
-            self.note(|| format!("VIOLATED {name}: {message}"));
-        }
         let mutants = || self.machines.iter().map(Machine::mutants);
         let is_reached = |mutant: &Mutant| mutants().any(|mutants| mutants.has_reached(*mutant));
         let mut report = Report {
@@ -210,7 +193,6 @@ impl World {
             live: self.phases.stage == Stage::Over,
             verdict: Verdict::Violated,
             violation,
-            log: self.log.unwrap_or_default(),
         };
         if report.violation.is_none() {
             report.verdict = match report.lacking().is_empty() {
@@ -223,21 +205,6 @@ impl World {
 
     fn schedule(&mut self, at: u64, event: Event) {
         self.queue.push(at.max(self.now), event);
-    }
-
-    fn note(&mut self, line: impl FnOnce() -> String) {
-        if let Some(log) = &mut self.log {
-            let (seconds, nanos) = (self.now / SECOND, self.now % SECOND);
-            log.push(format!("{seconds:>4}.{nanos:09} {}", line()));
-        }
-    }
-
-    /// A line about one machine; where there is no other one, it needs no name.
-    fn note_of(&mut self, machine: MachineId, line: impl FnOnce() -> String) {
-        match self.machines.len() {
-            1 => self.note(line),
-            _ => self.note(|| format!("[{}] {}", machine + 1, line())),
-        }
     }
 
     /// Handles the next event; false if there is none.
@@ -338,7 +305,6 @@ impl World {
     }
 
     fn start(&mut self, machine: MachineId) {
-        self.note_of(machine, || "start".to_owned());
         self.machines[machine].start(self.now);
         self.net.process_started(machine);
         self.step(machine, Input::Start);

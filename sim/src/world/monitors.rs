@@ -1,5 +1,7 @@
 //! The checkers that look inside the nodes, and the points of a step at which each checker is called.
 
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
 use trialog_core::ids::{ConnId, Offset};
 use trialog_core::io::{Effect, Input, Parts};
 use trialog_core::wire::ApiKey;
@@ -101,17 +103,13 @@ impl Monitors {
         &mut self,
         now: u64,
         machine: MachineId,
-        machines: &mut [Machine],
+        machines: &[Machine],
         effects: &[Effect],
+        events: Vec<TraceEvent<Groups>>,
         checker: &mut Checker,
     ) {
         self.cluster.after_step(machine, machines, effects, checker);
-        let host = &mut machines[machine];
-        let Some(trace) = host.group_trace() else {
-            return;
-        };
-        trace.enable();
-        let events = trace.take();
+        let host = &machines[machine];
         let Some(node) = host.node() else { return };
         let step = Step {
             machine,
@@ -144,13 +142,13 @@ impl Monitors {
         }
     }
 
-    /// The effects of a step are carried out. Returns whether the node is the first of a cluster to have its metadata image.
+    /// The effects of a step are carried out.
     pub fn after_effects(
         &mut self,
         machine: MachineId,
         machines: &[Machine],
         checker: &mut Checker,
-    ) -> bool {
+    ) {
         let offset = |machine: &Machine| {
             machine
                 .node()
@@ -159,7 +157,7 @@ impl Monitors {
         let is_newest = offset(&machines[machine]) > self.newest;
         self.newest = self.newest.max(offset(&machines[machine]));
         if machines.len() == 1 {
-            return false;
+            return;
         }
         let node = machines[machine].node();
         if let Some(node) = node.filter(|_| is_newest) {
@@ -178,7 +176,6 @@ impl Monitors {
         if let Some(node) = node {
             self.fencing.stepped(node, checker);
         }
-        is_newest
     }
 
     pub fn power_failed(

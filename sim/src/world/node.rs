@@ -8,7 +8,6 @@ use trialog_core::node::Node;
 use trialog_core::wire::ApiKey;
 
 use super::{Event, Signal, World};
-use crate::brief;
 use crate::check::{Invariant, Sight};
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
@@ -28,11 +27,7 @@ impl World {
     pub(super) fn step(&mut self, machine: MachineId, input: Input) {
         self.roll.machine(machine);
         self.roll.input(&input);
-        if self.log.is_some() {
-            let line = brief::input(&input);
-            self.note_of(machine, || format!("<- {line}"));
-        }
-        self.trace_of_input(machine, &input);
+        self.trace_input(machine, &input);
         let api =
             self.monitors
                 .before_step(self.now, machine, &self.machines, &input, &mut self.checker);
@@ -42,11 +37,20 @@ impl World {
         let mut effects = std::mem::take(&mut self.effects);
         let stepped = self.machines[machine].step(self.now, input, &mut effects);
         if stepped.is_ok() {
+            let group_events = self.machines[machine]
+                .group_trace()
+                .map(|trace| {
+                    trace.enable();
+                    trace.take()
+                })
+                .unwrap_or_default();
+            self.trace_step(machine, &group_events, &effects);
             self.monitors.after_step(
                 self.now,
                 machine,
-                &mut self.machines,
+                &self.machines,
                 &effects.effects,
+                group_events,
                 &mut self.checker,
             );
         }
@@ -60,15 +64,8 @@ impl World {
         self.effects = effects;
         match stepped {
             Ok(()) => {
-                if self
-                    .monitors
-                    .after_effects(machine, &self.machines, &mut self.checker)
-                    && (self.log.is_some() || self.trace.is_some())
-                    && let Some(node) = self.machines[machine].node()
-                {
-                    let image = node.image().clone();
-                    self.tell_leadership(&image);
-                }
+                self.monitors
+                    .after_effects(machine, &self.machines, &mut self.checker);
                 self.check_handover(machine);
                 self.schedule_wakeup(machine);
                 self.signal(machine, Signal::Stepped);
@@ -93,8 +90,6 @@ impl World {
         {
             self.machines[machine].disk.give_up(root);
         }
-        self.trace_of_event(machine, event);
-        self.note_of(machine, || format!("   {event:?}"));
     }
 
     pub(super) fn schedule_wakeup(&mut self, machine: MachineId) {
@@ -134,16 +129,12 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
-        if self.log.is_some() {
-            let line = brief::effect(&effect);
-            self.note_of(machine, || format!("-> {line}"));
-        }
         if self.intercept_for_probe(machine, &effect) {
             return;
         }
         if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {
-                Talk::AnswersClient => self.trace_of_answer(machine, *conn, parts),
+                Talk::AnswersClient => {}
                 Talk::Asks => self.signal(machine, Signal::PeerRequest(parts)),
                 Talk::AnswersNode => self.signal(machine, Signal::PeerResponse(parts)),
             }

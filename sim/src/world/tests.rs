@@ -358,22 +358,3 @@ fn answers_come_in_order_and_can_be_read() {
     answer(&mut reader, vec![0, 9]);
     assert_eq!(broken(&reader), Some(Invariant::Protocol));
 }
-
-#[test]
-fn a_run_is_the_same_when_its_story_is_told() {
-    let options = crate::Options {
-        duration_ms: 20_000,
-        mutant: Some(Mutant::ServeAboveHighWatermark),
-        ..crate::Options::default()
-    };
-    let plan = options.plan(1);
-    let untold = World::new(&plan, RunOptions::default()).run(&plan);
-    let violation = untold.violation.clone().expect("a reader sees too much");
-    let mut world = World::new(&plan, RunOptions::default());
-    world.follow(&violation);
-    let told = world.run(&plan);
-    assert_eq!(
-        (told.hash, told.events, told.violation),
-        (untold.hash, untold.events, Some(violation))
-    );
-}

@@ -1,161 +1,76 @@
-//! What a world tells the story of a violation, if somebody wants it: the run is the same with and without.
+//! The world's hooks for its tracer. Without a tracer each is one branch, and no closure runs.
 
-use trialog_core::event::Event as NodeEvent;
-use trialog_core::ids::{ConnId, Uuid};
-use trialog_core::io::{Input, Parts};
-use trialog_core::node::Node;
+use std::collections::BTreeMap;
+
+use trialog_core::coordinator::TraceEvent;
+use trialog_core::group::Groups;
+use trialog_core::io::{Effects, Input};
 
 use super::World;
-use crate::brief;
-use crate::check::{About, Violation};
-use crate::client::{group_name, topic_name};
-use crate::net::{ClientId, MachineId, Talk, talk};
-use crate::trace::{Injection, Phase, Tale, Who};
+use crate::check::About;
+use crate::client::Client;
+use crate::net::{ClientId, MachineId};
+use crate::plan::Plan;
+use crate::report::Report;
+use crate::trace::{Event, Injection, Kind, Phase, Status, Trace, Tracer, node_id};
 
-/// Names of topics by their ids, as the node knows them.
-fn names(node: Option<&Node>) -> impl Fn(Uuid) -> Option<String> {
-    move |id| {
-        let topic = node?.image().topics.by_id(id)?;
-        Some(topic.name.to_string())
-    }
+/// The id that a simulated client sends in its requests.
+fn client_id(client: ClientId) -> String {
+    format!("client-{client}")
 }
 
 impl World {
-    /// Runs to the end, as before, and tells the story of what was broken then.
-    pub(crate) fn tell(mut self, violation: &Violation) -> Vec<String> {
-        self.follow(violation);
+    /// Runs to the end under a tracer.
+    pub(crate) fn run_traced(mut self, plan: &Plan, tracer: Tracer) -> (Report, Trace) {
+        self.tracer = Some(Box::new(tracer));
+        for machine in 0..self.machines.len() {
+            for (name, value) in self.machines[machine].properties().clone() {
+                self.emit_io(Some(machine), |_| format!("{name}={value}"));
+            }
+        }
         self.go();
-        if let Some(trace) = &mut self.trace {
-            trace.closed(self.now, |_, _| true, names(self.machines[0].node()));
-        }
-        self.trace.map_or_else(Vec::new, |trace| trace.lines())
-    }
-
-    /// From now on the story of this violation is written down.
-    pub(super) fn follow(&mut self, violation: &Violation) {
-        let dir = match violation.about {
-            About::Partition(tp, _) => format!("{}-{}", topic_name(tp.topic), tp.index),
-            About::Group(group, _) => {
-                let partitions = self.machines[0].property("offsets.topic.num.partitions");
-                let partitions = usize::try_from(partitions).unwrap_or(1);
-                let partition =
-                    trialog_core::coordinator::partition_for(&group_name(group), partitions);
-                format!("__consumer_offsets-{partition}")
+        let mut events = self
+            .tracer
+            .take()
+            .map(|tracer| tracer.into_events())
+            .unwrap_or_default();
+        let labels: BTreeMap<String, String> = self
+            .clients
+            .iter()
+            .map(|(client, _)| (client_id(client), self.label(client)))
+            .collect();
+        for client in events.iter_mut().filter_map(|event| event.client.as_mut()) {
+            if let Some(label) = labels.get(client) {
+                client.clone_from(label);
             }
-            About::Node | About::Topic(_) => "__cluster_metadata-0".to_owned(),
-            // What happens to a client is in no log.
-            About::Client(_) | About::Conn(_) => String::new(),
-        };
-        self.trace = Some(Box::new(Tale::new(violation, dir, self.machines.len())));
-    }
-
-    /// The node is given something.
-    pub(super) fn trace_of_input(&mut self, machine: MachineId, input: &Input) {
-        let Some(mut trace) = self.trace.take() else {
-            return;
-        };
-        trace.given(self.now, brief::input(input));
-        match input {
-            Input::Frame { conn, frame } if talk(*conn) == Talk::AnswersClient => {
-                let client = self.client_of(*conn);
-                let name = client.map(|client| self.clients[client].name());
-                let name = name.unwrap_or_else(|| "a disconnected client".to_owned());
-                trace.asked(
-                    self.now,
-                    *conn,
-                    Who {
-                        client,
-                        name,
-                        machine,
-                    },
-                    frame,
-                );
-            }
-            Input::Closed { conn, .. } => {
-                trace.closed(
-                    self.now,
-                    |own, _| own == *conn,
-                    names(self.machines[machine].node()),
-                );
-            }
-            Input::Disk { .. } => {
-                trace.looks(self.now, machine, &self.machines[machine].disk, false);
-                let epoch = trace.partition().and_then(|(topic, index)| {
-                    let topics = &self.machines[machine].node()?.image().topics;
-                    Some(topics.partition(topics.id(&topic)?, index)?.leader_epoch.0)
-                });
-                if let Some(epoch) = epoch.filter(|_| !self.is_cluster) {
-                    trace.led(self.now, epoch);
-                }
-            }
-            Input::Start
-            | Input::Frame { .. }
-            | Input::Opened { .. }
-            | Input::Connected { .. }
-            | Input::ConnectFailed { .. }
-            | Input::Sent { .. }
-            | Input::Worked { .. }
-            | Input::Wakeup
-            | Input::Shutdown => {}
         }
-        self.trace = Some(trace);
-    }
-
-    /// An answer leaves the node.
-    pub(super) fn trace_of_answer(&mut self, machine: MachineId, conn: ConnId, parts: &Parts) {
-        if let Some(trace) = &mut self.trace {
-            trace.answered(self.now, conn, parts, names(self.machines[machine].node()));
-        }
-    }
-
-    /// The node says something about itself.
-    pub(super) fn trace_of_event(&mut self, machine: MachineId, event: &NodeEvent) {
-        if let Some(trace) = &mut self.trace {
-            trace.event(self.now, machine, event);
-        }
-    }
-
-    /// A fault strikes a machine.
-    pub(super) fn fault_of(
-        &mut self,
-        machine: MachineId,
-        whom: About,
-        line: impl FnOnce() -> String,
-    ) {
-        let alone = self.machines.len() == 1;
-        self.fault(whom, || match alone {
-            true => line(),
-            false => format!("node {}: {}", machine + 1, line()),
+        let violation = self.checker.violation();
+        let client = violation.and_then(|violation| match violation.about {
+            About::Client(client) => Some(client),
+            About::Conn(conn) => self.client_of(conn),
+            About::Node | About::Topic(_) | About::Partition(..) | About::Group(..) => None,
         });
+        let trace = Trace::new(events, violation, client.map(|client| self.label(client)));
+        (self.report(plan), trace)
     }
 
-    /// A fault strikes: it stands in the log and in the story.
-    pub(super) fn fault(&mut self, whom: About, line: impl FnOnce() -> String) {
-        if self.log.is_none() && self.trace.is_none() {
-            return;
+    /// What violation messages call a client. Group members go by their client ids, which begin their member ids.
+    fn label(&self, client: ClientId) -> String {
+        match &self.clients[client] {
+            Client::Member(_) | Client::GroupFuzzer(_) => client_id(client),
+            other => other.name(),
         }
-        let line = line();
-        if let Some(trace) = &mut self.trace {
-            trace.fault(self.now, whom, line.clone());
-        }
-        self.note(|| format!("FAULT {line}"));
     }
 
-    /// The process is over: nobody answers what waits, and the disk may have lost something.
-    pub(super) fn trace_of_end(&mut self, machine: MachineId) {
-        if let Some(trace) = &mut self.trace {
-            trace.looks(self.now, machine, &self.machines[machine].disk, true);
-            trace.closed(
-                self.now,
-                |_, at| at == machine,
-                names(self.machines[machine].node()),
-            );
+    fn emit(&mut self, event: impl FnOnce(u64) -> Event) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.push(event(self.now));
         }
     }
 
     /// A fault acts on a machine.
     pub(super) fn emit_fault(&mut self, machine: MachineId, fault: impl FnOnce() -> Injection) {
-        self.fault_of(machine, About::Node, || fault().to_string());
+        self.emit(|now| Event::new(now, Some(node_id(machine)), Kind::Fault(fault())));
     }
 
     /// A fault acts on a client.
@@ -164,13 +79,59 @@ impl World {
         client: ClientId,
         fault: impl FnOnce() -> Injection,
     ) {
-        self.fault(About::Client(client), || {
-            format!("client {client}: {}", fault())
+        self.emit(|now| Event {
+            client: Some(client_id(client)),
+            ..Event::new(now, None, Kind::Fault(fault()))
         });
     }
 
     /// The run enters a phase.
     pub(super) fn emit_phase(&mut self, phase: impl FnOnce() -> Phase) {
-        self.note(|| phase().to_string());
+        self.emit(|now| Event::new(now, None, Kind::Phase(phase())));
+    }
+
+    /// A debugging line for the most detailed log.
+    pub(super) fn emit_io(
+        &mut self,
+        machine: Option<MachineId>,
+        detail: impl FnOnce(&World) -> String,
+    ) {
+        if let Some(mut tracer) = self.tracer.take() {
+            tracer.io(self.now, machine.map(node_id), || detail(self));
+            self.tracer = Some(tracer);
+        }
+    }
+
+    /// Call before a step.
+    pub(super) fn trace_input(&mut self, machine: MachineId, input: &Input) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.input(self.now, node_id(machine), input);
+            if matches!(input, Input::Disk { .. } | Input::Start) {
+                tracer.disk(self.now, node_id(machine), &self.machines[machine].disk);
+            }
+        }
+    }
+
+    /// Call after a step that did not panic, before its effects are carried out.
+    pub(super) fn trace_step(
+        &mut self,
+        machine: MachineId,
+        group_events: &[TraceEvent<Groups>],
+        effects: &Effects,
+    ) {
+        if let Some(tracer) = &mut self.tracer
+            && let Some(node) = self.machines[machine].node()
+        {
+            tracer.coordinator(self.now, node_id(machine), group_events);
+            tracer.stepped(self.now, node, effects);
+        }
+    }
+
+    /// Call when a process has ended and its disk has lost what it loses.
+    pub(super) fn trace_exit(&mut self, machine: MachineId) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer.status(self.now, node_id(machine), Status::Down);
+            tracer.disk(self.now, node_id(machine), &self.machines[machine].disk);
+        }
     }
 }

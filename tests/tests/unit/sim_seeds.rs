@@ -98,7 +98,6 @@ fn a_seed_has_one_hash_however_it_is_run() {
     for (seed, hash) in &batch {
         let options = Options {
             duration_ms: 2000,
-            keep_log: seed % 2 == 0,
             probes: seed % 3 == 0,
             ..Options::default()
         };

@@ -187,7 +187,7 @@ impl World {
                 }
             });
         }
-        self.trace_of_end(machine);
+        self.trace_exit(machine);
         self.machines[machine].end_process(power_cut);
         if power_cut {
             self.monitors
