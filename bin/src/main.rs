@@ -6,6 +6,7 @@
 
 mod client;
 mod dev;
+mod endpoint;
 mod exit;
 mod format;
 mod listeners;

@@ -17,9 +17,10 @@ use trialog_net::allocator::ThreadCache;
 use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::listen;
-use trialog_net::machine;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
+use trialog_net::{machine, metrics};
 
+use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
 use crate::runtime::{self, IoDriver};
@@ -34,6 +35,9 @@ static LAST_PAGE: OnceLock<LastPage> = OnceLock::new();
 /// The flags that `trialog start` and `trialog dev` share.
 #[derive(clap::Args, Clone)]
 pub struct Options {
+    /// Serve Prometheus metrics at /metrics, and health checks at /livez and /readyz. The nodes of `dev -n` also use the following ports.
+    #[arg(long, value_name = "HOST:PORT", env = "TRIALOG_METRICS")]
+    pub metrics: Option<Endpoint>,
     /// The format of the log on stderr.
     #[arg(
         long,
@@ -55,7 +59,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The same flags for node `id` of a development cluster.
+    /// The same flags for node `id` of a development cluster, except `--metrics`.
     pub fn of_node(&self, id: u16) -> Vec<OsString> {
         let mut arguments = self.recording.of_node(id);
         arguments.push(self.io.flag().into());
@@ -161,7 +165,12 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     }
     let tuning = runtime::tune(&config, serve.options.io)?;
     let for_log_dirs = roots.len() * tuning.disk.descriptors_per_dir();
-    let descriptors = machine::descriptors(for_log_dirs, config.listeners().len());
+    let for_metrics = serve
+        .options
+        .metrics
+        .as_ref()
+        .map_or(0, |_| metrics::DESCRIPTORS);
+    let descriptors = machine::descriptors(for_log_dirs + for_metrics, config.listeners().len());
     let disk = FileDisk::open(&roots, descriptors.files, tuning.disk).map_err(Failure::failed)?;
     let listens = listeners::to_bind(&config, serve.bind_all);
     let (listeners, bound) = listen::bind(&listens).await.map_err(Failure::failed)?;
@@ -183,7 +192,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     // Two of the largest at a time at least, so that one that stalls does not stand in the way of all.
     let frame_memory_bytes = FRAME_MEMORY_MIN.max(2 * u64::from(config.socket_request_max_bytes()));
     let (ready, is_ready) = oneshot::channel();
-    let world = World {
+    let mut world = World {
         listeners,
         disk: Box::new(disk),
         stop: stop_requests()?,
@@ -201,6 +210,9 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             ..Hooks::default()
         },
     };
+    if let Some(endpoint) = &serve.options.metrics {
+        serve_metrics(endpoint, &config, &mut world.hooks)?;
+    }
     let node = Node::new(config, seed, boot);
     let announce = async {
         if is_ready.await.is_ok() {
@@ -227,6 +239,21 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),
     }
+}
+
+fn serve_metrics(
+    endpoint: &Endpoint,
+    config: &Config,
+    hooks: &mut Hooks<Node>,
+) -> Result<(), Failure> {
+    let bound =
+        metrics::serve((&endpoint.host, endpoint.port), config, hooks).map_err(|error| {
+            Failure::failed(format_args!(
+                "cannot serve metrics on {endpoint}: {error}. Pass another address to --metrics."
+            ))
+        })?;
+    tracing::info!("Serving metrics at http://{bound}/metrics");
+    Ok(())
 }
 
 /// The addresses that Metadata responses give for this broker.

@@ -43,6 +43,7 @@ macro_rules! view {
 
 pub mod api_table;
 mod digest;
+pub mod gauges;
 mod inspect;
 mod metadata;
 mod pipeline;

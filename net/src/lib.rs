@@ -16,6 +16,8 @@ pub mod events;
 pub mod frame_memory;
 pub mod listen;
 pub mod machine;
+#[cfg(not(madsim))]
+pub mod metrics;
 mod pool;
 pub mod recorder;
 pub mod socket;

@@ -15,6 +15,7 @@ use super::control::{self, Asker, Order, Outcome};
 use super::node::Node;
 use super::plan::Plan;
 use crate::client::Connection;
+use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::{format, signals};
 
@@ -33,6 +34,7 @@ enum Event {
 
 struct Cluster {
     nodes: Vec<Node>,
+    metrics: Vec<Endpoint>,
     program: PathBuf,
     cluster_id: String,
     /// Where the data is, and what becomes of it.
@@ -56,6 +58,7 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     let plan = Plan::of(args, count)?;
     let mut cluster = Cluster {
         nodes: plan.nodes,
+        metrics: plan.metrics,
         program: std::env::current_exe().map_err(Failure::failed)?,
         cluster_id: plan.cluster_id,
         data: super::data(&plan.base.display().to_string(), plan.temporary.as_ref()),
@@ -136,11 +139,20 @@ impl Cluster {
 
     fn greet(&self) {
         let me = me();
+        let urls: Vec<String> = self
+            .metrics
+            .iter()
+            .map(|endpoint| format!("http://{endpoint}/metrics"))
+            .collect();
+        let metrics = match urls.is_empty() {
+            true => String::new(),
+            false => format!("Metrics: {}\n", urls.join(" ")),
+        };
         super::greet(
             &self.addresses(),
             &self.data,
             &format!(
-                "In another terminal, in the same directory:\n  {me} status\n  {me} dev kill 2\n  {me} dev restart 2\n"
+                "{metrics}In another terminal, in the same directory:\n  {me} status\n  {me} dev kill 2\n  {me} dev restart 2\n"
             ),
         );
     }

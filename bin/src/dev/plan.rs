@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use super::node::Node;
 use super::{Args, HOST, PORT};
+use crate::endpoint::Endpoint;
 use crate::exit::Failure;
 use crate::format;
 use crate::properties::{self, Properties};
@@ -42,6 +43,8 @@ pub const NODES_MAX: u16 = 9;
 pub struct Plan {
     /// In the order of their numbers, from 1.
     pub nodes: Vec<Node>,
+    /// The nodes' metrics endpoints; empty without `--metrics`.
+    pub metrics: Vec<Endpoint>,
     pub cluster_id: String,
     /// The directory that holds the directories of all nodes.
     pub base: PathBuf,
@@ -72,9 +75,11 @@ impl Plan {
         let temporary = super::somewhere(&mut common)?;
         let base = base(&mut common)?;
         let cluster_id = cluster_id(&base, count)?;
-        let nodes = nodes(args, count, &common, &base)?;
+        let metrics = metrics_endpoints(args, count)?;
+        let nodes = nodes(args, count, &common, &base, &metrics)?;
         Ok(Plan {
             nodes,
+            metrics,
             cluster_id,
             base,
             temporary,
@@ -128,7 +133,13 @@ fn cluster_id(base: &Path, count: u16) -> Result<String, Failure> {
 }
 
 /// Every node with its own properties, which are written beside its directory.
-fn nodes(args: &Args, count: u16, common: &Properties, base: &Path) -> Result<Vec<Node>, Failure> {
+fn nodes(
+    args: &Args,
+    count: u16,
+    common: &Properties,
+    base: &Path,
+    metrics: &[Endpoint],
+) -> Result<Vec<Node>, Failure> {
     let host = args.host.as_deref().unwrap_or(HOST);
     let first = free_ports(host, args.port.unwrap_or(PORT), count)?;
     let controller = |id: u16| first + count + id - 1;
@@ -159,15 +170,41 @@ fn nodes(args: &Args, count: u16, common: &Properties, base: &Path) -> Result<Ve
                 ))
             })?;
         let address = format!("{}:{port}", super::bracketed(host));
-        Ok(Node::new(
-            id,
-            address,
-            file,
-            config,
-            args.options.of_node(id),
-        ))
+        let mut arguments = args.options.of_node(id);
+        if let Some(endpoint) = metrics.get(usize::from(id - 1)) {
+            arguments.push(format!("--metrics={endpoint}").into());
+        }
+        Ok(Node::new(id, address, file, config, arguments))
     };
     (1..=count).map(node).collect()
+}
+
+/// Consecutive ports from that of `--metrics`.
+fn metrics_endpoints(args: &Args, count: u16) -> Result<Vec<Endpoint>, Failure> {
+    let Some(Endpoint { host, port }) = &args.options.metrics else {
+        return Ok(Vec::new());
+    };
+    let is_free = |first: &u16| {
+        (*first..first + count).all(|port| TcpListener::bind((host.as_str(), port)).is_ok())
+    };
+    let first = match *port {
+        // This range does not overlap that of `free_ports`.
+        0 => (0..100)
+            .map(|_| rand::random_range(15_000..19_000))
+            .find(is_free),
+        port => port.checked_add(count - 1).map(|_| port),
+    };
+    let first = first.ok_or_else(|| {
+        Failure::usage(format_args!(
+            "--metrics needs {count} consecutive free ports on {host}."
+        ))
+    })?;
+    Ok((0..count)
+        .map(|index| Endpoint {
+            host: host.clone(),
+            port: first + index,
+        })
+        .collect())
 }
 
 /// The first of as many ports as the nodes take, which nobody has: clients' first, then controllers'.

@@ -6,6 +6,7 @@
 mod admin;
 pub mod classic;
 pub mod consumer;
+mod gauges;
 pub mod offsets;
 mod reads;
 pub mod refused;

@@ -324,9 +324,13 @@ impl Partition {
     /// Are there enough replicas in sync for acks=all?
     #[must_use]
     pub fn has_enough_replicas(&self) -> bool {
-        let least = self.min_insync_replicas as usize;
-        // A topic cannot demand more replicas than it has (KAFKA-15583, effective minimum).
-        self.assignment.isr.len() >= least.min(self.assignment.replicas.len())
+        self.assignment.isr.len() >= self.effective_min_isr()
+    }
+
+    /// `min.insync.replicas`, but at most the number of replicas (KAFKA-15583).
+    #[must_use]
+    pub fn effective_min_isr(&self) -> usize {
+        (self.min_insync_replicas as usize).min(self.assignment.replicas.len())
     }
 
     /// The log is written up to `end`: names who waited for it.

@@ -17,6 +17,7 @@ pub mod records;
 mod serving;
 mod snapshots;
 pub mod state_file;
+pub mod status;
 mod store;
 mod voting;
 

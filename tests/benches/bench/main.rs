@@ -9,6 +9,7 @@ mod driven;
 mod generator;
 mod groups;
 mod lives;
+mod metrics;
 mod replicas;
 mod requests;
 mod simulation;
@@ -50,12 +51,13 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 9] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 10] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("lives", lives::measure),
     ("groups", groups::measure),
+    ("metrics", metrics::measure),
     ("requests", requests::measure),
     ("simulation", simulation::measure),
     ("steps", steps::measure),

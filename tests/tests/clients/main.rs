@@ -13,6 +13,7 @@ mod kill;
 mod offsets_timeout;
 mod power;
 mod power_ext4;
+mod prometheus;
 mod python;
 #[cfg(feature = "librdkafka")]
 mod rdkafka;

@@ -23,6 +23,7 @@ fn pages() -> Vec<PathBuf> {
 fn generated_pages_are_current() {
     for (path, generated) in [
         ("docs/apis.md", reference::apis()),
+        ("docs/metrics.md", trialog_tests::metrics::reference()),
         ("docs/properties.md", reference::properties()),
     ] {
         if std::env::var_os("TRIALOG_UPDATE_DOCS").is_some() {

@@ -117,6 +117,12 @@ impl Default for ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    /// The number of members.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     /// `Empty`, `Assigning`, `Reconciling`, `Stable` or `Dead`.
     #[must_use]
     pub fn state(&self) -> &'static str {

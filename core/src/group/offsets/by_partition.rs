@@ -5,6 +5,9 @@ use std::ops::Bound;
 
 use crate::wire::Str;
 
+/// A group id, a topic and a partition.
+pub type OffsetKey = (Str, Str, i32);
+
 /// What a group has in each partition, by topic.
 pub(super) type Topics<V> = BTreeMap<Str, BTreeMap<i32, V>>;
 
@@ -35,6 +38,33 @@ impl<V> ByPartition<V> {
         let after = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut groups = self.0.range::<Str, _>((after, Bound::Unbounded));
         groups.next().map(|(name, _)| name)
+    }
+
+    /// The entries after `last`, in key order.
+    pub(super) fn after(&self, last: &OffsetKey) -> impl Iterator<Item = (OffsetKey, &V)> {
+        let (last_group, last_topic, last_partition) = last;
+        self.0
+            .range::<Str, _>(last_group..)
+            .flat_map(move |(group, topics)| {
+                let start = if group == last_group {
+                    Bound::Included(last_topic)
+                } else {
+                    Bound::Unbounded
+                };
+                topics.range::<Str, _>((start, Bound::Unbounded)).flat_map(
+                    move |(topic, partitions)| {
+                        let is_last = (group, topic) == (last_group, last_topic);
+                        let start = if is_last {
+                            Bound::Excluded(*last_partition)
+                        } else {
+                            Bound::Unbounded
+                        };
+                        partitions
+                            .range((start, Bound::Unbounded))
+                            .map(|(index, value)| ((group.clone(), topic.clone(), *index), value))
+                    },
+                )
+            })
     }
 
     pub(super) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&V> {

@@ -15,6 +15,7 @@ use crate::ids::{ProducerId, Uuid};
 use crate::wire::{OffsetCommitKey, OffsetCommitValue, Str};
 
 use by_partition::ByPartition;
+pub use by_partition::OffsetKey;
 use expiry::Cleanup;
 
 /// In a record: the offset has no expiry of its own.
@@ -105,6 +106,16 @@ fn key(group: &Str, topic: &Str, partition: i32) -> OffsetCommitKey {
 }
 
 impl Offsets {
+    /// The committed offsets after `after`, in key order.
+    pub(super) fn committed_after(
+        &self,
+        after: &OffsetKey,
+    ) -> impl Iterator<Item = (OffsetKey, i64)> {
+        self.committed
+            .after(after)
+            .map(|(key, committed)| (key, committed.offset))
+    }
+
     /// Replays a record. `producer` wrote it within a transaction: it counts when the transaction is committed.
     pub fn replay(
         &mut self,

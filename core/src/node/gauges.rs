@@ -1,0 +1,360 @@
+//! Reads the gauges of a node in chunks, so that a metrics scrape never delays requests for long.
+//!
+//! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
+
+use super::Node;
+use crate::group::Groups;
+use crate::group::offsets::OffsetKey;
+use crate::ids::{NodeId, Offset, PartitionIndex};
+use crate::metadata::{Partition, Topic};
+use crate::quorum::status::QuorumStatus;
+use crate::wire::Str;
+
+/// Partitions, groups or offsets read by one call of [`Scan::advance`].
+const CHUNK: usize = 256;
+/// Clients create topics and groups, so the number of rows of each kind is limited.
+const ROWS_MAX: usize = 20_000;
+/// Groups with longer ids get no rows.
+const GROUP_ID_BYTES_MAX: usize = 255;
+
+/// The gauges of one node.
+#[derive(Debug)]
+pub struct Gauges {
+    /// See [`Node::is_serving`].
+    pub is_serving: bool,
+    /// Whether this node is the active controller.
+    pub is_active_controller: bool,
+    /// The metadata quorum.
+    pub quorum: QuorumStatus,
+    /// Unfenced brokers in the metadata.
+    pub active_brokers: usize,
+    /// Fenced brokers in the metadata.
+    pub fenced_brokers: usize,
+    /// Open connections, in the order of `listeners`.
+    pub connections: Vec<u32>,
+    /// The log directories.
+    pub directories: Vec<DirectoryGauges>,
+    /// Counts that include what has no row.
+    pub totals: Totals,
+    /// The topics with a local replica, in name order.
+    pub local_topics: Vec<Str>,
+    /// On the active controller, each topic's partition count.
+    pub topics: Vec<(Str, usize)>,
+    /// The local replicas.
+    pub replicas: Vec<ReplicaGauges>,
+    /// The member count of each group that this node coordinates.
+    pub groups: Vec<(Str, usize)>,
+    /// The committed offsets of those groups.
+    pub offsets: Vec<OffsetGauges>,
+}
+
+/// The state of a log directory.
+#[derive(Debug)]
+pub struct DirectoryGauges {
+    /// Its path in `log.dirs`.
+    pub path: String,
+    /// Whether it has failed.
+    pub is_offline: bool,
+    /// Whether it rejects writes for lack of space.
+    pub is_full: bool,
+}
+
+/// Counts over all partitions.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// Topics in the cluster.
+    pub topics: usize,
+    /// Partitions in the cluster.
+    pub partitions: usize,
+    /// Partitions in the cluster that have no leader.
+    pub offline_partitions: usize,
+    /// Partitions in the cluster whose leader is not their first replica.
+    pub imbalanced_partitions: usize,
+    /// Replicas assigned to this broker.
+    pub replicas: usize,
+    /// Those whose log is corrupt or in a failed directory.
+    pub offline_replicas: usize,
+    /// Partitions that this broker leads.
+    pub leaders: usize,
+    /// Those with a replica outside the ISR.
+    pub under_replicated: usize,
+    /// Those with fewer in-sync replicas than `min.insync.replicas`.
+    pub under_min_isr: usize,
+    /// Topics, replicas, groups and offsets that got no row because of a limit.
+    pub omitted_rows: usize,
+}
+
+/// A local replica.
+#[derive(Debug)]
+pub struct ReplicaGauges {
+    /// The topic's name.
+    pub topic: Str,
+    /// The partition's index.
+    pub partition: i32,
+    /// The size of all segments.
+    pub size_bytes: u64,
+    /// Set on the leader.
+    pub leader: Option<LeaderGauges>,
+}
+
+/// A partition, as its leader sees it.
+#[derive(Debug)]
+pub struct LeaderGauges {
+    /// The log start offset.
+    pub start: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The replication factor, without replicas that a reassignment is adding.
+    pub replicas: usize,
+    /// The size of the ISR.
+    pub in_sync: usize,
+    /// `min.insync.replicas`, at most the number of replicas.
+    pub min_in_sync: usize,
+    /// Whether the leader is the first replica.
+    pub is_preferred: bool,
+}
+
+/// A committed offset.
+#[derive(Debug)]
+pub struct OffsetGauges {
+    /// The group, topic and partition.
+    pub key: OffsetKey,
+    /// The offset.
+    pub offset: i64,
+    /// The distance to the high watermark. Known only if this node has an in-sync replica of the partition.
+    pub lag: Option<i64>,
+}
+
+/// A scan in progress.
+#[derive(Debug)]
+pub struct Scan {
+    /// Complete once [`Scan::is_done`].
+    pub gauges: Gauges,
+    cursor: Cursor,
+}
+
+/// The last item that was read. Groups are ordered by their partition of `__consumer_offsets`.
+#[derive(Debug)]
+enum Cursor {
+    Partitions(Str, i32),
+    Groups(PartitionIndex, Option<Str>),
+    Offsets(PartitionIndex, OffsetKey),
+    Done,
+}
+
+impl Node {
+    /// Whether the node has started and, if it is a broker, is neither fenced nor shutting down.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.is_ready() && (!self.is_broker() || self.image().is_active(self.config().node_id()))
+    }
+}
+
+impl Scan {
+    /// Reads the gauges whose cost does not depend on the number of partitions or groups.
+    #[must_use]
+    pub fn start(node: &Node) -> Scan {
+        let brokers = &node.image().brokers;
+        let fenced_brokers = brokers.values().filter(|broker| broker.fenced).count();
+        let directories = node
+            .config()
+            .log_dirs()
+            .iter()
+            .enumerate()
+            .map(|(index, path)| DirectoryGauges {
+                path: path.clone(),
+                is_offline: node.is_ready() && !node.store().directory_online(index),
+                is_full: node.is_ready() && node.store().is_full(index),
+            });
+        let gauges = Gauges {
+            is_serving: node.is_serving(),
+            is_active_controller: node.controller().is_active(),
+            quorum: node.quorum().status(),
+            active_brokers: brokers.len() - fenced_brokers,
+            fenced_brokers,
+            connections: node.connections_by_listener().to_vec(),
+            directories: directories.collect(),
+            totals: Totals {
+                topics: node.image().topics.len(),
+                ..Totals::default()
+            },
+            local_topics: Vec::new(),
+            topics: Vec::new(),
+            replicas: Vec::with_capacity(node.partitions().len().min(ROWS_MAX)),
+            groups: Vec::new(),
+            offsets: Vec::new(),
+        };
+        Scan {
+            gauges,
+            cursor: Cursor::Partitions(Str::EMPTY, -1),
+        }
+    }
+
+    /// Whether everything has been read.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        matches!(self.cursor, Cursor::Done)
+    }
+
+    /// Reads the next chunk.
+    pub fn advance(&mut self, node: &Node) {
+        let mut budget = CHUNK;
+        while budget > 0 && !self.is_done() {
+            budget -= 1;
+            self.cursor = self.gauges.read_next(node, &self.cursor);
+        }
+    }
+}
+
+impl Gauges {
+    /// Reads the item after `cursor`, or moves on to the next kind of item.
+    fn read_next(&mut self, node: &Node, cursor: &Cursor) -> Cursor {
+        match cursor {
+            Cursor::Partitions(name, index) => match partition_after(node, name, *index) {
+                Some((topic, index, partition)) => {
+                    self.add_partition(node, topic, index, partition);
+                    Cursor::Partitions(topic.name.clone(), index)
+                }
+                None => shard_after(node, PartitionIndex(-1)),
+            },
+            Cursor::Groups(index, last) => match shard(node, *index)
+                .and_then(|groups| groups.member_counts_after(last.as_ref()).next())
+            {
+                Some((id, members)) => {
+                    self.totals
+                        .add_row(&mut self.groups, id, (id.clone(), members));
+                    Cursor::Groups(*index, Some(id.clone()))
+                }
+                None => Cursor::Offsets(*index, (Str::EMPTY, Str::EMPTY, -1)),
+            },
+            Cursor::Offsets(index, last) => {
+                match shard(node, *index).and_then(|groups| groups.offsets_after(last).next()) {
+                    Some((key, offset)) => {
+                        let end = local_high_watermark(node, &key.1, key.2).filter(|_| offset >= 0);
+                        let row = OffsetGauges {
+                            key: key.clone(),
+                            offset,
+                            lag: end.map(|end| (end.0 - offset).max(0)),
+                        };
+                        self.totals.add_row(&mut self.offsets, &key.0, row);
+                        Cursor::Offsets(*index, key)
+                    }
+                    None => shard_after(node, *index),
+                }
+            }
+            Cursor::Done => Cursor::Done,
+        }
+    }
+
+    fn add_partition(&mut self, node: &Node, topic: &Topic, index: i32, partition: &Partition) {
+        let (totals, name) = (&mut self.totals, &topic.name);
+        let is_preferred = partition.replicas.first() == Some(&partition.leader.0);
+        totals.partitions += 1;
+        totals.offline_partitions += usize::from(partition.leader == NodeId::NONE);
+        totals.imbalanced_partitions += usize::from(!is_preferred);
+        if index == 0 && self.is_active_controller {
+            totals.add_row(
+                &mut self.topics,
+                name,
+                (name.clone(), topic.partitions.len()),
+            );
+        }
+        let node_id = NodeId(node.config().node_id());
+        if !partition.replicas.contains(&node_id.0) {
+            return;
+        }
+        totals.replicas += 1;
+        if self.local_topics.last() != Some(name) {
+            totals.add_row(&mut self.local_topics, name, name.clone());
+        }
+        let store = node.store();
+        let Some(log) = store
+            .find(topic.id, PartitionIndex(index))
+            .and_then(|log| store.view(log))
+        else {
+            // The log is being created, or its directory had failed before the node could list it.
+            totals.offline_replicas += usize::from(
+                self.directories
+                    .iter()
+                    .any(|directory| directory.is_offline),
+            );
+            return;
+        };
+        totals.offline_replicas += usize::from(log.offline.is_some());
+        let local = node.partitions().find(topic.id, PartitionIndex(index));
+        let leader = local
+            .filter(|local| local.leads() && local.is_open())
+            .map(|local| LeaderGauges {
+                start: log.start,
+                high_watermark: local.high_watermark(),
+                replicas: partition
+                    .replicas
+                    .len()
+                    .saturating_sub(partition.adding_replicas.len()),
+                in_sync: partition.isr.len(),
+                min_in_sync: local.effective_min_isr(),
+                is_preferred,
+            });
+        if let Some(leader) = &leader {
+            totals.leaders += 1;
+            totals.under_replicated += usize::from(leader.in_sync < leader.replicas);
+            totals.under_min_isr += usize::from(leader.in_sync < leader.min_in_sync);
+        }
+        let row = ReplicaGauges {
+            topic: name.clone(),
+            partition: index,
+            size_bytes: log.size_bytes(),
+            leader,
+        };
+        totals.add_row(&mut self.replicas, name, row);
+    }
+}
+
+impl Totals {
+    /// Adds the row of the topic or group `name`, or counts it as omitted.
+    fn add_row<T>(&mut self, rows: &mut Vec<T>, name: &Str, row: T) {
+        if rows.len() < ROWS_MAX && name.as_bytes().len() <= GROUP_ID_BYTES_MAX {
+            rows.push(row);
+        } else {
+            self.omitted_rows += 1;
+        }
+    }
+}
+
+fn partition_after<'a>(
+    node: &'a Node,
+    name: &Str,
+    index: i32,
+) -> Option<(&'a Topic, i32, &'a Partition)> {
+    let first_from = |topic: &'a Topic, start: i32| {
+        let (index, partition) = topic.partitions.range(start..).next()?;
+        Some((topic, *index, partition))
+    };
+    let topics = &node.image().topics;
+    topics
+        .by_name(name)
+        .and_then(|topic| first_from(topic, index + 1))
+        .or_else(|| topics.after(name).find_map(|topic| first_from(topic, 0)))
+}
+
+fn shard(node: &Node, wanted: PartitionIndex) -> Option<&Groups> {
+    node.groups()
+        .machines()
+        .find_map(|(index, _, groups)| (index == wanted).then_some(groups))
+}
+
+fn shard_after(node: &Node, last: PartitionIndex) -> Cursor {
+    let next = node.groups().machines().find(|(index, ..)| *index > last);
+    next.map_or(Cursor::Done, |(index, ..)| Cursor::Groups(index, None))
+}
+
+fn local_high_watermark(node: &Node, topic: &str, index: i32) -> Option<Offset> {
+    let local = node
+        .partitions()
+        .find(node.image().topics.id(topic)?, PartitionIndex(index))?;
+    let is_in_sync = local
+        .assignment()
+        .isr
+        .contains(&NodeId(node.config().node_id()));
+    (local.is_open() && is_in_sync).then(|| local.high_watermark())
+}

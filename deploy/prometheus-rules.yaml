@@ -1,0 +1,132 @@
+# Prometheus rules. They expect one scrape job per cluster, with a name that begins with "trialog".
+groups:
+  - name: trialog
+    rules:
+      # A coordinator exports the lag only of partitions that it replicates. This adds the others from their leaders' offsets.
+      - record: kafka_consumergroup_lag
+        expr: |
+          clamp_min(
+            max by (job, topic, partition) (kafka_topic_partition_current_offset)
+            - on (job, topic, partition) group_right
+            max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0),
+            0
+          )
+          unless on (job, consumergroup, topic, partition) kafka_consumergroup_lag{instance!=""}
+
+      - alert: TrialogNodeDown
+        expr: up{job=~"trialog.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+          description: "Start the node. If it exited on its own, the end of its log says why."
+
+      - alert: TrialogNodeNotReady
+        expr: trialog_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running but does not serve clients."
+          description: "Check its log and its connection to the controllers."
+
+      - alert: TrialogNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers."
+          description: "The quorum needs a majority of its voters running and connected."
+
+      - alert: TrialogOfflinePartitions
+        expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+          description: "Reads and writes fail. `trialog status` names the nodes to start."
+
+      - alert: TrialogUnderMinIsr
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions are below min.insync.replicas."
+          description: "Writes with acks=all fail. `trialog status` names the missing replicas."
+
+      - alert: TrialogUnderReplicatedPartitions
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions are under-replicated."
+          description: "`trialog status` names the missing replicas."
+
+      - alert: TrialogUncleanLeaderElection
+        expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A replica outside the ISR became a leader."
+          description: "Committed records may be lost. The log of {{ $labels.instance }} names the partition."
+
+      - alert: TrialogOfflineReplicas
+        expr: kafka_server_replicamanager_offlinereplicacount > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} offline replicas."
+          description: "Its log names the damaged files and how to repair them."
+
+      - alert: TrialogOfflineLogDirectory
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} has failed."
+          description: "Repair or replace the disk, then restart the node."
+
+      - alert: TrialogDiskSpaceLow
+        expr: trialog_log_dir_free_bytes / trialog_log_dir_capacity_bytes < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free."
+          description: "Add space, or lower the retention of its topics."
+
+      - alert: TrialogDiskFull
+        expr: trialog_log_dir_full > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} is full."
+          description: "Free some space. The node resumes without a restart."
+
+      - alert: TrialogSlowSyncs
+        expr: histogram_quantile(0.99, rate(trialog_sync_duration_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 sync time of {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          description: "Writes with acks=all wait for these syncs. Check the disk."
+
+      - alert: TrialogFrequentRebalances
+        expr: sum by (job) (increase(trialog_group_rebalances_total[5m])) > 30
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer groups keep rebalancing."
+          description: "The brokers log each rebalance with its group and reason."
+
+      - alert: TrialogConsumerLag
+        expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}."
+          description: "`trialog group describe` shows its members and partitions."
+
+      - alert: TrialogMetricsOmitted
+        expr: trialog_metrics_omitted > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} omits the series of {{ $value }} partitions, groups or offsets."
+          description: "Consumer lag may be incomplete. Delete unused groups, or add brokers."

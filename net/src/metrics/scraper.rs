@@ -1,0 +1,99 @@
+//! Runs one scrape: copies the counters, reads the node's gauges chunk by chunk, and encodes both.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::encoding::text;
+use prometheus_client::registry::Registry;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use trialog_core::config::Config;
+use trialog_core::node::Node;
+use trialog_core::node::gauges::Scan;
+
+use super::catalog::Snapshot;
+use super::counters::SharedCounters;
+use super::system::{self, LoadMeter};
+use crate::driver::Inspection;
+
+/// An event loop that runs no inspection for this long counts as hung.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The metrics thread's access to the node.
+pub struct Scraper {
+    config: Arc<Config>,
+    counters: SharedCounters,
+    inspections: mpsc::Sender<Inspection<Node>>,
+    /// Locked for a whole scrape, so that only one runs at a time.
+    load: Arc<Mutex<LoadMeter>>,
+}
+
+impl Scraper {
+    pub fn new(
+        config: Config,
+        counters: SharedCounters,
+        inspections: mpsc::Sender<Inspection<Node>>,
+    ) -> Scraper {
+        Scraper {
+            config: Arc::new(config),
+            counters,
+            inspections,
+            load: Arc::new(Mutex::new(LoadMeter::start())),
+        }
+    }
+
+    /// Runs `read` on the node's thread, between two steps. Returns `None` if the node has stopped or hangs.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Node) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        let inspection: Inspection<Node> = Box::new(move |node| drop(sender.send(read(node))));
+        let round_trip = async {
+            self.inspections.send(inspection).await.ok()?;
+            result.await.ok()
+        };
+        tokio::time::timeout(INSPECTION_TIMEOUT, round_trip)
+            .await
+            .ok()?
+    }
+
+    /// All metrics in the OpenMetrics text format.
+    pub async fn scrape(&self) -> Option<String> {
+        let mut load = Arc::clone(&self.load).lock_owned().await;
+        let counters = self.counters.copy();
+        let (mut scan, thread) = self
+            .inspect(|node| (Scan::start(node), rustix::thread::gettid()))
+            .await?;
+        while !scan.is_done() {
+            scan = self
+                .inspect(|node| {
+                    scan.advance(node);
+                    scan
+                })
+                .await?;
+        }
+        let gauges = scan.gauges;
+        // The copy is older than the scan, so a topic that only the copy has was deleted or moved away.
+        let removed = counters
+            .topics
+            .keys()
+            .filter(|topic| gauges.local_topics.binary_search(topic).is_err());
+        removed.for_each(|topic| self.counters.remove_topic(topic));
+        let config = Arc::clone(&self.config);
+        // A hung disk blocks `statvfs`, and must not block the health checks.
+        let encode = move || {
+            let idle_ratio =
+                system::thread_cpu_seconds(thread).map(|seconds| load.idle_ratio(seconds));
+            let mut registry = Registry::default();
+            registry.register_collector(Box::new(Snapshot {
+                config,
+                counters,
+                gauges,
+                idle_ratio,
+            }));
+            let mut body = String::new();
+            text::encode(&mut body, &registry).ok().map(|()| body)
+        };
+        tokio::task::spawn_blocking(encode).await.ok()?
+    }
+}

@@ -1,0 +1,178 @@
+//! A real Prometheus scrapes `trialog dev -n 3`, and evaluates the shipped rules and the dashboard's queries.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use trialog_tests::broker::{binary, free_port, root};
+use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cluster::until;
+use trialog_tests::metrics::get;
+
+struct Prometheus {
+    address: String,
+    _process: Process,
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(root().join("deploy").join(name)).unwrap()
+}
+
+impl Prometheus {
+    /// Uses the shipped configuration with other targets, short intervals, and alerts that fire without delay.
+    fn start(home: &Path, targets: &[&str]) -> Prometheus {
+        let config = read("prometheus.yaml").replace("15s", "1s");
+        let (config, _) = config.split_once("targets: ").unwrap();
+        fs::write(
+            home.join("prometheus.yml"),
+            format!("{config}targets: {targets:?}\n"),
+        )
+        .unwrap();
+        fs::write(
+            home.join("prometheus-rules.yaml"),
+            read("prometheus-rules.yaml").replace(" for: ", " # for: "),
+        )
+        .unwrap();
+        let address = format!("127.0.0.1:{}", free_port());
+        let arguments = [
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=tsdb",
+            "--web.listen-address",
+            &address,
+        ];
+        let process = Process::spawn(Command::new("prometheus").args(arguments).current_dir(home));
+        Prometheus {
+            address,
+            _process: process,
+        }
+    }
+
+    /// Waits until `query` returns a number.
+    fn expect(&self, query: &str) {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        until(&format!("`{query}` returns data"), || {
+            let (status, body) =
+                get(&self.address, &format!("/api/v1/query?query={encoded}")).unwrap_or_default();
+            assert!(![400, 422].contains(&status), "{query}: {body}");
+            let response: Value = serde_json::from_str(&body).unwrap_or_default();
+            let found =
+                items(&response["data"]["result"]).any(|series| series["value"][1] != "NaN");
+            if !found {
+                std::thread::sleep(Duration::from_millis(200));
+            }
+            found
+        });
+    }
+}
+
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+/// The queries of all panels and variables, as Grafana would send them.
+fn dashboard_queries() -> Vec<String> {
+    let mut text = read("grafana-dashboard.json");
+    for (variable, value) in [
+        ("$job", "trialog"),
+        ("$instance", ".*"),
+        ("$topic", ".*"),
+        ("$__rate_interval", "5m"),
+    ] {
+        text = text.replace(variable, value);
+    }
+    let dashboard: Value = serde_json::from_str(&text).unwrap();
+    let panels = items(&dashboard["panels"])
+        .flat_map(|panel| items(&panel["targets"]))
+        .map(|target| target["expr"].as_str().unwrap());
+    let variables = items(&dashboard["templating"]["list"]).filter_map(|variable| {
+        Some(
+            variable["query"]
+                .as_str()?
+                .strip_prefix("label_values(")?
+                .rsplit_once(',')?
+                .0,
+        )
+    });
+    panels.chain(variables).map(str::to_owned).collect()
+}
+
+/// The expression of each alert, without its final comparison.
+fn alert_queries() -> Vec<String> {
+    let rules = read("prometheus-rules.yaml");
+    let expressions = rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("expr: "));
+    expressions
+        .filter_map(|expression| expression.rsplitn(3, ' ').nth(2))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn every_query_returns_data_and_a_killed_node_fires_alerts() {
+    let home = tempfile::tempdir().unwrap();
+    let dev = |arguments: &str| {
+        Process::spawn(
+            Command::new(binary())
+                .arg("dev")
+                .args(arguments.split(' '))
+                .current_dir(&home),
+        )
+    };
+    let cluster =
+        dev("-n 3 --port 0 --metrics 127.0.0.1:0 --data data -X offsets.topic.num.partitions=1");
+    until("the cluster has started", || {
+        cluster.stdout().contains("dev restart")
+    });
+    let greeting = cluster.stdout();
+    let field = |prefix| {
+        greeting
+            .lines()
+            .find_map(|line| line.strip_prefix(prefix))
+            .unwrap()
+    };
+    let targets: Vec<&str> = field("Metrics: ")
+        .split(' ')
+        .map(|url| url.split('/').nth(2).unwrap())
+        .collect();
+    let prometheus = Prometheus::start(home.path(), &targets);
+
+    let cli = Cli(field("bootstrap.servers=").to_owned());
+    cli.text("topic create replicated -p 3 -X min.insync.replicas=3");
+    cli.text("topic create single -p 3 -r 1");
+    for partition in 0..3 {
+        cli.pipe(&format!("produce single -p {partition}"), "a\nb\n");
+    }
+    cli.text("consume single -n 1 -g \"\\\n\x1b");
+    // The coordinator replicates one of the three partitions. The recording rule adds the other two.
+    prometheus.expect(r#"sum(kafka_consumergroup_lag{consumergroup="\"\\\n\\u{1b}"}) == 5 and count(kafka_consumergroup_lag) == 3"#);
+    // Rates need traffic after the first scrape.
+    cli.pipe("produce single -p 0", "c\n");
+    cli.pipe("produce replicated", "d\n");
+    let (panels, alerts) = (dashboard_queries(), alert_queries());
+    assert!(panels.len() > 25 && alerts.len() > 10);
+    panels
+        .iter()
+        .chain(&alerts)
+        .for_each(|query| prometheus.expect(query));
+    let all_clear = r#"absent(ALERTS{severity="critical"}) and on () sum(trialog_ready) == 3"#;
+    prometheus.expect(all_clear);
+
+    assert_eq!(dev("kill 2").wait(), 0);
+    for alert in [
+        "NodeDown",
+        "UnderReplicatedPartitions",
+        "UnderMinIsr",
+        "OfflinePartitions",
+    ] {
+        prometheus.expect(&format!(
+            r#"ALERTS{{alertname="Trialog{alert}",alertstate="firing"}}"#
+        ));
+    }
+    prometheus.expect("kafka_server_replicamanager_isrshrinks_total > 0");
+    assert_eq!(dev("restart 2").wait(), 0);
+    prometheus.expect("kafka_server_replicamanager_isrexpands_total > 0");
+    prometheus.expect(all_clear);
+}
