@@ -5,6 +5,13 @@ use std::collections::BTreeSet;
 use crate::choice::Draws;
 use crate::text::{Nanos, lookup, serde_as_text};
 
+/// The kinds that take effect after the final read. A run ends with at most one.
+pub(crate) const DISASTERS: [Fault; 3] = [
+    Fault::DisksWiped,
+    Fault::DisksRestored,
+    Fault::DisksRolledBack,
+];
+
 /// A group of related kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {

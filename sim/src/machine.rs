@@ -1,6 +1,6 @@
 //! One machine: its disk, its clocks, and the process of the node on it, if there is one.
 //!
-//! Owns lives: each start of the process is a new one, and what was meant for an earlier one is dropped. Nothing here
+//! Owns incarnations: each start of the process is a new one, and what was meant for an earlier one is dropped. Nothing here
 //! decides when something fails.
 
 use std::collections::BTreeMap;
@@ -30,8 +30,8 @@ use crate::net::{MachineId, PORTS};
 const LISTENERS: [&str; 2] = ["PLAINTEXT", "CONTROLLER"];
 /// What the paths of its log directories begin with; their number follows.
 const DATA: &str = "/data/";
-/// A piece of long work, as [`Target`] has it.
-pub const PIECE: &str = "piece";
+/// A chunk of long work, as [`Target`] has it.
+pub const CHUNK: &str = "piece";
 
 /// Operations that something is meant for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,40 +101,40 @@ pub struct Machine {
     pub fingerprint: u64,
     /// Its clocks.
     pub clock: Clock,
-    /// Counts the lives of the process: what belongs to an earlier one is void.
-    pub life: u64,
+    /// Counts the incarnations of the process: what belongs to an earlier one is void.
+    pub incarnation: u64,
     /// Nothing reaches the process before this simulated time.
     pub paused_until: u64,
     /// The disk is slow until this simulated time.
     pub slow_until: u64,
-    /// Jobs of work are slow, and the pieces of long work far between, until this simulated time.
+    /// Jobs of work are slow, and the chunks of long work far between, until this simulated time.
     pub starved_until: u64,
     /// What passes between it and others is late until this simulated time, or does not arrive before.
-    pub cut_off_until: u64,
+    pub unreachable_until: u64,
     /// When the process that runs began to serve; 0 before that.
     pub ready_at: u64,
     /// The process has served, and has just ended its work as it was asked.
     pub halted: bool,
     /// What will fail.
     pub failing: Option<Failing>,
-    /// The next of these operations takes a second; only in scripts. [`PIECE`] is no operation of the disk.
+    /// The next of these operations takes a second; only in scripts. [`CHUNK`] is no operation of the disk.
     pub held: Option<Target>,
-    /// The disk failed or was full in this life: the node may have fenced it.
-    pub hurt: bool,
+    /// The disk failed or was full in this incarnation: the node may have fenced it.
+    pub has_disk_failure: bool,
     /// The process was asked to stop.
     pub stopping: bool,
     /// How long the node stays down after a clean shutdown, in nanoseconds.
     pub restart_delay: u64,
     /// When the node's wakeup is scheduled.
     pub wakeup: Option<u64>,
-    /// When the node goes on with long work that it does in pieces.
-    pub piece: Option<u64>,
+    /// When the node goes on with long work that it does in chunks.
+    pub chunk: Option<u64>,
     /// Its incarnations so far, if the run captures them.
     pub captured: Option<Vec<Incarnation>>,
     node: Option<Node>,
     powered: bool,
     boots: u64,
-    place: MachineId,
+    index: MachineId,
     config: Config,
     /// Steps since its node was last checked.
     unchecked: u32,
@@ -151,9 +151,9 @@ pub type Features = &'static [(&'static str, i16)];
 
 /// Where a machine is in the network, and with whom it votes.
 #[derive(Clone, Debug)]
-pub struct Seat<'a> {
-    /// Its place among the machines.
-    pub place: MachineId,
+pub struct Identity<'a> {
+    /// Its index among the machines.
+    pub index: MachineId,
     /// The names of all machines.
     pub names: &'a [String],
     /// The machines whose nodes are the voters of the metadata quorum.
@@ -162,7 +162,7 @@ pub struct Seat<'a> {
     pub is_broker: bool,
 }
 
-impl Seat<'_> {
+impl Identity<'_> {
     /// The configuration of its node, with `properties` besides what makes it this one.
     ///
     /// # Errors
@@ -172,17 +172,17 @@ impl Seat<'_> {
         properties: &BTreeMap<String, String>,
         log_dirs: usize,
     ) -> Result<Config, ConfigErrors> {
-        let name = &self.names[self.place];
+        let name = &self.names[self.index];
         let [clients, controllers] = [0, 1].map(|nth| {
             let (listener, port) = (LISTENERS[nth], PORTS[nth]);
             format!("{listener}://{name}:{port}")
         });
-        let voters = self.voters.clone().map(|place| {
-            let (id, port) = (place + 1, PORTS[1]);
-            format!("{id}@{}:{port}", self.names[place])
+        let voters = self.voters.clone().map(|index| {
+            let (id, port) = (index + 1, PORTS[1]);
+            format!("{id}@{}:{port}", self.names[index])
         });
         let dirs: Vec<String> = (0..log_dirs).map(path).collect();
-        let (roles, listeners) = match (self.is_broker, self.voters.contains(&self.place)) {
+        let (roles, listeners) = match (self.is_broker, self.voters.contains(&self.index)) {
             (true, true) => ("broker,controller", format!("{clients},{controllers}")),
             (true, false) => ("broker", clients.clone()),
             (false, _) => ("controller", controllers.clone()),
@@ -190,7 +190,7 @@ impl Seat<'_> {
         let advertised = if self.is_broker { clients } else { controllers };
         let own = [
             ("process.roles", roles.to_owned()),
-            ("node.id", (self.place + 1).to_string()),
+            ("node.id", (self.index + 1).to_string()),
             (
                 "controller.quorum.voters",
                 voters.collect::<Vec<_>>().join(","),
@@ -213,11 +213,11 @@ impl Seat<'_> {
 const CHECK_EVERY: u32 = 4;
 
 /// The disk of a machine as the format command leaves it. Each has other directory ids.
-fn formatted(config: &Config, place: MachineId, replaced: u8, features: Features) -> Disk {
+fn formatted(config: &Config, index: MachineId, replaced: u8, features: Features) -> Disk {
     let log_dirs = config.log_dirs().len();
     let directory_ids: Vec<Uuid> = (1..=log_dirs)
         .map(|nth| {
-            let mut id = [u8::try_from(place * 16 + nth).unwrap_or(255); 16];
+            let mut id = [u8::try_from(index * 16 + nth).unwrap_or(255); 16];
             id[15] ^= replaced;
             Uuid::random_from(id)
         })
@@ -238,13 +238,13 @@ fn formatted(config: &Config, place: MachineId, replaced: u8, features: Features
 }
 
 impl Machine {
-    /// The formatted machine of this seat; its process has not started.
+    /// The formatted machine of this identity; its process has not started.
     ///
     /// # Panics
     /// If the properties are no configuration: the caller's mistake.
     #[must_use]
     pub fn new(
-        seat: &Seat<'_>,
+        identity: &Identity<'_>,
         properties: &BTreeMap<String, String>,
         sizes: Sizes,
         log_dirs: usize,
@@ -252,35 +252,35 @@ impl Machine {
         mutant: Option<Mutant>,
         choices: Choices,
     ) -> Machine {
-        let config = seat.config(properties, log_dirs);
+        let config = identity.config(properties, log_dirs);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
         Machine {
             choices,
             pace: hardware.pace,
-            disk: formatted(&config, seat.place, 0, &[]),
+            disk: formatted(&config, identity.index, 0, &[]),
             features: &[],
             clock: Clock::new(hardware.skew_ms, hardware.drift_ppm),
             fingerprint: 1,
-            life: 0,
+            incarnation: 0,
             paused_until: 0,
             slow_until: 0,
             starved_until: 0,
-            cut_off_until: 0,
+            unreachable_until: 0,
             ready_at: 0,
             halted: false,
             failing: None,
             held: None,
-            hurt: false,
+            has_disk_failure: false,
             stopping: false,
             restart_delay: 0,
             disks_replaced: 0,
             wakeup: None,
-            piece: None,
+            chunk: None,
             captured: None,
             node: None,
             powered: true,
             boots: 0,
-            place: seat.place,
+            index: identity.index,
             fetch_max_bytes: config.int("fetch.max.bytes"),
             config,
             unchecked: 0,
@@ -298,7 +298,7 @@ impl Machine {
     /// Formats its disks with these feature levels.
     pub fn format(&mut self, features: Features) {
         self.features = features;
-        self.disk = formatted(&self.config, self.place, self.disks_replaced, features);
+        self.disk = formatted(&self.config, self.index, self.disks_replaced, features);
     }
 
     /// Were its disks ever replaced?
@@ -370,7 +370,7 @@ impl Machine {
         self.mutants = Mutants::PROBE;
     }
 
-    /// The mutant of its node, with the counts of all lives so far.
+    /// The mutant of its node, with the counts of all incarnations so far.
     #[must_use]
     pub fn mutants(&self) -> Mutants {
         self.node.as_ref().map_or(self.mutants, Node::mutants)
@@ -387,9 +387,9 @@ impl Machine {
         self.restart_delay = 0;
         self.ready_at = 0;
         self.halted = false;
-        self.hurt = self.disk.is_spoiled();
+        self.has_disk_failure = self.disk.is_spoiled();
         self.wakeup = None;
-        self.piece = None;
+        self.chunk = None;
         let log_dirs = self
             .disk
             .open_roots()
@@ -404,7 +404,7 @@ impl Machine {
             .collect();
         let mut boot_id = [0; 16];
         boot_id[..8].copy_from_slice(&self.boots.to_be_bytes());
-        boot_id[8..].copy_from_slice(&(self.place as u64).to_be_bytes());
+        boot_id[8..].copy_from_slice(&(self.index as u64).to_be_bytes());
         let listeners = self.config.listeners().iter().map(|own| ListenerBoot {
             name: own.name.clone(),
             host: own.host.clone(),
@@ -417,7 +417,7 @@ impl Machine {
         };
         let mut seed = [0; 32];
         for word in seed.chunks_exact_mut(8) {
-            let drawn = self.choices.word(Subsystem::NodeSeed, self.life);
+            let drawn = self.choices.word(Subsystem::NodeSeed, self.incarnation);
             word.copy_from_slice(&drawn.to_le_bytes());
         }
         if let Some(captured) = &mut self.captured {
@@ -438,7 +438,7 @@ impl Machine {
         self.mutants = self.mutants();
         self.node = None;
         self.failing = None;
-        self.life += 1;
+        self.incarnation += 1;
         self.wakeup = None;
         self.paused_until = 0;
         self.powered &= !power_cut;

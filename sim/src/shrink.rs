@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::check::Invariant;
 use crate::client::{MILLISECOND, SECOND};
+use crate::faults::DISASTERS;
 use crate::plan::{Minimum, NodeTarget, Plan, PlannedFault, Template, When};
 use crate::report::Report;
 use crate::text::Nanos;
@@ -14,7 +15,8 @@ use crate::world::{RunOptions, World};
 
 /// A smaller plan may fail this much later than the current one. Disks are audited every five seconds.
 const SLACK: u64 = 6 * SECOND;
-/// The search ends after this many rounds without progress, or one per remaining fault if that is fewer.
+/// The search ends after one round without progress for each remaining fault, within these bounds.
+const IDLE_ROUNDS_MIN: usize = 3;
 const IDLE_ROUNDS_MAX: usize = 12;
 
 /// A plan and its failed run.
@@ -60,20 +62,26 @@ pub fn shrink(failing: Failing, runner: &mut dyn Runner) -> Failing {
     search.best.plan.minimum.fault_kinds = 0;
     search.best.truncate(SLACK);
     let mut idle_rounds = 0;
-    while idle_rounds < search.best.plan.faults.len().clamp(1, IDLE_ROUNDS_MAX)
+    while idle_rounds
+        < search
+            .best
+            .plan
+            .faults
+            .len()
+            .clamp(IDLE_ROUNDS_MIN, IDLE_ROUNDS_MAX)
         && !search.runner.is_expired()
     {
         let before = search.improvements;
+        search.apply(later_phases);
         search.apply(suffixes);
-        if idle_rounds == 0 {
-            search.apply(client_kinds);
+        if idle_rounds < IDLE_ROUNDS_MIN {
+            search.apply(|plan, round| reseeded(client_kinds(plan), round));
         }
-        search.apply(fault_kinds);
         search.remove_fault_chunks();
         search.apply(gaps);
-        // These passes do not vary, so they are worth repeating only on a changed plan.
-        if idle_rounds == 0 {
-            search.apply(workload);
+        search.apply(fault_kinds);
+        if idle_rounds < IDLE_ROUNDS_MIN {
+            search.apply(|plan, round| reseeded(workload(plan), round));
         }
         idle_rounds = if search.improvements == before {
             idle_rounds + 1
@@ -158,6 +166,10 @@ impl Search<'_> {
                 });
                 chunks.collect()
             });
+            // Cheaper runs pay off in the many attempts with small chunks.
+            if size > 1 {
+                self.apply(|plan, round| gaps(plan, round).into_iter().take(2).collect());
+            }
         }
     }
 }
@@ -177,7 +189,12 @@ fn attempt(best: &Failing, edit: &Edit, invariant: Invariant) -> Option<Failing>
         .draw(plan.seed)
         .ok()
         .filter(|loaded| *loaded == plan)?;
-    let stop_at = best.fails_in_first_phase().then_some(plan.duration.0);
+    // Most candidates pass, and the later phases would take most of their time.
+    let later_phases = best
+        .failed_at()
+        .checked_sub(best.plan.duration.0)
+        .map_or(0, |time| time * 3 / 2 + 2 * SLACK);
+    let stop_at = Some(plan.duration.0 + later_phases);
     let report = World::new(
         &plan,
         RunOptions {
@@ -229,28 +246,79 @@ fn remove_faults(
     })
 }
 
-/// Keeps only the last few timed faults, and moves them to the start. These runs are the shortest, and often remove most of the plan.
-fn suffixes(plan: &Plan, round: usize) -> Vec<Edit> {
-    let start = (2000 + 370 * (round as u64 % 8)) * MILLISECOND;
-    let mut edits = vec![edit(move |plan| {
+/// From the third round on, an edit that changes the plan also changes its seed, and with it all latencies.
+fn reseeded(edits: Vec<Edit>, round: usize) -> Vec<Edit> {
+    let edits = edits.into_iter().map(|change| {
+        edit(move |plan| {
+            let before = plan.clone();
+            change(plan);
+            if *plan != before {
+                plan.seed = plan.seed.wrapping_add(round.saturating_sub(1) as u64);
+            }
+        })
+    });
+    edits.collect()
+}
+
+/// For a failure after the first phase: keeps only the disaster, only the later faults, or only the timed ones.
+fn later_phases(plan: &Plan, round: usize) -> Vec<Edit> {
+    let start = early_time(round);
+    let disasters = plan
+        .faults
+        .iter()
+        .filter(|fault| DISASTERS.contains(&fault.kind));
+    let mut edits = Vec::from_iter(disasters.map(|&disaster| {
+        edit(move |plan| {
+            if plan.faults.len() > 1 {
+                plan.faults = vec![PlannedFault {
+                    at: When::At(start),
+                    ..disaster
+                }];
+                plan.duration = Nanos(2 * start);
+            }
+        })
+    }));
+    edits.push(edit(move |plan| {
         plan.faults.retain(|fault| fault.time().is_none());
         plan.duration = plan.duration.min(Nanos(start));
-    })];
-    for (kept, steps) in [1, 2, 4, 8, 16, 32]
-        .into_iter()
-        .flat_map(|kept| (0..plan.nodes.min(3)).map(move |steps| (kept, steps)))
-    {
-        edits.push(edit(move |plan| {
-            let timed = plan.faults.iter().filter_map(PlannedFault::time).count();
-            if timed > kept {
-                plan.faults.drain(..timed - kept);
-                let first = plan.faults[0].time().unwrap_or(0);
-                advance(plan, first, first.saturating_sub(start));
-                rotate(plan, When::At(0), steps);
-            }
-        }));
-    }
+    }));
+    edits.push(remove_faults(|fault| fault.time().is_none(), round));
     edits
+}
+
+/// A time at which the clients have just started to write.
+fn early_time(round: usize) -> u64 {
+    (2000 + 370 * (round as u64 % 8)) * MILLISECOND
+}
+
+/// Keeps only the last few timed faults, and moves them to the start. These runs are short, and often remove most of the plan.
+fn suffixes(plan: &Plan, round: usize) -> Vec<Edit> {
+    let variants = [
+        (2, 0),
+        (4, 0),
+        (8, 0),
+        (4, 1),
+        (4, 2),
+        (16, 0),
+        (8, 1),
+        (8, 2),
+        (32, 0),
+    ];
+    let edits = variants
+        .into_iter()
+        .filter(|(_, steps)| *steps < plan.nodes)
+        .map(|(kept, steps)| {
+            edit(move |plan| {
+                let timed = plan.faults.iter().filter_map(PlannedFault::time).count();
+                if timed > kept {
+                    plan.faults.drain(..timed - kept);
+                    let first = plan.faults[0].time().unwrap_or(0);
+                    advance(plan, first, first.saturating_sub(early_time(round)));
+                    rotate(plan, When::At(0), steps);
+                }
+            })
+        });
+    edits.collect()
 }
 
 /// Removes all kinds of fault but one, or one kind.
@@ -302,7 +370,7 @@ fn gaps(plan: &Plan, round: usize) -> Vec<Edit> {
 }
 
 /// Removes whole kinds of client, which makes every later run cheaper.
-fn client_kinds(plan: &Plan, _round: usize) -> Vec<Edit> {
+fn client_kinds(plan: &Plan) -> Vec<Edit> {
     let kinds = plan.clients.ids_by_kind();
     let all_but_producers = kinds[..kinds.len() - 1].concat();
     let mut edits = vec![edit(|plan| plan.minimum = Minimum::default())];
@@ -318,7 +386,7 @@ fn client_kinds(plan: &Plan, _round: usize) -> Vec<Edit> {
 }
 
 /// Removes single topics, partitions, clients and admin tasks.
-fn workload(plan: &Plan, _round: usize) -> Vec<Edit> {
+fn workload(plan: &Plan) -> Vec<Edit> {
     let mut edits = Vec::new();
     for id in plan.topics.iter().rev().map(|topic| topic.id) {
         edits.extend([0, 1].map(|partitions| edit(move |plan| plan.reduce_topic(id, partitions))));

@@ -8,6 +8,7 @@ use std::sync::{Mutex, mpsc};
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use trialog_net::allocator::ThreadCache;
 use trialog_sim::Report;
 
 use crate::exit;
@@ -34,6 +35,7 @@ pub fn silence_panics() {
 
 /// What the simulator does. A panic that no node is to blame for ends the process: nothing that the simulator says can be trusted.
 pub fn or_exit<T>(place: &str, run: impl FnOnce() -> T) -> T {
+    let _cache = ThreadCache::enable();
     std::panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
         let panic = PANIC.with(|last| last.take());
         exit::say(format_args!("the simulator failed {place}: {panic}"));

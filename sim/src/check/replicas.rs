@@ -194,7 +194,7 @@ impl Replicas {
         let Some(node) = machines[machine].node() else {
             return;
         };
-        let (id, life) = (machine + 1, machines[machine].life);
+        let (id, life) = (machine + 1, machines[machine].incarnation);
         checker.image_is(machine, node.image());
         let seen = self.seen.entry(machine).or_default();
         for replica in node.partitions().iter().filter(|own| own.is_open()) {

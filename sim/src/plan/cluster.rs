@@ -8,7 +8,7 @@ use trialog_core::mutant::Mutant;
 use super::{PlanError, Properties};
 use crate::choice::Choices;
 use crate::hardware::Hardware;
-use crate::machine::{self, Features, Machine, Seat};
+use crate::machine::{self, Features, Identity, Machine};
 use crate::net::MachineId;
 
 /// Roles and hardware. Every node has at least one role.
@@ -84,7 +84,7 @@ impl Cluster {
     pub(super) fn config(&self, properties: &Properties) -> Result<Config, PlanError> {
         let names = machine::names(self.machines.len());
         let parse = |index| {
-            self.seat(index, &names)
+            self.identity(index, &names)
                 .config(properties, self.log_dirs)
                 .map_err(|errors| PlanError::new("properties", errors))
         };
@@ -111,9 +111,12 @@ impl Cluster {
             if let Some(rack) = index.checked_rem(self.racks) {
                 properties.insert("broker.rack".to_owned(), format!("rack-{rack}"));
             }
-            let (seat, choices) = (self.seat(index, &names), Choices::of_machine(seed, index));
+            let (identity, choices) = (
+                self.identity(index, &names),
+                Choices::of_machine(seed, index),
+            );
             let mut machine = Machine::new(
-                &seat,
+                &identity,
                 &properties,
                 self.sizes,
                 self.log_dirs,
@@ -127,9 +130,9 @@ impl Cluster {
         machines.collect()
     }
 
-    fn seat<'a>(&self, index: MachineId, names: &'a [String]) -> Seat<'a> {
-        Seat {
-            place: index,
+    fn identity<'a>(&self, index: MachineId, names: &'a [String]) -> Identity<'a> {
+        Identity {
+            index: index,
             names,
             voters: names.len() - self.controllers..names.len(),
             is_broker: index < self.brokers,

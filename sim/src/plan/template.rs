@@ -63,7 +63,7 @@ impl Template {
         self.document.root().get("seed").read()
     }
 
-    /// Completes the plan. Each part depends only on those before it: the workload never depends on the faults.
+    /// Completes the plan. Each part depends only on those before it: the workload never depends on the drawn faults.
     ///
     /// # Errors
     /// The first invalid field.
@@ -170,6 +170,7 @@ impl Template {
             .transpose()
             .map_err(|why| PlanError::new("acks", why))?;
         Ok(Context {
+            needs_clock_jumps: root.is_written() || self.only == Some([Fault::ClockJump].into()),
             seed,
             root,
             nodes,

@@ -122,7 +122,7 @@ pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
 pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<Config, PlanError> {
     let field = top("properties");
     for name in properties.keys() {
-        field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself; use `nodes` and `cluster`")?;
+        field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself, and uses no credentials; see `nodes` and `cluster`")?;
         if Config::is_unknown(name) {
             return Err(field.error(unknown::tell(name).replacen(" is ignored", "", 1)));
         }

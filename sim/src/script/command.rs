@@ -9,12 +9,12 @@ use trialog_core::mutant::Mutant;
 use crate::client::caller::{Call, Copies, Writer};
 use crate::disk::{Cut, KINDS};
 use crate::faults::Fault;
-use crate::machine::{PIECE, Target, root_at};
+use crate::machine::{CHUNK, Target, root_at};
 use crate::net::MachineId;
 use crate::world::World;
 
 /// What else than operations that may fail can be told to take its time.
-const HELD: [&str; 3] = ["list", "unlink", PIECE];
+const HELD: [&str; 3] = ["list", "unlink", CHUNK];
 /// Nothing sleeps or stands still for more milliseconds: ten minutes.
 const SPAN_MAX: u64 = 600_000;
 /// Timestamps and their steps are no further from 1970, in milliseconds, so that they can be added up.

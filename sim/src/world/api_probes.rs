@@ -75,7 +75,7 @@ impl World {
         let (machine, listener, is_controller) = self.pick_listener()?;
         self.api_probes.opened += 1;
         let conn = ConnId(TAG | self.api_probes.opened);
-        let incarnation = self.machines[machine].life;
+        let incarnation = self.machines[machine].incarnation;
         self.api_probes.connections.insert(
             conn,
             Connection {
@@ -164,7 +164,7 @@ impl World {
         let mut finished = Vec::new();
         self.api_probes.connections.retain(|conn, connection| {
             let machine = &self.machines[connection.machine];
-            let is_open = machine.life == connection.incarnation;
+            let is_open = machine.incarnation == connection.incarnation;
             let closes = is_open && connection.is_finished && machine.paused_until < self.now;
             finished.extend(closes.then_some((connection.machine, *conn)));
             is_open && !closes

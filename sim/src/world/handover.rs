@@ -60,7 +60,7 @@ impl World {
             .filter(|node| node.awaits_controlled_shutdown())?;
         let (id, key) = (
             i32::try_from(machine + 1).ok()?,
-            (machine, self.machines[machine].life),
+            (machine, self.machines[machine].incarnation),
         );
         if !node.is_ready() {
             let idle = self.now - self.monitors.handovers.progress.remove(&key)?.1;

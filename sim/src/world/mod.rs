@@ -137,7 +137,13 @@ impl World {
         };
         world.checker.set_topic_defaults(world.machines[0].config());
         for machine in 0..world.machines.len() {
-            world.schedule(0, Event::Start { machine, life: 0 });
+            world.schedule(
+                0,
+                Event::Start {
+                    machine,
+                    incarnation: 0,
+                },
+            );
         }
         world
     }
@@ -238,8 +244,13 @@ impl World {
 
     fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Start { machine, life } => {
-                if life == self.machines[machine].life && !self.machines[machine].runs() {
+            Event::Start {
+                machine,
+                incarnation,
+            } => {
+                if incarnation == self.machines[machine].incarnation
+                    && !self.machines[machine].runs()
+                {
                     let mut is_held = false;
                     self.signal(
                         machine,
@@ -248,40 +259,50 @@ impl World {
                         },
                     );
                     match is_held {
-                        true => self.schedule(self.now + SECOND, Event::Start { machine, life }),
+                        true => self.schedule(
+                            self.now + SECOND,
+                            Event::Start {
+                                machine,
+                                incarnation,
+                            },
+                        ),
                         false => self.start(machine),
                     }
                 }
             }
             Event::Disk {
                 machine,
-                life,
+                incarnation,
                 op,
                 token,
                 error,
             } => {
-                if life == self.machines[machine].life {
+                if incarnation == self.machines[machine].incarnation {
                     self.disk_done(machine, op, token, error);
                 }
             }
             Event::Worked {
                 machine,
-                life,
+                incarnation,
                 token,
                 job,
             } => {
-                if life == self.machines[machine].life {
+                if incarnation == self.machines[machine].incarnation {
                     let facts = work::run(*job);
                     self.step(machine, Input::Worked { token, facts });
                 }
             }
-            Event::Wakeup { machine, life, at } => {
+            Event::Wakeup {
+                machine,
+                incarnation,
+                at,
+            } => {
                 let woken = &mut self.machines[machine];
-                if life == woken.life && woken.wakeup == Some(at) {
+                if incarnation == woken.incarnation && woken.wakeup == Some(at) {
                     woken.wakeup = None;
                     match woken.wants() {
                         Some((wants, _)) if wants <= self.now => {
-                            woken.piece = None;
+                            woken.chunk = None;
                             self.step(machine, Input::Wakeup);
                         }
                         Some(_) | None => self.schedule_wakeup(machine),
@@ -292,8 +313,14 @@ impl World {
             Event::Client { client, at } => self.client_timer(client, at),
             Event::Inject(fault) if self.phases.stage == Stage::Safety => self.inject(&fault),
             Event::Inject(_) => {}
-            Event::Repair { machine, life } => self.repair_disk(machine, life, 100 * MILLISECOND),
-            Event::StopDeadline { machine, life } => self.check_stopped(machine, life),
+            Event::Repair {
+                machine,
+                incarnation,
+            } => self.repair_disk(machine, incarnation, 100 * MILLISECOND),
+            Event::StopDeadline {
+                machine,
+                incarnation,
+            } => self.check_stopped(machine, incarnation),
             Event::ApiProbe => self.run_api_probe(),
             Event::Audit => {
                 self.audit();

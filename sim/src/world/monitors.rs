@@ -113,7 +113,7 @@ impl Monitors {
         let Some(node) = host.node() else { return };
         let step = Step {
             machine,
-            incarnation: host.life,
+            incarnation: host.incarnation,
             node,
             now: host.clock.now(now),
         };

@@ -14,7 +14,7 @@ use crate::client::{MILLISECOND, SECOND};
 use crate::disk::OpId;
 use crate::faults::Fault;
 use crate::hash::subject;
-use crate::machine::{Machine, PIECE, Target, root_at};
+use crate::machine::{CHUNK, Machine, Target, root_at};
 use crate::net::{MachineId, Outcome, Talk, talk};
 
 /// A job waits up to so many nanoseconds for a thread while they are starved.
@@ -95,25 +95,32 @@ impl World {
     pub(super) fn schedule_wakeup(&mut self, machine: MachineId) {
         let wants = self.machines[machine].wants();
         if wants.is_none_or(|(_, why)| why != Wake::Continue) {
-            self.machines[machine].piece = None;
+            self.machines[machine].chunk = None;
         }
         let at = match wants {
             None => return,
-            Some((_, Wake::Continue)) => self.next_piece(machine),
+            Some((_, Wake::Continue)) => self.next_chunk(machine),
             Some((wants, _)) => wants.max(self.now),
         };
         let woken = &mut self.machines[machine];
         if woken.wakeup.is_none_or(|scheduled| at < scheduled) {
             woken.wakeup = Some(at);
-            let life = woken.life;
-            self.schedule(at, Event::Wakeup { machine, life, at });
+            let incarnation = woken.incarnation;
+            self.schedule(
+                at,
+                Event::Wakeup {
+                    machine,
+                    incarnation,
+                    at,
+                },
+            );
         }
     }
 
     /// When the node goes on with its long work: in a while, as whoever else has something for it may come first.
-    fn next_piece(&mut self, machine: MachineId) -> u64 {
+    fn next_chunk(&mut self, machine: MachineId) -> u64 {
         let machine = &mut self.machines[machine];
-        if let Some(at) = machine.piece {
+        if let Some(at) = machine.chunk {
             return at.max(self.now);
         }
         let mut delay = machine
@@ -122,9 +129,9 @@ impl World {
         if machine.starved_until > self.now {
             delay += machine.choices.below(STARVED, Subsystem::WorkLatency, 3);
         }
-        let held = machine.held.take_if(|held| held.what == PIECE);
+        let held = machine.held.take_if(|held| held.what == CHUNK);
         let at = self.now + delay + held.map_or(0, |_| SECOND);
-        machine.piece = Some(at);
+        machine.chunk = Some(at);
         at
     }
 
@@ -172,7 +179,7 @@ impl World {
             Effect::Disk { token, op } => self.submit_disk_op(machine, token, op),
             Effect::Work { token, job } => {
                 let worker = &mut self.machines[machine];
-                let (life, choices) = (worker.life, &mut worker.choices);
+                let (incarnation, choices) = (worker.incarnation, &mut worker.choices);
                 let mut delay = choices.delay(worker.pace.work, Subsystem::WorkLatency, 0);
                 if worker.starved_until > now {
                     delay = delay.saturating_mul(20)
@@ -184,7 +191,7 @@ impl World {
                     now + delay,
                     Event::Worked {
                         machine,
-                        life,
+                        incarnation,
                         token,
                         job,
                     },
@@ -211,7 +218,7 @@ impl World {
                 Invariant::Boundary,
                 "the node stopped without a shutdown request".to_owned(),
             ),
-            Halt::Fatal(_) if self.machines[machine].hurt => {
+            Halt::Fatal(_) if self.machines[machine].has_disk_failure => {
                 self.end_process(machine, Fault::ProcessCrash, SECOND);
             }
             Halt::Fatal(why) => self.checker.violate(
@@ -265,7 +272,7 @@ impl World {
         }
         let mut error = None;
         if let Some(failing) = failing {
-            host.hurt |= failing.error == DiskError::Failed;
+            host.has_disk_failure |= failing.error == DiskError::Failed;
             let written = host
                 .choices
                 .below(about.bytes + 1, Subsystem::DiskFault, key);
@@ -281,12 +288,12 @@ impl World {
                 fails: error.is_some(),
             },
         );
-        let life = self.machines[machine].life;
+        let incarnation = self.machines[machine].incarnation;
         self.schedule(
             self.now + delay,
             Event::Disk {
                 machine,
-                life,
+                incarnation,
                 op: id,
                 token,
                 error,
@@ -325,7 +332,7 @@ pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) 
     let disk = all(|machine| machine.pace.disk);
     let sync = all(|machine| machine.pace.sync);
     let work = all(|machine| machine.pace.work);
-    let piece = all(|machine| machine.pace.chunk);
+    let chunk = all(|machine| machine.pace.chunk);
     let alone = machines.len() == 1;
     let calm_since = match machines.iter().all(Machine::serves) || alone {
         true => machines.iter().map(held_up_until).max().unwrap_or(0),
@@ -342,22 +349,26 @@ pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) 
             false => u64::MAX / 2,
         },
         calm_since,
-        prompt: 30 * MILLISECOND + 100 * (disk + work + piece),
-        patience: if alone { 2 * SECOND } else { ELECTIONS } + 100 * (disk + sync + work + piece),
+        prompt: 30 * MILLISECOND + 100 * (disk + work + chunk),
+        patience: if alone { 2 * SECOND } else { ELECTIONS } + 100 * (disk + sync + work + chunk),
         fetch_max_bytes: machines[of].fetch_max_bytes,
     }
 }
 
 /// Until when something of a machine may have held up its node, and whoever waits for that one.
 fn held_up_until(machine: &Machine) -> u64 {
-    delayed_locally_until(machine).max(machine.cut_off_until)
+    delayed_locally_until(machine).max(machine.unreachable_until)
 }
 
 /// Until when faults of a machine's process or disk may have delayed its node.
 fn delayed_locally_until(machine: &Machine) -> u64 {
     let pace = machine.pace;
     // What failed on the disk may hang until somebody starts the node again.
-    let failed = if machine.hurt { u64::MAX / 2 } else { 0 };
+    let failed = if machine.has_disk_failure {
+        u64::MAX / 2
+    } else {
+        0
+    };
     // What was asked of a slow disk ends long after it is fast again.
     let slow_until = match machine.slow_until {
         0 => 0,

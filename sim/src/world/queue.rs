@@ -13,15 +13,18 @@ use crate::plan::PlannedFault;
 /// More events than this at one instant are a livelock.
 pub(super) const SPIN_LIMIT: u32 = 200_000;
 
-/// Something that is scheduled. `life` is the incarnation of the process that it is meant for.
+/// Something that is scheduled. `incarnation` is the incarnation of the process that it is meant for.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     /// The process starts.
-    Start { machine: MachineId, life: u64 },
+    Start {
+        machine: MachineId,
+        incarnation: u64,
+    },
     /// A disk operation completes, or fails after so many bytes.
     Disk {
         machine: MachineId,
-        life: u64,
+        incarnation: u64,
         op: OpId,
         token: Token,
         error: Option<(DiskError, u64)>,
@@ -29,14 +32,14 @@ pub(super) enum Event {
     /// A worker job completes.
     Worked {
         machine: MachineId,
-        life: u64,
+        incarnation: u64,
         token: Token,
         job: Box<Job>,
     },
     /// A node's timer expires.
     Wakeup {
         machine: MachineId,
-        life: u64,
+        incarnation: u64,
         at: u64,
     },
     /// Something arrives at a node or client.
@@ -46,9 +49,15 @@ pub(super) enum Event {
     /// A fault of the plan, or a later step of one.
     Inject(Box<PlannedFault>),
     /// An operator repairs a full or failed disk, and restarts the node if necessary.
-    Repair { machine: MachineId, life: u64 },
+    Repair {
+        machine: MachineId,
+        incarnation: u64,
+    },
     /// A clean shutdown must have ended.
-    StopDeadline { machine: MachineId, life: u64 },
+    StopDeadline {
+        machine: MachineId,
+        incarnation: u64,
+    },
     /// The periodic comparison of the history with the disks.
     Audit,
     /// The next API probe is due.

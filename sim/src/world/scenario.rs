@@ -1,6 +1,6 @@
 //! What scripted scenarios need of a world: a caller, another one that does not wait for its answers, and faults at a word.
 //!
-//! Of several machines the story names the one that something happens to.
+//! Of several machines the scenario names the one that something happens to.
 
 mod cluster;
 
@@ -18,7 +18,7 @@ use crate::client::{Client, MILLISECOND, SECOND};
 use crate::disk::Cut;
 use crate::faults::Fault;
 use crate::hardware::{Hardware, Pace};
-use crate::machine::{self, Failing, Machine, Seat, Target};
+use crate::machine::{self, Failing, Identity, Machine, Target};
 use crate::net::{ClientId, Link, MachineId, Net};
 
 /// Who waits for its answer.
@@ -55,21 +55,21 @@ impl World {
             drift_ppm: 0,
         };
         let names = machine::names(nodes);
-        let machine = |place| {
-            let seat = Seat {
-                place,
+        let machine = |index| {
+            let identity = Identity {
+                index,
                 names: &names,
                 voters: 0..nodes,
                 is_broker: true,
             };
             Machine::new(
-                &seat,
+                &identity,
                 properties,
                 sizes,
                 log_dirs,
                 hardware,
                 mutant,
-                Choices::new(seed << 8 | place as u64),
+                Choices::new(seed << 8 | index as u64),
             )
         };
         let machines = (0..nodes).map(machine).collect();
@@ -192,9 +192,9 @@ impl World {
                 return format!("node {} is down", machine + 1);
             }
             self.request_shutdown(machine);
-            let before = self.machines[machine].life;
+            let before = self.machines[machine].incarnation;
             let stopped = self.until(|world| {
-                let ended = world.machines[machine].life > before;
+                let ended = world.machines[machine].incarnation > before;
                 ended.then(String::new)
             });
             if !stopped.is_empty() {
@@ -218,8 +218,14 @@ impl World {
     pub(crate) fn script_boot(&mut self, machines: &[MachineId]) -> String {
         self.injector.restarts = true;
         for machine in machines.iter().copied() {
-            let life = self.machines[machine].life;
-            self.schedule(self.now, Event::Start { machine, life });
+            let incarnation = self.machines[machine].incarnation;
+            self.schedule(
+                self.now,
+                Event::Start {
+                    machine,
+                    incarnation,
+                },
+            );
         }
         self.until(|world| {
             let mut all = machines.iter();
@@ -320,7 +326,7 @@ impl World {
     }
 }
 
-/// The clients of a story are its callers.
+/// The clients of a scenario are its callers.
 fn caller(client: &mut Client) -> &mut Caller {
     match client {
         Client::Caller(caller) => caller,

@@ -46,10 +46,10 @@ fn a_node_that_gives_up_on_a_healthy_disk_breaks_an_invariant_of_its_own() {
     let fatal = Effect::Halt {
         halt: Halt::Fatal("no reason".to_owned()),
     };
-    let mut hurt = started();
-    hurt.machines[0].hurt = true;
-    hurt.carry_out(0, fatal.clone());
-    assert_eq!(broken(&hurt), None);
+    let mut has_disk_failure = started();
+    has_disk_failure.machines[0].has_disk_failure = true;
+    has_disk_failure.carry_out(0, fatal.clone());
+    assert_eq!(broken(&has_disk_failure), None);
     let mut healthy = started();
     healthy.carry_out(0, fatal);
     assert_eq!(broken(&healthy), Some(Invariant::NodeInvariant));
@@ -146,11 +146,17 @@ fn a_node_stops_when_it_is_asked_to() {
     assert_eq!(broken(&unasked), Some(Invariant::Boundary));
 
     let mut stopped = started();
-    let (machine, life) = (0, stopped.machines[0].life);
-    stopped.dispatch(Event::StopDeadline { machine, life });
+    let (machine, incarnation) = (0, stopped.machines[0].incarnation);
+    stopped.dispatch(Event::StopDeadline {
+        machine,
+        incarnation,
+    });
     assert_eq!(broken(&stopped), None);
     stopped.machines[0].stopping = true;
-    stopped.dispatch(Event::StopDeadline { machine, life });
+    stopped.dispatch(Event::StopDeadline {
+        machine,
+        incarnation,
+    });
     assert_eq!(broken(&stopped), Some(Invariant::Progress));
 }
 

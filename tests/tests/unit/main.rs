@@ -21,6 +21,7 @@ mod replica_waits;
 mod retention;
 mod sim_coverage;
 mod sim_disk;
+mod sim_plans;
 mod sim_scenarios;
 mod sim_seeds;
 mod symlinks;

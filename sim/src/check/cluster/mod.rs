@@ -107,9 +107,9 @@ impl ClusterChecker {
             return;
         };
         let process = self.processes.entry(at).or_default();
-        if process.incarnation != cx.machine.life {
+        if process.incarnation != cx.machine.incarnation {
             *process = Process {
-                incarnation: cx.machine.life,
+                incarnation: cx.machine.incarnation,
                 ..Process::default()
             };
         }
@@ -243,7 +243,7 @@ impl<'a> Context<'a> {
 
     /// Whether the node has a local reason to give up its roles: it is stopping, or its disk has failed or filled up.
     fn may_step_down(&self) -> bool {
-        self.machine.stopping || self.machine.hurt || self.disk_was_full
+        self.machine.stopping || self.machine.has_disk_failure || self.disk_was_full
     }
 }
 

@@ -210,6 +210,7 @@ fn draw_producer(
     let idempotent = item
         .get("idempotent")
         .read()?
+        .filter(|_| cx.acks.is_none_or(|acks| acks == -1))
         .unwrap_or(prefers_idempotence && acks == -1);
     let codec = draws.pick(&[
         Compression::None,
@@ -260,7 +261,7 @@ fn draw_producer(
         },
         connection: connection(&mut draws, producer_age_max(codec)),
     };
-    item.over(drawn, &["acks"])
+    item.over(drawn, &["acks", "idempotent"])
 }
 
 fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[Tp]) -> consumer::Settings {

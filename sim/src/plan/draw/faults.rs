@@ -8,7 +8,7 @@ use super::properties::producers_expire;
 use super::{Context, Ids};
 use crate::choice::Draws;
 use crate::client::{MILLISECOND, SECOND};
-use crate::faults::{Fault, Scope};
+use crate::faults::{DISASTERS, Fault, Scope};
 use crate::plan::cluster::MetadataVersion;
 use crate::plan::{NodeTarget, Plan, PlanError, PlannedFault, Trigger, When, validate};
 use crate::text::Nanos;
@@ -19,12 +19,6 @@ type Kinds = BTreeSet<Fault>;
 const WARM_UP: u64 = SECOND;
 /// A seed enables at least this many kinds.
 const KINDS_MIN: usize = 4;
-/// A run ends with at most one of these.
-const DISASTERS: [Fault; 3] = [
-    Fault::DisksWiped,
-    Fault::DisksRestored,
-    Fault::DisksRolledBack,
-];
 /// Every cluster seed draws one of these.
 const FAILOVERS: [Fault; 6] = [
     Fault::LastingCrash,

@@ -33,6 +33,8 @@ pub(super) struct Context<'a> {
     pub has_config: bool,
     /// The `acks` of all producers.
     pub acks: Option<i16>,
+    /// The user may depend on clock jumps, which rule out expiring producers.
+    pub needs_clock_jumps: bool,
 }
 
 impl Context<'_> {

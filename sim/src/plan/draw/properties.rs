@@ -98,7 +98,7 @@ impl Drawn<'_> {
             }
         }
         // The clocks of several nodes are too far apart for this.
-        if self.cx.nodes == 1 && !self.cx.root.is_written() && self.one_in(3, "producer expiry") {
+        if self.cx.nodes == 1 && !self.cx.needs_clock_jumps && self.one_in(3, "producer expiry") {
             let ahead_ms = cluster.machines[0].skew_ms.max(0).unsigned_abs();
             self.set(
                 "producer.id.expiration.ms",

@@ -57,7 +57,7 @@ pub(super) fn of_node_file(world: &mut World, mut fault: Active) {
         Fault::RotOfNode => machine.disk.rot_for_a_while(root, &path, &name, byte),
         _ => machine.disk.spoil_for_a_while(root, &path, &name, byte),
     }
-    machine.hurt = true;
+    machine.has_disk_failure = true;
     crash_after(
         world,
         &mut fault,

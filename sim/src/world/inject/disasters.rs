@@ -46,7 +46,7 @@ impl World {
         let is_possible = self.is_cluster
             && victim.roles().broker
             && victim.serves()
-            && !victim.hurt
+            && !victim.has_disk_failure
             && others.any(|(_, other)| other.roles().controller);
         if is_possible && self.injector.disasters.planned.is_none() {
             self.injector.disasters.planned = Some((fault, machine));

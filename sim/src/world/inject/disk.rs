@@ -51,18 +51,30 @@ pub(super) fn fill(world: &mut World, mut fault: Active) {
 }
 
 pub(super) fn schedule_repair(world: &mut World, fault: &Active) {
-    let (machine, life) = (fault.machine, world.machines[fault.machine].life);
-    world.schedule(world.now + fault.duration, Event::Repair { machine, life });
+    let (machine, incarnation) = (fault.machine, world.machines[fault.machine].incarnation);
+    world.schedule(
+        world.now + fault.duration,
+        Event::Repair {
+            machine,
+            incarnation,
+        },
+    );
 }
 
 impl World {
-    /// Repairs a disk. If the incarnation `life` has seen it fail and is not shutting down, it is killed and restarts after `delay`.
-    pub(in crate::world) fn repair_disk(&mut self, machine: MachineId, life: u64, delay: u64) {
+    /// Repairs a disk. If the incarnation `incarnation` has seen it fail and is not shutting down, it is killed and restarts after `delay`.
+    pub(in crate::world) fn repair_disk(
+        &mut self,
+        machine: MachineId,
+        incarnation: u64,
+        delay: u64,
+    ) {
         let host = &mut self.machines[machine];
         host.disk.set_full(false);
         host.disk.mend();
         host.failing = None;
-        if life == host.life && host.runs() && !host.stopping && host.hurt {
+        if incarnation == host.incarnation && host.runs() && !host.stopping && host.has_disk_failure
+        {
             self.end_process(machine, Fault::ProcessCrash, delay);
         }
     }

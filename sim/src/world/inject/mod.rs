@@ -178,11 +178,11 @@ impl World {
             for until in [
                 &mut machine.slow_until,
                 &mut machine.starved_until,
-                &mut machine.cut_off_until,
+                &mut machine.unreachable_until,
             ] {
                 *until = self.now.min(*until);
             }
-            self.repair_disk(index, self.machines[index].life, 500 * MILLISECOND);
+            self.repair_disk(index, self.machines[index].incarnation, 500 * MILLISECOND);
         }
         let mut out = Outcome::default();
         self.net.unclog(self.now, &mut out);

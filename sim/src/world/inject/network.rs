@@ -201,8 +201,8 @@ impl World {
         until: u64,
     ) {
         for machine in machines {
-            let cut_off_until = &mut self.machines[machine].cut_off_until;
-            *cut_off_until = until.max(*cut_off_until);
+            let unreachable_until = &mut self.machines[machine].unreachable_until;
+            *unreachable_until = until.max(*unreachable_until);
         }
     }
 

@@ -114,20 +114,29 @@ impl World {
         self.emit_fault(machine, || Injection::ShutdownRequest);
         let host = &mut self.machines[machine];
         host.stopping = true;
-        let (life, from) = (host.life, host.paused_until.max(self.now));
-        self.schedule(from + STOP_WITHIN, Event::StopDeadline { machine, life });
+        let (incarnation, from) = (host.incarnation, host.paused_until.max(self.now));
+        self.schedule(
+            from + STOP_WITHIN,
+            Event::StopDeadline {
+                machine,
+                incarnation,
+            },
+        );
         self.step(machine, Input::Shutdown);
     }
 
-    pub(in crate::world) fn check_stopped(&mut self, machine: MachineId, life: u64) {
+    pub(in crate::world) fn check_stopped(&mut self, machine: MachineId, incarnation: u64) {
         let host = &self.machines[machine];
-        if life != host.life || !host.stopping {
+        if incarnation != host.incarnation || !host.stopping {
             return;
         }
         match host.paused_until > self.now {
             true => self.schedule(
                 host.paused_until + STOP_WITHIN,
-                Event::StopDeadline { machine, life },
+                Event::StopDeadline {
+                    machine,
+                    incarnation,
+                },
             ),
             false => self.checker.violate(
                 Invariant::Progress,
@@ -197,9 +206,15 @@ impl World {
         self.net
             .process_ended(self.now, machine, power_cut, &mut self.choices, &mut out);
         self.deliver(out);
-        let life = self.machines[machine].life;
+        let incarnation = self.machines[machine].incarnation;
         if self.injector.restarts {
-            self.schedule(self.now + delay, Event::Start { machine, life });
+            self.schedule(
+                self.now + delay,
+                Event::Start {
+                    machine,
+                    incarnation,
+                },
+            );
         }
     }
 

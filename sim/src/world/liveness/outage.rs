@@ -57,8 +57,14 @@ impl World {
         self.repair(false);
         for &machine in &state.victims {
             self.emit_fault(machine, || Injection::End);
-            let life = self.machines[machine].life;
-            self.schedule(self.now, Event::Start { machine, life });
+            let incarnation = self.machines[machine].incarnation;
+            self.schedule(
+                self.now,
+                Event::Start {
+                    machine,
+                    incarnation,
+                },
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! What stories of several machines need besides: whom a client asks, links that carry nothing, what each replica holds, and when a cluster
+//! What scenarios of several machines need besides: whom a client asks, links that carry nothing, what each replica holds, and when a cluster
 //! has come to rest.
 
 use std::cmp::Reverse;
@@ -13,7 +13,7 @@ use crate::client::caller::{Call, values};
 use crate::client::{MILLISECOND, SECOND};
 use crate::disk::Cut;
 use crate::faults::Fault;
-use crate::machine::{self, Machine, Seat};
+use crate::machine::{self, Identity, Machine};
 use crate::net::{ClientId, MachineId, Outcome};
 use crate::world::inject::way;
 use crate::world::node::newest;
@@ -42,14 +42,14 @@ impl World {
         off: bool,
     ) -> Result<(World, String), String> {
         let names = machine::names(nodes);
-        let seat = Seat {
+        let identity = Identity {
             is_broker: true,
-            place: 0,
+            index: 0,
             names: &names,
             voters: 0..nodes,
         };
         let config = |properties: &BTreeMap<String, String>| {
-            let config = seat.config(properties, 1);
+            let config = identity.config(properties, 1);
             config.map_err(|errors| errors.to_string())
         };
         let own = config(&BTreeMap::new())?;
@@ -184,7 +184,7 @@ impl World {
     /// All links carry again.
     pub(crate) fn script_heal(&mut self) -> String {
         for machine in &mut self.machines {
-            machine.cut_off_until = machine.cut_off_until.min(self.now);
+            machine.unreachable_until = machine.unreachable_until.min(self.now);
         }
         let mut out = Outcome::default();
         self.net.unclog(self.now, &mut out);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::client::caller::Copies;
 use crate::client::{Act, Line};
-use crate::machine::Seat;
+use crate::machine::Identity;
 use crate::net::{Party, Way};
 
 fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
@@ -16,13 +16,15 @@ fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
 #[test]
 fn each_node_is_told_who_it_is_and_who_votes() {
     let names = machine::names(3);
-    let seat = Seat {
-        place: 1,
+    let identity = Identity {
+        index: 1,
         names: &names,
         voters: 1..2,
         is_broker: true,
     };
-    let config = seat.config(&BTreeMap::new(), 1).expect("a quorum of one");
+    let config = identity
+        .config(&BTreeMap::new(), 1)
+        .expect("a quorum of one");
     let expected = [
         ("advertised.listeners", "PLAINTEXT://node-2:9092"),
         ("broker.id", "2"),

@@ -70,7 +70,7 @@ fn is_dispensable(world: &World, machine: MachineId) -> bool {
         .filter_map(|(index, other)| (index != machine).then_some(other));
     others.clone().any(|other| other.roles().controller)
         && others.all(|other| {
-            !other.hurt
+            !other.has_disk_failure
                 && !other.stopping
                 && other
                     .node()

@@ -1,0 +1,456 @@
+//! Plans: drawing, saving, hand-written files, risk reports, shrinking and shards.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use trialog_sim::faults::Fault;
+use trialog_sim::{Plan, Template};
+use trialog_tests::broker::{binary, finish, full_or_smoke, root};
+
+/// A working directory with the examples in it.
+struct Home(tempfile::TempDir);
+
+impl Home {
+    fn new() -> Home {
+        let home = tempfile::tempdir().expect("a directory");
+        for (name, target) in [("sim", root().join("sim")), ("trialog", binary())] {
+            std::os::unix::fs::symlink(target, home.path().join(name)).expect("a link");
+        }
+        Home(home)
+    }
+
+    /// Runs a shell command that must exit with `code`. Returns stdout and stderr.
+    fn run(&self, code: i32, line: &str) -> (String, String) {
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", &format!("PATH=$PWD:$PATH; {line}")])
+            .current_dir(&self.0);
+        let (status, out, err) = finish(&mut command, Duration::from_secs(900));
+        assert_eq!(status.code(), Some(code), "{line}\n{err}\n{out:.4000}");
+        (out, err)
+    }
+
+    fn json(&self, code: i32, arguments: &str) -> Vec<Value> {
+        let (out, _) = self.run(code, &format!("trialog sim {arguments} --json"));
+        out.lines()
+            .map(|line| serde_json::from_str(line).expect("JSON"))
+            .collect()
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.0.path().join(name)).expect(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.path().join(name), text).expect(name);
+    }
+}
+
+fn load(text: &str, seed: u64) -> Result<Plan, String> {
+    let plan = text.parse().and_then(|document| {
+        Template {
+            document,
+            ..Template::default()
+        }
+        .draw(seed)
+    });
+    plan.map_err(|error| error.to_string())
+}
+
+fn on_nodes(nodes: usize) -> Template {
+    Template {
+        nodes: Some(nodes),
+        ..Template::default()
+    }
+}
+
+#[test]
+fn a_saved_plan_leaves_nothing_to_draw() {
+    let mut kinds = BTreeSet::new();
+    for seed in 0..full_or_smoke(2000, 100) {
+        let plan = on_nodes(1 + seed as usize % 7)
+            .draw(seed)
+            .expect("a valid plan");
+        let loaded = load(&plan.to_json(), seed + 1).expect("a valid file");
+        assert_eq!(Plan { seed, ..loaded }, plan);
+        kinds.extend(plan.faults.iter().map(|fault| fault.kind));
+    }
+    assert_eq!(kinds, Fault::ALL.into(), "seeds draw every kind");
+}
+
+#[test]
+fn excluding_a_kind_changes_nothing_else() {
+    for seed in 0..20 {
+        let mut plan = on_nodes(3).draw(seed).expect("a plan");
+        let reduced = Template {
+            without: [Fault::PowerCut].into(),
+            ..on_nodes(3)
+        }
+        .draw(seed)
+        .expect("a plan");
+        plan.faults.retain(|fault| {
+            fault.kind != Fault::PowerCut && !fault.kind.spec().involves.contains(&Fault::PowerCut)
+        });
+        assert_eq!(
+            Plan {
+                minimum: plan.minimum,
+                ..reduced
+            },
+            plan
+        );
+    }
+}
+
+#[test]
+fn an_id_decides_what_is_drawn_for_an_element() {
+    let plan = |ids: &[u32]| {
+        let elements = Vec::from_iter(ids.iter().map(|id| json!({"id": id})));
+        let faults = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "kind": "slow-link"})));
+        load(
+            &json!({"nodes": 5, "topics": 1, "clients": {"producers": elements}, "faults": faults})
+                .to_string(),
+            9,
+        )
+        .expect("a plan")
+    };
+    let (all, one) = (plan(&[1, 2, 3]), plan(&[3]));
+    assert_eq!(all.clients.producers[2], one.clients.producers[0]);
+    assert!(all.faults.contains(&one.faults[0]));
+}
+
+#[test]
+fn only_the_selected_faults_occur() {
+    let home = Home::new();
+    assert_eq!(home.json(0, "faults").len(), Fault::ALL.len());
+    for (options, expected) in [
+        ("--faults pause", &["pause"][..]),
+        (
+            "--without process,network,disk,operator,targeted,lasting",
+            &[],
+        ),
+    ] {
+        for run in home.json(
+            0,
+            &format!("run --nodes 3 --seeds 1..2 --duration 4s {options}"),
+        ) {
+            assert_eq!(
+                Vec::from_iter(run["faults"].as_object().expect("counts").keys()),
+                expected
+            );
+        }
+    }
+}
+
+#[test]
+fn a_bad_plan_names_the_field_and_the_allowed_values() {
+    let fault =
+        |fault: Value| json!({"nodes": 3, "topics": [{"partitions": 1}], "faults": [fault]});
+    let producer = |producer: Value| json!({"clients": {"producers": [producer]}});
+    for (plan, field, allowed) in [
+        (json!({"node": 3}), "node", "nodes, duration"),
+        (json!({"nodes": 9}), "nodes", "1 to 7"),
+        (json!({"format": 2, "new": 1}), "format", "only format 1"),
+        (json!({"duration": 30}), "duration", "with a unit"),
+        (json!({"expect": "nothing"}), "expect", "no-loss"),
+        (json!({"topics": 1_000_000}), "topics", "0 to 99"),
+        (
+            json!({"topics": [{"id": 1}, {"id": 1}]}),
+            "topics[1].id",
+            "unique",
+        ),
+        (
+            json!({"nodes": 1, "topics": [{"replication_factor": 3}]}),
+            "topics[0].replication_factor",
+            "1 to 1",
+        ),
+        (
+            json!({"properties": {"min.insync.replica": 1}}),
+            "properties",
+            "min.insync.replicas",
+        ),
+        (
+            json!({"properties": {"node.id": 4}}),
+            "properties.node.id",
+            "`cluster`",
+        ),
+        (
+            json!({"nodes": 3, "cluster": {"controllers": 0}}),
+            "cluster.controllers",
+            "1 to 3",
+        ),
+        (
+            json!({"faults": ["isolation"]}),
+            "faults[0]",
+            "at least 2 nodes",
+        ),
+        (
+            producer(json!({"acks": 2})),
+            "clients.producers[0].acks",
+            "all, -1, 1, 0",
+        ),
+        (
+            producer(json!({"interval": "0s"})),
+            "clients.producers[0].interval",
+            "1ms to 60s",
+        ),
+        (
+            producer(json!({"ack": 1})),
+            "clients.producers[0].ack",
+            "`acks`",
+        ),
+        (
+            fault(json!({"kind": "crash"})),
+            "faults[0].kind",
+            "process-crash",
+        ),
+        (
+            fault(json!({"kind": "pause", "node": 0})),
+            "faults[0].node",
+            "1 to 3",
+        ),
+        (
+            fault(json!({"kind": "pause", "node": "leader:topic-0-1"})),
+            "faults[0].node",
+            "one of topic-0-0",
+        ),
+        (
+            fault(json!({"kind": "pause", "at": "2m"})),
+            "faults[0].at",
+            "below the duration of 60s",
+        ),
+        (
+            fault(json!({"kind": "lasting-crash", "at": "2s"})),
+            "faults[0].at",
+            "failover",
+        ),
+        (
+            fault(json!({"kind": "rot", "duration": "2s"})),
+            "faults[0].duration",
+            "takes no duration",
+        ),
+        (
+            fault(json!({"kind": "clog", "client": 500})),
+            "faults[0].client",
+            "[0, ",
+        ),
+    ] {
+        let error = load(&plan.to_string(), 1).expect_err(field);
+        assert!(
+            error.starts_with(&format!("{field}: ")) && error.contains(allowed),
+            "{plan}: {error}"
+        );
+    }
+    assert_eq!(
+        load("{\"nodes\": 1,\n\"nodes\": 3}", 1),
+        Err("the field \"nodes\" is repeated at line 2".to_owned())
+    );
+}
+
+#[test]
+fn comments_and_trailing_commas_are_accepted() {
+    let plan = load("// größer\r\n{\"description\": \"a \\\" // b,]\", /* c */ \"duration\": \"1.5s\", \"faults\": [],}", 1).expect("a plan");
+    assert_eq!(
+        (plan.description.as_str(), plan.duration.0),
+        ("a \" // b,]", 1_500_000_000)
+    );
+}
+
+#[test]
+fn a_failure_is_saved_replayed_and_shrunk() {
+    let home = Home::new();
+    let runs = home.json(
+        1,
+        "run --nodes 3 --seed 2 --mutant CommitWithoutFollowers --out runs",
+    );
+    assert_eq!(
+        runs[0]["violation"]["replay"],
+        "trialog sim replay runs/2/plan.json"
+    );
+    let (out, _) = home.run(1, "trialog sim replay runs/2/plan.json");
+    assert!(out.contains(runs[0]["hash"].as_str().expect("a hash")));
+    let invariant = runs[0]["violation"]["invariant"].as_str().expect("a name");
+    let (out, _) = home.run(1, "trialog sim merge runs");
+    assert!(
+        out.contains(&format!("invariant {invariant} failed in 1 of 1 seeds: 2")),
+        "{out}"
+    );
+
+    let stopped = &home.json(0, "shrink runs/2 --for 0s")[0];
+    assert_eq!(
+        (&stopped["timed_out"], &stopped["candidates"]),
+        (&json!(true), &json!(0))
+    );
+    home.run(1, "trialog sim replay runs/2/plan.shrunk.json");
+    home.run(
+        0,
+        "grep -v '\"mutant\"' runs/2/plan.shrunk.json > fixed.json",
+    );
+    let (_, err) = home.run(0, "trialog sim replay fixed.json");
+    assert!(
+        err.contains(&format!("no longer fails: it violated {invariant}")),
+        "{err}"
+    );
+    home.run(2, "trialog sim shrink fixed.json");
+}
+
+#[test]
+fn shrinking_keeps_only_the_fault_that_matters() {
+    let home = Home::new();
+    let plan = json!({
+        "duration": "6s", "expect": "no-loss", "properties": {},
+        "topics": [{"partitions": 1}, {"partitions": 2, "configs": {"flush.ms": 60_000}}],
+        "clients": {"producers": [{"interval": "200ms", "sticky_for": "0s"}, {"interval": "1s"}], "consumers": 1},
+        "faults": ["reset", "clock-jump", {"kind": "power-cut", "at": "2s", "duration": "1s"}, {"kind": "power-cut", "at": "5s", "duration": "1s"}],
+    });
+    home.write("plan.json", &plan.to_string());
+    let runs = home.json(1, "run --plan plan.json --seeds 1..4");
+    let seed = &runs
+        .iter()
+        .find(|run| run["verdict"] == "violated")
+        .expect("a loss")["seed"];
+    let [serial, parallel] = [1, 2].map(|jobs| {
+        let result = &home.json(
+            0,
+            &format!("shrink {seed} --plan plan.json --for 1h --jobs {jobs} -o small.json"),
+        )[0];
+        assert_eq!(result["violation"]["invariant"], "permitted-loss");
+        home.read("small.json")
+    });
+    assert_eq!(serial, parallel);
+    let small = load(&serial, 0).expect("a plan");
+    assert_eq!(
+        Vec::from_iter(small.faults.iter().map(|fault| fault.kind)),
+        [Fault::PowerCut]
+    );
+    assert_eq!(
+        (small.topics.len(), small.clients.ids().len()),
+        (1, 2),
+        "{serial}"
+    );
+    assert_eq!(
+        home.json(1, "run --plan small.json")[0]["hash"],
+        small.failure.expect("a failure").hash
+    );
+}
+
+#[test]
+fn the_examples_lose_records_only_because_of_their_setting() {
+    let home = Home::new();
+    let seeds = format!("--seeds 1..{}", full_or_smoke(50, 1));
+    for (name, cause, fix) in [
+        ("acks-1", "acks=1", "acks=all"),
+        (
+            "unclean-election",
+            "unclean-election",
+            "unclean.leader.election.enable=false",
+        ),
+    ] {
+        let run = format!("run --plan sim/examples/{name}.json {seeds}");
+        assert!(
+            home.json(0, &run)[0]["risk"]["lost_records"][cause].as_u64() > Some(0),
+            "{name}"
+        );
+        // The safe setting trades the loss for an outage that lasts at least until the leader is fenced.
+        let safe = home.json(0, &format!("{run} -X {fix} --expect no-loss"));
+        let outage_ms = safe[0]["risk"]["longest_write_outage"]["duration_ms"]
+            .as_u64()
+            .expect("an outage");
+        assert!((6000..60_000).contains(&outage_ms), "{name}: {outage_ms}");
+    }
+    home.json(0, &format!("run --plan sim/examples/durable.json {seeds}"));
+}
+
+#[test]
+fn a_member_that_crashes_before_its_commit_causes_redeliveries() {
+    let redeliveries = |faults: Value| {
+        let member = json!({"id": 20, "commit_interval": "30s", "poll_interval": "300ms"});
+        let plan = json!({"duration": "10s", "properties": {}, "topics": 1, "faults": faults, "clients": {"producers": 1, "groups": [{"members": [member]}]}});
+        let report = trialog_sim::run_plan(&load(&plan.to_string(), 1).expect("a plan"));
+        assert_eq!(report.violation, None);
+        report.risk.redeliveries
+    };
+    assert_eq!(redeliveries(json!([])), 0);
+    assert!(redeliveries(json!([{"kind": "client-vanishes", "client": 20, "at": "9s"}])) > 0);
+}
+
+#[test]
+fn a_server_properties_file_configures_all_nodes() {
+    let home = Home::new();
+    home.write("my server.properties", "\u{feff}node.id=7\r\nssl.key.password=hunter2\r\ndefault.replication.factor = 3\r\nlog.roll.ms=5000\r\n");
+    let run = "run --seed 1 --mutant CommitWithoutFollowers -c 'my server.properties' -X log.roll.hours=2";
+    let (_, err) = home.run(1, &format!("trialog sim {run} --out runs"));
+    assert!(
+        err.contains("does not use node.id, ssl.key.password"),
+        "{err}"
+    );
+    let text = home.read("runs/1/plan.json");
+    assert!(
+        text.contains("log.roll.hours")
+            && !text.contains("log.roll.ms")
+            && !text.contains("hunter2"),
+        "{text}"
+    );
+    let plan = load(&text, 1).expect("a plan");
+    assert!(
+        plan.nodes == 3
+            && plan
+                .topics
+                .iter()
+                .all(|topic| topic.replication_factor == 3 && topic.configs.is_empty())
+    );
+    home.run(
+        1,
+        home.json(1, run)[0]["violation"]["replay"]
+            .as_str()
+            .expect("a command"),
+    );
+    home.run(78, "trialog sim run -X log.roll.ms=soon");
+}
+
+#[test]
+fn the_shards_of_the_ci_examples_add_up_to_one_run() {
+    let home = Home::new();
+    home.write(
+        "tiny.json",
+        r#"{"duration": "1s", "topics": 1, "clients": {"producers": 1}, "faults": []}"#,
+    );
+    let small = "--plan tiny.json --seeds 1..10";
+    let command = |file: &str| {
+        let text = home.read(&format!("sim/examples/{file}"));
+        let line = text[text.find("trialog sim run").expect("a command")..]
+            .lines()
+            .next()
+            .expect("a line");
+        line.replace("--nodes 3 --seeds 1..2000", small)
+    };
+    let (whole, _) = home.run(0, &format!("trialog sim run {small}"));
+    let (matrix, _) = home.run(
+        0,
+        &format!(
+            "for SHARD in $(seq 8); do {} > log; done; trialog sim merge runs runs",
+            command("github-actions.yml")
+        ),
+    );
+    let (job, _) = home.run(
+        0,
+        &format!(
+            "for JOB_COMPLETION_INDEX in $(seq 0 7); do {}; done 2>&1 | trialog sim merge -",
+            command("kubernetes-job.yaml")
+        ),
+    );
+    assert!(
+        matrix.starts_with("10 seeds: 10 passed") && whole.starts_with(&matrix),
+        "{matrix}\n{whole}"
+    );
+    assert_eq!(job, matrix);
+    let (_, err) = home.run(2, "rm runs/results-3-of-8.jsonl; trialog sim merge runs");
+    assert!(err.contains("shard 3/8"), "{err}");
+    let timed = home.json(0, &format!("run {small} --for 0s --shard 2/4"));
+    assert_eq!(Vec::from_iter(timed.iter().map(|run| &run["seed"])), [2]);
+    // Scripts rely on these names.
+    for field in "events faults hash lacking marks operations simulated_ms story unexercised_apis unexercised_errors verdict violation wall_ms".split(' ') {
+        assert!(timed[0].get(field).is_some(), "{field}");
+    }
+}
