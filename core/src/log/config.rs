@@ -1,10 +1,10 @@
-//! What the log room needs to know of Kafka's properties, already parsed and resolved.
+//! The parsed and resolved properties that the log uses.
 
 use crate::ids::NodeId;
 use crate::wire::batch::Compression;
 use crate::work::TimestampType;
 
-/// A batch cannot be larger, in bytes, whatever `max.message.bytes` says: what is read back from disk is judged one batch at a time.
+/// The size limit of a batch in bytes, whatever `max.message.bytes` says. Reads from disk hold a whole batch in memory.
 pub(super) const BATCH_MAX: u32 = 128 << 20;
 
 /// The properties of one partition's log, from the topic level down to the defaults.
@@ -75,7 +75,7 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Kafka's looser rule: does an append count as durable when it is written?
+    /// Whether flushing is relaxed, so that an append is acknowledged once it is written.
     #[must_use]
     pub fn is_loose(&self) -> bool {
         self.flush_messages.is_some() || self.flush_ms.is_some()
@@ -95,9 +95,9 @@ pub struct Sizes {
     pub frontier_bytes: u64,
     /// [`StoreConfig::fenced_logs`].
     pub fenced_logs: usize,
-    /// Records in a batch of the metadata log: what a creation brings beyond goes on in further batches of one transaction.
+    /// Records per batch of the metadata log. A larger topic creation continues in further batches of one transaction.
     pub metadata_records: usize,
-    /// Partitions of a produce request that are appended to in one go: the others have their turn with the next steps.
+    /// Partitions of a produce request that one step appends to.
     pub appends: usize,
 }
 
@@ -125,9 +125,9 @@ pub struct StoreConfig {
     pub cluster_id: Option<String>,
     /// Which of `log.dirs` holds `__cluster_metadata-0`.
     pub metadata_dir: usize,
-    /// Of `__cluster_metadata-0`.
+    /// The configuration of `__cluster_metadata-0`.
     pub metadata_config: LogConfig,
-    /// Of every log that is opened before its topic's properties are known; see [`LogStore::configure`](super::LogStore::configure).
+    /// The configuration of a log until [`LogStore::configure`](super::LogStore::configure) sets that of its topic.
     pub default_config: LogConfig,
     /// Bytes of recent batches kept in memory, over all logs.
     pub hot_bytes: u64,
@@ -141,9 +141,9 @@ pub struct StoreConfig {
     pub frontier_bytes: u64,
     /// Logs of a failed directory that one step takes out of service, at least 1.
     pub fenced_logs: usize,
-    /// A file that is read or written whole is no larger, in bytes.
+    /// The size limit, in bytes, of a file that is read or written whole.
     pub file_max: u64,
-    /// Room that is kept on each log directory's device for a full disk, in bytes; 0: none.
+    /// Bytes that each log directory reserves for when its disk is full; 0 disables the reserve.
     pub reserve_bytes: u64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
@@ -177,7 +177,7 @@ impl Default for StoreConfig {
 }
 
 impl From<&crate::config::LogConfig> for LogConfig {
-    /// A topic's properties as the log room knows them. `flush.messages` of 1 is as good as unset: every append waits for its sync.
+    /// `flush.messages=1` is the same as the default: every append waits for its sync.
     fn from(topic: &crate::config::LogConfig) -> LogConfig {
         use crate::config::{CompressionType, TimestampType as Stamp};
         let (compression, compression_level) = match topic.compression_type {
@@ -216,7 +216,7 @@ impl From<&crate::config::LogConfig> for LogConfig {
 }
 
 impl LogConfig {
-    /// What a client's batch is held to, at the moment `now`.
+    /// The validation rules for a client's batch at time `now`.
     #[must_use]
     pub fn rules(&self, now: crate::time::WallMs) -> crate::work::ValidateRules {
         crate::work::ValidateRules {

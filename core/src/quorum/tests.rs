@@ -214,6 +214,7 @@ impl Fake {
     fn id(&mut self) -> ReadId {
         self.next_id += 1;
         ReadId {
+            log: None,
             nth: self.next_id,
             room: Room::Quorum,
         }

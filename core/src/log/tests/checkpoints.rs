@@ -3,7 +3,7 @@
 use super::world::{World, batch, topic_id};
 use super::{small, small_log, values};
 use crate::ids::{Offset, PartitionIndex};
-use crate::log::plan::CheckpointKind;
+use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::{LogStore, Notice};
 
 const LOGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -44,8 +44,16 @@ fn a_checkpoint_in_the_middle_of_a_start_says_what_it_said() {
                 world.step();
             }
             for kind in CheckpointKind::ALL {
-                if world.store.dirs[0].frontier.is_some() {
-                    world.call(|store, cx| store.want_checkpoint(cx, 0, kind, None));
+                if world.store.dirs[0].is_ready() {
+                    world.call(|store, cx| {
+                        store.dirs[0].write_checkpoint(
+                            cx,
+                            &mut store.io,
+                            &mut store.logs,
+                            kind,
+                            None,
+                        )
+                    });
                     interrupted += usize::from(!world.told.contains(&Notice::AllOpened));
                 }
             }
@@ -129,14 +137,14 @@ fn a_deleted_log_is_forgotten_with_the_next_checkpoints() {
     world.call(|store, cx| store.delete(cx, id));
     world.settle();
     let knows = |world: &World| {
-        CheckpointKind::ALL.map(|kind| world.store.dirs[0].checkpoints[&kind].knows_former(&key))
+        CheckpointKind::ALL.map(|kind| world.store.dirs[0].checkpoints.has_stale_entry(kind, &key))
     };
     assert_eq!(knows(&world), [true; 3]);
     world.sleep(world.config.checkpoint_interval_ms + 1);
     assert_eq!(knows(&world), [false; 3]);
     world.sleep(world.config.checkpoint_interval_ms + 1);
-    for checkpoint in world.store.dirs[0].checkpoints.values() {
-        assert!(checkpoint.former.is_empty(), "{:?}", checkpoint.former);
+    for kind in CheckpointKind::ALL {
+        assert_eq!(world.store.dirs[0].checkpoints.orphans(kind).next(), None);
     }
     assert!(world.store.find(topic_id("a"), PartitionIndex(0)).is_none());
 }

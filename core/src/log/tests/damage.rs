@@ -3,7 +3,7 @@
 use super::world::World;
 use super::{batch, small_log, values};
 use crate::ids::{LogId, Lsn};
-use crate::log::plan::CheckpointKind;
+use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::{Notice, ReadError, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
@@ -345,10 +345,12 @@ fn rots_while_files_come_and_go(mutants: Mutants) {
             }
             if world.dice.one_in(20) {
                 let kind = CheckpointKind::RecoveryPoints;
-                world.call(|store, cx| store.want_checkpoint(cx, 0, kind, None));
+                world.call(|store, cx| {
+                    store.dirs[0].write_checkpoint(cx, &mut store.io, &mut store.logs, kind, None)
+                });
             }
             world.step();
-            let round = world.store.dirs[0].last_round;
+            let round = world.store.dirs[0].rounds.completed;
             if rounds.last().is_none_or(|(last, _)| *last != round) {
                 rounds.push((round, world.durable(quiet)));
             }

@@ -3,8 +3,8 @@
 use super::world::{World, batch};
 use super::{goes_wrong, small, small_log, values, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset};
-use crate::log::plan::Then;
-use crate::log::store::Timer;
+use crate::log::disk::Timer;
+use crate::log::disk::{LogPlan, Purpose};
 use crate::log::{Append, AppendError, Appended, LogConfig, LogStore, Notice, Origin, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
@@ -453,8 +453,8 @@ fn nobody_looks_for_room_that_is_there() {
         world.disk.room = None;
         world.sleep(1001);
         assert!(world.disk.tree().contains_key(RESERVE));
-        let looks = |timer: &Timer| matches!(timer, Timer::Room(_));
-        let timers = world.store.timers.iter();
+        let looks = |timer: &Timer| matches!(timer, Timer::DiskSpace(_));
+        let timers = world.store.io.schedule.timers.iter();
         assert_eq!(timers.filter(|(_, timer)| looks(timer)).count(), 0);
         world.told.clear();
     }
@@ -467,11 +467,7 @@ fn no_marker_stands_over_a_checkpoint_that_found_no_room() {
     for (seed, steps) in (0..4).flat_map(|seed| (0..20).map(move |steps| (seed, steps))) {
         let (mut world, _) = world_that_rolls(seed, 0, LogConfig::default());
         world.call(|store, cx| store.shutdown(cx, 5));
-        while !world.store.dirs[0]
-            .checkpoints
-            .values()
-            .any(|c| c.writing.is_some())
-        {
+        while !world.store.dirs[0].checkpoints.is_busy() {
             assert!(world.step(), "nothing is checkpointed");
         }
         world.disk.room = Some(0);
@@ -538,8 +534,8 @@ fn stops_without_room_for_indexes(mutants: Mutants) {
         world.append(id, &rolls).expect("taken");
         while world.durable(id) < 3 && world.step() {}
         let seals = |world: &World| {
-            let mut plans = world.store.plans.values();
-            plans.any(|plan| matches!(plan.then, Then::Sealed(..)))
+            let mut plans = world.store.io.plans();
+            plans.any(|plan| matches!(plan.purpose, Purpose::Log(_, LogPlan::Sealed(_))))
         };
         if world.durable(id) < 3 || !seals(&world) {
             continue;
@@ -568,7 +564,7 @@ fn a_late_sync_vouches_for_no_later_segment() {
         };
         world.store.configure(id, config);
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
-        let handle = world.store.log(id).expect("there").handle;
+        let handle = world.contents(id).folder().handle;
         append_one(&mut world, id, 1).expect("taken, and lost");
         world.append(id, &rolls).expect("taken, and lost");
         while !world.disk.delay_sync_of(handle) {

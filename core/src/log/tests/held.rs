@@ -34,7 +34,7 @@ fn a_directory_that_hangs_keeps_no_other_batches_in_memory() {
             world.settle();
         }
         assert_eq!((world.durable(hung), world.durable(sound)), (0, 200));
-        let (held, limit) = (world.store.hot_bytes, world.config.hot_bytes);
+        let (held, limit) = (world.store.io.tails.bytes, world.config.hot_bytes);
         assert!(held <= limit + 500, "seed {seed}: {held} of {limit}");
         world.disk.hung_root = None;
         world.settle();
@@ -63,10 +63,14 @@ fn a_loosely_flushed_log_is_flushed_up_to_its_active_segment() {
             }
         }
         world.settle();
-        let log = world.store.log(id).expect("there");
+        let log = world.contents(id);
         assert!(log.segments.len() > 4, "{}", log.segments.len());
         let active = log.segments.last().expect("active").base;
-        assert!(log.synced >= active, "{} of {active}", log.synced);
+        assert!(
+            log.offsets.synced >= active,
+            "{} of {active}",
+            log.offsets.synced
+        );
         assert!(log.recovery_point(&mut world.mutants) >= active);
         let open = log.segments.iter().filter(|s| s.file.is_some());
         assert_eq!(open.count(), 1, "seed {seed}");
@@ -147,7 +151,7 @@ fn producer_snapshots_of_earlier_clean_stops_go() {
         let id = world.find("t");
         world.put(id, &batch(&values(n, 2), 1000, None));
         world.settle();
-        let bases = world.store.log(id).expect("there").segments.iter();
+        let bases = world.contents(id).segments.iter();
         let bases: Vec<i64> = bases.map(|segment| segment.base.0).collect();
         let tree = world.disk.tree();
         let snapshots = tree.keys().filter_map(|file| {
@@ -156,7 +160,7 @@ fn producer_snapshots_of_earlier_clean_stops_go() {
         });
         let stray: Vec<i64> = snapshots.filter(|at| !bases.contains(at)).collect();
         assert!(stray == [n as i64] || stray.is_empty(), "{stray:?} at {n}");
-        let known = &world.store.log(id).expect("there").snapshots;
+        let known = &world.contents(id).snapshots;
         assert!(
             known
                 .iter()
@@ -185,10 +189,10 @@ fn a_directory_that_hangs_keeps_no_old_segments_of_others() {
         world.store.configure(id, config);
     }
     let sizes = |world: &World| logs.map(|id| world.store.view(id).expect("there").size_bytes());
-    let log = world.store.log_mut(logs[0]).expect("there");
+    let log = world.contents(logs[0]);
     // As after a restart.
     log.segments[0].max = None;
-    world.disk.hung_dir = Some(log.handle);
+    world.disk.hung_dir = Some(log.folder().handle);
     let check = world.config.retention_check_interval_ms + 1;
     for _ in 0..3 {
         world.sleep(check);
@@ -215,9 +219,11 @@ fn a_log_that_is_seldom_synced_remembers_one_end() {
         world.put(id, &batch(&values(n, 1), 1000, None));
         world.settle();
     }
-    let log = world.store.log(id).expect("there");
-    assert!(log.synced < Offset(100), "it was synced");
-    assert!(log.unready.is_empty() && log.ready_mark.is_some());
+    let log = world.contents(id);
+    assert!(log.offsets.synced < Offset(100), "it was synced");
+    let end = log.offsets.end;
+    let target = world.store.logs.get(id).and_then(|log| log.sync_target());
+    assert_eq!(target.map(|(mark, _)| mark.end), Some(end));
 }
 
 #[test]
@@ -249,7 +255,7 @@ fn every_record_is_flushed_when_its_time_is_over() {
             world.settle();
             world.sleep(1001);
         }
-        world.store.log(id).expect("there").synced
+        world.contents(id).offsets.synced
     };
     assert_eq!(flushes(Mutants::NONE), Offset(3));
     let broken = flushes(Mutants::only(Mutant::ForgetFlushTimer));

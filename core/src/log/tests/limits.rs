@@ -148,7 +148,7 @@ fn a_read_that_finds_no_file_descriptor_takes_nothing_offline() {
         let id = world.find("t");
         if indexes_first {
             world.look_up(id, TimestampTarget::AtLeast(1000));
-            world.call(|store, cx| store.close_cold_files(cx, 0));
+            world.call(|store, cx| store.logs.close_read_files(cx, &mut store.io, 0));
             world.settle();
         }
         world.disk.files_max = Some(0);

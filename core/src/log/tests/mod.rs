@@ -23,7 +23,7 @@ use proptest::prelude::*;
 use self::world::{META, ROOT, World, batch, boot, topic_id};
 use crate::ids::{DirId, LogId, Offset, PartitionIndex};
 use crate::io::{LogDirBoot, Name};
-use crate::log::checkpoint::encode_partition_metadata;
+use crate::log::format::checkpoint::encode_partition_metadata;
 use crate::log::{LogConfig, LogStore, NewLog, Notice, ReadError, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
@@ -631,8 +631,11 @@ fn a_stop_does_not_wait_for_what_found_no_room_in_a_directory_that_fails() {
         for _ in 0..world.dice.below(12) {
             world.step();
         }
-        found_no_room += usize::from(world.store.plans.values().any(|plan| plan.waiting > 0));
-        world.call(|store, cx| store.fence(cx, 1, "a sync".to_owned()));
+        found_no_room += usize::from(world.store.io.plans().any(|plan| plan.waits_for_space()));
+        world.call(|store, cx| {
+            store.io.fail_directory(1, "a sync".to_owned());
+            store.dispatch_signals(cx)
+        });
         world.settle();
         assert!(world.told.contains(&Notice::Stopped), "seed {seed}");
     }
@@ -657,8 +660,11 @@ fn a_directory_that_fails_while_its_logs_are_opened_is_left_as_it_is() {
         for _ in 0..world.dice.below(150) {
             world.step();
         }
-        fenced += usize::from(!world.store.all_open);
-        world.call(|store, cx| store.fence(cx, 1, "a sync".to_owned()));
+        fenced += usize::from(!world.told.contains(&Notice::AllOpened));
+        world.call(|store, cx| {
+            store.io.fail_directory(1, "a sync".to_owned());
+            store.dispatch_signals(cx)
+        });
         let before = world.disk.renaming_outside(ROOT);
         loop {
             // What completes comes before the next wakeup, or behind it.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::world::{World, batch, boot, topic_id};
 use super::{goes_wrong, small};
-use crate::log::checkpoint::encode_partition_metadata;
+use crate::log::format::checkpoint::encode_partition_metadata;
 use crate::log::{LogConfig, LogStore, Notice};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};

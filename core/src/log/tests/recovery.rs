@@ -6,8 +6,8 @@ use super::world::{ROOT, World, batch, boot, topic_id};
 use super::{goes_wrong, long_values, small, small_log, values, with_log, world_with};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex};
 use crate::io::Name;
-use crate::log::frontier;
-use crate::log::plan::CheckpointKind;
+use crate::log::format::checkpoint::CheckpointKind;
+use crate::log::format::frontier;
 use crate::log::{
     Append, LogConfig, LogStore, LookupOutcome, Notice, Origin, Read, ReadError, StoreConfig,
     TimestampQuery,
@@ -184,9 +184,15 @@ fn rolls_and_trims(mut mutants: Mutants) {
         for _ in 0..steps {
             world.step();
             world.call(|store, cx| {
-                store.want_checkpoint(cx, 0, CheckpointKind::RecoveryPoints, None)
+                store.dirs[0].write_checkpoint(
+                    cx,
+                    &mut store.io,
+                    &mut store.logs,
+                    CheckpointKind::RecoveryPoints,
+                    None,
+                )
             });
-            let log = world.store.log(id).expect("there");
+            let log = world.contents(id);
             let least = log.recovery_point(&mut mutants);
             assert!(
                 least >= promised,

@@ -3,7 +3,7 @@
 use super::world::{World, batch};
 use super::{goes_wrong, small, small_log, values};
 use crate::ids::{LogId, Offset};
-use crate::log::plan::CheckpointKind;
+use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::{LogConfig, Notice};
 use crate::mutant::{Mutant, Mutants};
 
@@ -111,18 +111,31 @@ fn checkpoints_while_it_removes(mutants: Mutants) {
     let mut removing = 0;
     for (seed, steps) in (0..12).flat_map(|seed| (0..40).map(move |steps| (seed, steps))) {
         let (mut world, id) = world_of_segments(seed, mutants);
-        let second = world.store.log(id).expect("there").segments[1].base;
+        let second = world.contents(id).segments[1].base;
         delete_below(&mut world, id, second.0);
         while told(&world, id) < second {
             assert!(world.step(), "never durable");
         }
         for _ in 0..steps {
             world.call(|store, cx| {
-                store.want_checkpoint(cx, 0, CheckpointKind::StartOffsets, None);
+                store.dirs[0].write_checkpoint(
+                    cx,
+                    &mut store.io,
+                    &mut store.logs,
+                    CheckpointKind::StartOffsets,
+                    None,
+                );
             });
             world.step();
         }
-        removing += usize::from(world.store.log(id).expect("there").removing);
+        removing += usize::from(
+            world
+                .store
+                .logs
+                .get(id)
+                .expect("there")
+                .is_deleting_segment(),
+        );
         let power = seed % 2 == 0;
         crash_and_look(&mut world, power, second, &format!("seed {seed}, {steps}"));
     }

@@ -408,9 +408,9 @@ fn vouches(mutants: Mutants) {
     world.put(id, &batch(&values(2, 6), 5, None));
     world.settle();
     assert_eq!(world.durable(id), 2);
-    let log = world.store.log_mut(id).expect("there");
+    let log = world.contents(id);
     // As it would be if the truncation needed no sync of its own.
-    log.truncations += 1;
+    log.offsets.truncations += 1;
     world.disk.hung_root = None;
     world.settle();
     assert_eq!(world.durable(id), 2);
@@ -537,7 +537,7 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
         world.call(|store, cx| store.delete(cx, id));
         world.settle();
         assert!(world.told.contains(&Notice::Deleted(id)));
-        assert_eq!(world.store.cutting, 0);
+        assert_eq!(world.store.truncations.running, 0);
         world.put(other, &batch(&values(0, 4), 5, None));
         world.settle();
         assert_eq!(truncate(&mut world, other, Ask::To(0)), 0);
@@ -556,7 +556,7 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
         world.disk.fail_sync = false;
         let over = told(&world, id).is_some();
         assert!(over || world.store.view(id).expect("there").offline.is_some());
-        assert_eq!(world.store.cutting, 0);
+        assert_eq!(world.store.truncations.running, 0);
         let id = world.restart(true);
         let (_, end) = bounds(&world, id);
         assert!(end == 20 || (end == 60 && !over), "{steps} steps: {end}");
@@ -626,7 +626,7 @@ fn truncations_of_many_logs_take_turns() {
     logs.iter().for_each(|&id| ask(&mut world, id, Ask::To(3)));
     let mut most = 0;
     while world.step() {
-        most = most.max(world.store.cutting);
+        most = most.max(world.store.truncations.running);
     }
     assert_eq!(most, world.config.concurrency);
     for id in logs {

@@ -290,6 +290,10 @@ impl World {
         values
     }
 
+    pub(super) fn contents(&mut self, id: LogId) -> &mut crate::log::partition::Contents {
+        self.store.logs.get_mut(id).expect("there").contents()
+    }
+
     pub(super) fn marked(&self, mark: Mark) -> bool {
         self.events.contains(&Event::Mark(mark))
     }

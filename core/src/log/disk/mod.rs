@@ -1,0 +1,20 @@
+//! File operations: issues them, sequences them in plans, and remembers who waits for each. It knows nothing about the contents of a log.
+
+mod file_reads;
+pub mod files;
+mod io;
+mod operations;
+mod plan;
+mod schedule;
+mod step;
+mod volume;
+mod waiter;
+
+pub use file_reads::{FileError, FileResult};
+pub use io::Io;
+pub use schedule::{Task, Timer};
+pub use step::{Folder, Stage, Step};
+pub use waiter::{
+    DirectoryOp, DirectoryPlan, DiskResult, FileUse, LogOp, LogPlan, PlanId, Purpose, Signal,
+    StartFile, Waiter,
+};

@@ -1,0 +1,39 @@
+//! The part of a log directory's state that file operations depend on.
+
+use std::collections::BTreeSet;
+
+use crate::ids::{FileId, LogId};
+
+use super::step::Folder;
+
+#[derive(Clone, Debug)]
+pub struct Volume {
+    pub root: Folder,
+    /// For messages only.
+    pub path: String,
+    /// Why the directory is out of service. A failed directory is never written again.
+    pub failure: Option<String>,
+    /// Logs that wait for the next sync round.
+    pub sync_queue: BTreeSet<LogId>,
+    /// The files of the sync round in flight.
+    pub syncing: Option<Vec<FileId>>,
+    /// Those of them that are closed when the round ends.
+    pub close_after_sync: Vec<FileId>,
+}
+
+impl Volume {
+    pub(super) fn new(root: Folder, path: String) -> Volume {
+        Volume {
+            root,
+            path,
+            failure: None,
+            sync_queue: BTreeSet::new(),
+            syncing: None,
+            close_after_sync: Vec::new(),
+        }
+    }
+
+    pub fn needs_round(&self) -> bool {
+        self.failure.is_none() && self.syncing.is_none() && !self.sync_queue.is_empty()
+    }
+}

@@ -1,0 +1,186 @@
+//! The tags by which the store routes completions, and the signals that lower layers send to it.
+
+use std::fmt;
+
+use crate::ids::{FileId, LogId, Offset, Uuid};
+use crate::io::{DiskDone, DiskError, Name};
+use crate::log::format::checkpoint::CheckpointKind;
+use crate::log::types::ReadId;
+
+pub type DiskResult = Result<DiskDone, DiskError>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlanId(pub(super) u64);
+
+/// Who waits for a disk operation or a job.
+#[derive(Clone, Copy, Debug)]
+pub enum Waiter {
+    /// The result does not matter.
+    Nobody,
+    /// A step of a plan, by its index in the current stage.
+    Plan(PlanId, usize),
+    /// A read of a whole file.
+    File(u64),
+    Log(LogId, LogOp),
+    Directory(usize, DirectoryOp),
+    /// The removal of a deleted log's directory.
+    Removal(u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum LogOp {
+    /// The write of the batch with this last offset.
+    Append(Offset),
+    Recovery,
+    OpenSegment(ReadId, FileId),
+    Read(ReadId),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum DirectoryOp {
+    List,
+    WriteFrontier,
+    SyncRound,
+    ReleaseReserve,
+}
+
+/// What a plan achieves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Log(LogId, LogPlan),
+    Directory(DirectoryPlan),
+}
+
+impl Purpose {
+    /// The log whose files the plan uses.
+    pub fn log(self) -> Option<LogId> {
+        match self {
+            Purpose::Log(id, _) => Some(id),
+            Purpose::Directory(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Purpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Purpose::Directory(plan) => write!(f, "{plan:?}"),
+            Purpose::Log(id, plan) => match format!("{plan:?}").split_once('(') {
+                Some((name, rest)) => write!(f, "{name}({id:?}, {rest}"),
+                None => write!(f, "{plan:?}({id:?})"),
+            },
+        }
+    }
+}
+
+/// The plans of a log, each named for its result. An offset is the base of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogPlan {
+    Created,
+    SegmentCreated(Offset),
+    /// The directory entries of the segments up to this one are durable.
+    EntriesSynced(Offset),
+    /// A rolled segment's indexes and producer snapshot are durable.
+    Sealed(Offset),
+    IndexRebuilt(Offset),
+    /// This version of the leader epochs is durable.
+    EpochsSynced(u64),
+    /// Recovery has removed the leftovers of interrupted operations.
+    Tidied,
+    /// The files of the oldest segment are renamed to `.deleted`.
+    SegmentRemoved,
+    SegmentUnlinked,
+    /// Recovery has removed the tail of the log.
+    TailCut,
+    /// The truncation file no longer names a pending truncation.
+    CutEnded,
+    Closed,
+    /// The directory of a deleted log has its new name.
+    Renamed,
+    /// The batches that did not fit on the disk are removed from the files.
+    RolledBack,
+    /// A plan of a roll that was undone has no operation in flight any more.
+    GivenUp,
+    /// A file was replaced or removed for the quorum.
+    Replaced(ReadId),
+}
+
+/// The plans of a log directory, each named for its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectoryPlan {
+    ReserveCreated,
+    ReserveMade,
+    /// The clean shutdown marker is gone, and the first frontier file exists.
+    DirectoryReady,
+    FrontierReady,
+    Checkpointed(CheckpointKind),
+    Remembered,
+    IndexIntervalsWritten,
+    MarkedClean,
+    /// The frontier files are removed, after the marker was written.
+    Stopped,
+}
+
+/// Why a whole file is read.
+#[derive(Clone, Debug)]
+pub enum FileUse {
+    /// For the quorum.
+    External(ReadId),
+    Startup(StartFile),
+    Recovery(LogId, Name),
+    /// For a read from disk, with the suffix of the index.
+    Index(ReadId, &'static str),
+}
+
+impl FileUse {
+    /// The log whose directory has the file.
+    pub(super) fn log(&self) -> Option<LogId> {
+        match self {
+            FileUse::External(read) | FileUse::Index(read, _) => read.log,
+            FileUse::Recovery(id, _) => Some(*id),
+            FileUse::Startup(_) => None,
+        }
+    }
+}
+
+/// The files of a log directory that are read at startup.
+#[derive(Clone, Copy, Debug)]
+pub enum StartFile {
+    MetaProperties,
+    Checkpoint(CheckpointKind),
+    Incarnations,
+    IndexIntervals,
+    CleanShutdown,
+    Frontier(u64),
+}
+
+/// A message from a lower layer. The store handles it as soon as the call into that layer returns. A `usize` is an index in `log.dirs`.
+#[derive(Clone, Debug)]
+pub enum Signal {
+    PlanEnded(usize, Purpose, Result<(), DiskError>),
+    /// The sync queue has logs, and no round is in flight.
+    StartRound(usize),
+    /// The log waits until the checkpoint file shows its current offset.
+    WriteCheckpoint(usize, CheckpointKind, LogId),
+    /// An operation failed in a way that puts the whole directory in doubt. Holds the cause.
+    DirectoryFailed(usize, String),
+    /// A log in the directory went offline.
+    LogFailed(usize),
+    /// Recovery has read the log's topic id, and waits for its frontier.
+    Identified(LogId, Uuid),
+    /// Recovery found a log whose creation was interrupted.
+    NeverCreated(LogId),
+    /// Recovery has read the log, which must now be synced.
+    Scanned(LogId),
+    MetadataLogOpened,
+    /// A log that was found at startup is online, offline or deleted.
+    OpeningEnded,
+    /// A truncation is complete or abandoned.
+    TruncationEnded,
+    /// A timestamp that retention waited for is known.
+    TimestampLoaded,
+    /// It could not be read.
+    TimestampUnavailable(LogId),
+    /// The index that this read waited for is rebuilt.
+    IndexRebuilt(ReadId),
+}

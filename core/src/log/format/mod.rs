@@ -1,0 +1,10 @@
+//! File names and file contents. Everything here is pure: no I/O, and no knowledge of when a file is written.
+
+pub mod checkpoint;
+pub mod frontier;
+pub mod incarnations;
+pub mod index;
+pub mod index_intervals;
+pub mod names;
+pub mod transaction_index;
+pub mod truncation;

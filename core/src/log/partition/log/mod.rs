@@ -1,0 +1,10 @@
+//! A log's lifecycle, and the rules for which of its components may work when.
+
+mod appending;
+mod lifecycle;
+mod maintenance;
+mod reading;
+mod state;
+
+pub use lifecycle::Closing;
+pub use state::{Disposal, Log};

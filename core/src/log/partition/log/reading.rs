@@ -1,0 +1,165 @@
+//! Serves reads from memory, and passes the others to the disk reader.
+
+use crate::ids::{FileId, Offset};
+use crate::io::Cx;
+use crate::log::disk::{Io, Signal};
+use crate::log::partition::read::{Goal, Progress, ReadInput, Reads, Search};
+use crate::log::types::{
+    LookupOutcome, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+};
+use crate::mutant::Mutant;
+
+use super::state::{Log, Maintenance};
+
+impl Log {
+    fn check_readable(&self, io: &Io) -> Result<(), ReadError> {
+        let reason = io.volumes[self.dir()]
+            .failure
+            .as_deref()
+            .or(self.unavailable());
+        reason.map_or(Ok(()), |message| {
+            Err(ReadError::Offline(message.to_owned()))
+        })
+    }
+
+    pub fn read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        read: Read,
+    ) -> Result<ReadOutcome, ReadError> {
+        self.check_readable(io)?;
+        let data = &self.data;
+        let nothing = || Ok(ReadOutcome::Ready(Records::empty(read.from)));
+        if !self.is_recovering() {
+            let start = cx
+                .mutants
+                .instead(Mutant::ServeDeletedRecords, data.offsets.start, || {
+                    data.oldest_base()
+                });
+            if read.from < start || read.from > data.offsets.end {
+                return Err(data.out_of_range());
+            }
+            if read.from >= read.below.min(data.offsets.end) {
+                return nothing();
+            }
+            if let Some(records) = data
+                .tail
+                .read(read)
+                .or_else(|| io.blocks.read(data.id(), read))
+            {
+                return Ok(ReadOutcome::Ready(records));
+            }
+        }
+        // A fetch that has reached its byte limit still reads its remaining partitions.
+        if read.max_bytes == 0 && !read.at_least_one {
+            return nothing();
+        }
+        if io.stopping && !self.is_recovering() {
+            return Err(ReadError::Stopping);
+        }
+        let segment = data
+            .segment_at(read.from)
+            .map_or(data.offsets.start, |index| data.segments[index].base);
+        Ok(ReadOutcome::Later(self.start_read(
+            cx,
+            io,
+            Goal::Records(read),
+            segment,
+        )))
+    }
+
+    pub fn lookup_timestamp(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        query: TimestampQuery,
+    ) -> Result<LookupOutcome, ReadError> {
+        self.check_readable(io)?;
+        if self.data.offsets.start >= query.below.min(self.data.offsets.end)
+            && !self.is_recovering()
+        {
+            return Ok(LookupOutcome::Ready(None));
+        }
+        if io.stopping {
+            return Err(ReadError::Stopping);
+        }
+        let goal = Goal::Timestamp(Search::new(query));
+        Ok(LookupOutcome::Later(self.start_read(
+            cx,
+            io,
+            goal,
+            self.data.oldest_base(),
+        )))
+    }
+
+    pub fn is_in_memory(&self, io: &Io, offset: Offset) -> bool {
+        !self.is_recovering()
+            && (self.data.tail.covers(offset)
+                || io.blocks.block_of(self.data.id(), offset).is_some())
+    }
+
+    pub(super) fn start_read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        goal: Goal,
+        segment: Offset,
+    ) -> ReadId {
+        let id = self
+            .reads
+            .add(io, &self.data, goal, segment, !self.truncations.is_empty());
+        self.advance_read(cx, io, id, ReadInput::Start);
+        id
+    }
+
+    pub fn advance_read(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: ReadId, input: ReadInput) {
+        match self.reads.advance(cx, io, &mut self.data, id, input) {
+            Progress::Nothing => {}
+            Progress::Ended => self.on_read_ended(cx, io),
+            Progress::MaxTimestampLoaded => {
+                self.on_read_ended(cx, io);
+                self.apply_retention(cx, io);
+                io.signal(Signal::TimestampLoaded);
+            }
+            Progress::Rebuilt(waiting) => {
+                self.on_read_ended(cx, io);
+                for id in waiting {
+                    io.signal(Signal::IndexRebuilt(id));
+                }
+            }
+            Progress::Corrupt(message) => self.take_offline(cx, io, message),
+            Progress::AccessDenied => self.on_access_denied(cx, io),
+        }
+    }
+
+    fn on_read_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        self.release_durable_segments(cx, io);
+        if matches!(self.maintenance, Maintenance::AwaitingReaders) {
+            self.apply_retention(cx, io);
+        }
+    }
+
+    pub fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    pub fn fail_read(&mut self, io: &mut Io, id: ReadId, error: &ReadError) {
+        self.reads.fail(io, id, error);
+    }
+
+    /// See [`Reads::adopt_file`].
+    pub fn adopt_file(&mut self, io: &mut Io, id: ReadId, file: FileId) -> bool {
+        self.reads.adopt_file(io, &mut self.data, id, file)
+    }
+
+    /// Closes a rolled segment that was opened for reading. No read may be in progress.
+    pub fn close_read_file(&mut self, cx: &mut Cx<'_>, io: &mut Io, base: Offset) {
+        if !self.data.is_active(base)
+            && let Some(segment) = self.data.segment_mut(base).filter(|segment| segment.sealed)
+            && let Some(file) = segment.file.take()
+        {
+            io.ops.close(cx, file);
+        }
+    }
+}

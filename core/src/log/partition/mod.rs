@@ -1,0 +1,35 @@
+//! The log of one partition. Kafka's `UnifiedLog`.
+//!
+//! [`Log`] owns the lifecycle, and decides which component may work on its `Contents`: the writer, reads, recovery or retention. The
+//! components know neither the log nor each other.
+
+mod checkpointed;
+mod contents;
+mod creation;
+mod epoch_cache;
+mod epochs;
+mod log;
+mod offsets;
+mod producers;
+mod read;
+mod recovery;
+mod rejected;
+mod retention;
+mod rolling;
+mod segment;
+mod sync;
+mod table;
+mod tail;
+mod view;
+mod writer;
+
+pub use checkpointed::Checkpointed;
+pub use contents::Identity;
+pub use log::{Closing, Disposal, Log};
+pub use read::ReadInput;
+pub use recovery::{Evidence, RecoveryInput};
+pub use table::Logs;
+pub use view::LogView;
+
+#[cfg(test)]
+pub use contents::Contents;

@@ -1,0 +1,12 @@
+//! Reads and timestamp lookups that need the disk.
+//!
+//! A block is verified once, and then served from the cache. A read costs at most two index files, an open, and a block or two.
+
+mod cursor;
+mod lookup;
+mod reads;
+mod rebuild;
+
+pub use cursor::Goal;
+pub use lookup::Search;
+pub use reads::{Progress, ReadInput, Reads};

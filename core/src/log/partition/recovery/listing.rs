@@ -1,0 +1,112 @@
+//! Interprets the listing of a log's directory: finds the segments, and the leftovers of interrupted operations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::{FileId, Offset, Uuid};
+use crate::io::{Entry, Name};
+use crate::log::format::index::{OFFSET_ENTRY, TIME_ENTRY};
+use crate::log::format::names::{
+    LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
+    parse_file_name, parse_topic_marker,
+};
+use crate::log::format::truncation;
+use crate::log::partition::segment::Segment;
+use crate::time::WallMs;
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) segments: Vec<Segment>,
+    pub(super) producer_snapshots: BTreeSet<Offset>,
+    /// Metadata snapshots, including incomplete ones. The quorum owns these files.
+    pub(super) metadata_snapshots: Vec<Name>,
+    pub(super) topic_marker: Option<Uuid>,
+    pub(super) has_truncation_file: bool,
+    /// Segments from this offset on may overlap, because a swap was interrupted.
+    pub(super) swapped_from: Option<Offset>,
+    pub(super) unlink: Vec<Name>,
+    pub(super) rename: Vec<(Name, Name)>,
+}
+
+impl Listing {
+    pub(super) fn new(entries: &[Entry], clean: bool, now: WallMs) -> Listing {
+        let mut listing = Listing::default();
+        let files = listing.remove_leftovers(entries);
+        listing.has_truncation_file = files.contains_key(truncation::FILE);
+        for (text, entry) in &files {
+            let Some((offset, suffix)) = parse_file_name(text) else {
+                continue;
+            };
+            let len_of = |suffix| {
+                files
+                    .get(file_name(offset, suffix).as_str())
+                    .map(|file| file.len)
+            };
+            match suffix {
+                LOG => {
+                    // The time index of a rolled segment has at least its maximum timestamp.
+                    let has_indexes = len_of(OFFSET_INDEX)
+                        .is_some_and(|len| len % OFFSET_ENTRY as u64 == 0)
+                        && len_of(TIME_INDEX).is_some_and(|len| {
+                            len % TIME_ENTRY as u64 == 0 && (len > 0 || entry.len == 0)
+                        });
+                    listing.segments.push(Segment {
+                        size: u32::try_from(entry.len).unwrap_or(u32::MAX),
+                        file: None,
+                        creating: None,
+                        entry_synced: clean,
+                        sealed: has_indexes,
+                        has_aborted: len_of(TRANSACTION_INDEX).is_some(),
+                        index: None,
+                        max: None,
+                        modified: entry.modified.unwrap_or(now),
+                        ..Segment::new(offset, FileId(0), now)
+                    });
+                }
+                PRODUCER_SNAPSHOT => {
+                    listing.producer_snapshots.insert(offset);
+                }
+                OFFSET_INDEX | TIME_INDEX | TRANSACTION_INDEX if len_of(LOG).is_none() => {
+                    listing.unlink.push(name(*text))
+                }
+                _ => {}
+            }
+        }
+        listing
+    }
+
+    /// Returns the files that remain, by their final names.
+    fn remove_leftovers<'a>(&mut self, entries: &'a [Entry]) -> BTreeMap<&'a str, &'a Entry> {
+        let parsed = entries
+            .iter()
+            .filter_map(|entry| parse_file_name(entry.name.as_str()));
+        let cleaned_from = parsed
+            .filter_map(|(offset, suffix)| suffix.ends_with(".cleaned").then_some(offset))
+            .min();
+        let mut files = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| !entry.dir) {
+            let text = entry.name.as_str();
+            self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
+            if text.contains(".checkpoint") {
+                self.metadata_snapshots.push(entry.name.clone());
+            } else if let Some(plain) = text.strip_suffix(".swap")
+                && let Some((offset, suffix)) = parse_file_name(plain)
+                // KAFKA-6264: a `.swap` file at or above a `.cleaned` one belongs to an incomplete operation.
+                && cleaned_from.is_none_or(|from| offset < from)
+            {
+                if suffix == LOG {
+                    self.swapped_from.get_or_insert(offset);
+                }
+                files.insert(plain, entry);
+                self.rename.push((entry.name.clone(), name(plain)));
+            } else if [".swap", ".deleted", ".cleaned", ".tmp"]
+                .iter()
+                .any(|suffix| text.ends_with(suffix))
+            {
+                self.unlink.push(entry.name.clone());
+            } else {
+                files.entry(text).or_insert(entry);
+            }
+        }
+        files
+    }
+}

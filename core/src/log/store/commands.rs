@@ -1,0 +1,406 @@
+//! The part of the store's public interface that starts work. Results that need the disk arrive as [`Notice`]s.
+
+use bytes::Bytes;
+
+use crate::event::Level;
+use crate::ids::{LeaderEpoch, LogId, Offset, Uuid};
+use crate::io::{Cx, Name, Room};
+use crate::log::config::LogConfig;
+use crate::log::disk::{FileUse, Folder, LogPlan, Purpose, files};
+use crate::log::format::truncation::Target;
+use crate::log::partition::{Disposal, ReadInput};
+use crate::log::types::{
+    Append, AppendError, Appended, DELETED, LookupOutcome, NewLog, Notice, Read, ReadError, ReadId,
+    ReadOutcome, TimestampQuery,
+};
+use crate::mutant::Mutant;
+use crate::wire::batch::BatchHeader;
+
+use super::state::LogStore;
+
+impl LogStore {
+    /// Loads the log directories. [`Notice::MetadataLogOpened`], [`Notice::Opened`] and [`Notice::AllOpened`] follow, or [`Notice::Fatal`].
+    pub fn start(&mut self, cx: &mut Cx<'_>) {
+        if self.dirs.is_empty() {
+            self.io
+                .notify(Notice::Fatal("log.dirs names no directory".to_owned()));
+        }
+        for directory in &self.dirs {
+            directory.list(cx, &mut self.io, None);
+        }
+    }
+
+    /// Starts a clean shutdown, which ends with [`Notice::Stopped`]. From now on appends and reads from disk fail, and requests for small
+    /// files are ignored. `broker_epoch` goes into the marker (KIP-966); it is -1 if the node never registered.
+    pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
+        if !self.io.stopping {
+            self.shutdown.start(
+                cx,
+                &mut self.io,
+                &mut self.logs,
+                &mut self.dirs,
+                broker_epoch,
+            );
+            self.dispatch_signals(cx);
+            self.advance_shutdown(cx);
+        }
+    }
+
+    /// Takes the oldest pending event.
+    pub fn next_notice(&mut self) -> Option<Notice> {
+        self.io.next_notice()
+    }
+
+    /// Sets `producer.id.expiration.ms`.
+    pub fn expire_producers_after(&mut self, ms: i64) {
+        self.io.config.producer_id_expiration_ms = ms;
+    }
+
+    /// Adds `incarnation` to every directory's list, and drops the entries before `since`, or all of them.
+    /// [`remembers`](LogStore::remembers) shows when that is durable.
+    pub fn remember(&mut self, cx: &mut Cx<'_>, incarnation: Uuid, since: Option<Uuid>) {
+        for directory in &mut self.dirs {
+            directory
+                .incarnations
+                .add(cx, &mut self.io, incarnation, since);
+        }
+    }
+
+    /// Creates a log. [`Notice::Opened`] or [`Notice::Offline`] follows.
+    pub fn create(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
+        let online = (0..self.dirs.len()).filter(|dir| !self.io.has_failed(*dir));
+        let dir = new
+            .dir
+            .or_else(|| online.min_by_key(|dir| self.logs.in_directory(*dir).len()))
+            .unwrap_or(0);
+        self.shutdown.note_unclosable_log(dir);
+        let id = self.dirs[dir].create_log(cx, &mut self.io, &mut self.logs, new);
+        self.dispatch_signals(cx);
+        id
+    }
+
+    /// Replaces a log's configuration. Nothing is deleted from a log that was found at startup before this call.
+    pub fn configure(&mut self, id: LogId, config: LogConfig) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.configure(config);
+            self.dirs[log.dir()]
+                .index_intervals
+                .update(&mut self.io, log);
+        }
+    }
+
+    /// Makes `id` the log of its partition in topic `topic_id`. If its `partition.metadata` disagrees, that file is corrupt: the log goes
+    /// offline, and no empty log replaces it.
+    pub fn claim(&mut self, cx: &mut Cx<'_>, id: LogId, topic_id: Uuid) {
+        let Some(stored) = self.logs.get(id).map(|log| log.identity().topic_id) else {
+            return;
+        };
+        self.logs.claim(id, topic_id);
+        if stored != topic_id {
+            let message = format!(
+                "{}/partition.metadata is damaged: it has the topic id {stored}, but the metadata has {topic_id}. Correct the id in the file, check the disk, and restart",
+                self.path_of(id)
+            );
+            self.with_log(cx, id, |log, cx, io| log.take_offline(cx, io, message));
+        }
+    }
+
+    /// Takes two logs of one partition offline, because either could be the outdated one.
+    pub fn reject_duplicates(&mut self, cx: &mut Cx<'_>, logs: [LogId; 2]) {
+        let [first, second] = logs.map(|id| self.path_of(id));
+        let message = format!(
+            "{first} and {second} hold the same partition, and the metadata does not show which one is current. Move the outdated one away and restart the node"
+        );
+        for id in logs {
+            self.with_log(cx, id, |log, cx, io| {
+                log.take_offline(cx, io, message.clone())
+            });
+        }
+    }
+
+    /// Deletes a log. Its directory is renamed at once ([`Notice::Deleted`]), and removed after `file.delete.delay.ms`.
+    pub fn delete(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.retire(cx, id, Disposal::Remove);
+    }
+
+    /// Deletes the log of a partition that has moved to other brokers, and may come back.
+    pub fn delete_moved(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.retire_replica(cx, id, Disposal::Remove);
+    }
+
+    /// Renames to `-stray` a log whose topic is not in the metadata. As in Kafka, metadata that lost a topic must not cost its records.
+    pub fn set_aside(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        if cx.mutants.has(Mutant::DeleteStray) {
+            self.delete(cx, id);
+        } else if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} belongs to no topic in the metadata and is renamed to {renamed}. If its topic was deleted, remove that directory. Otherwise the node has the wrong metadata log: stop it, restore the right one, and rename the directory back"
+            );
+            self.io.report(cx, Level::Warn, message);
+        }
+    }
+
+    /// Renames to `-stray` a log whose partition is served from another log directory.
+    pub fn set_aside_duplicate(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} duplicates a partition that this broker serves from another log directory. It is set aside as {renamed}: remove it if you do not need it"
+            );
+            self.io.report(cx, Level::Warn, message);
+        }
+    }
+
+    /// Retires a log whose partition may get a new log here. Returns its path and new name, unless its log directory has failed.
+    fn retire_replica(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        disposal: Disposal,
+    ) -> Option<(String, Name)> {
+        let log = self.logs.get(id)?;
+        self.logs
+            .note_departed(log.identity().key(), log.offsets().truncations);
+        self.retire(cx, id, disposal);
+        Some((
+            self.path_of(id),
+            self.logs.get(id)?.retired_name(cx, disposal),
+        ))
+    }
+
+    fn retire(&mut self, cx: &mut Cx<'_>, id: LogId, disposal: Disposal) {
+        if let Some(log) = self.logs.get_mut(id)
+            && log.delete(cx, &mut self.io, disposal)
+        {
+            let dir = log.dir();
+            self.dirs[dir].checkpoints.orphan(log);
+            self.logs.unclaim(id);
+            if self.io.has_failed(dir) {
+                self.logs.remove(&mut self.io, id);
+                self.io.notify(Notice::Deleted(id));
+            }
+            self.dispatch_signals(cx);
+        }
+    }
+
+    /// Assigns offsets to a batch and writes it. [`Notice::Written`] and [`Notice::Durable`] follow.
+    ///
+    /// # Errors
+    /// See [`AppendError`]. The log is unchanged.
+    pub fn append(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        append: Append,
+    ) -> Result<Appended, AppendError> {
+        let log = self
+            .logs
+            .get_mut(id)
+            .ok_or_else(|| AppendError::Offline(DELETED.to_owned()))?;
+        let admitted = self.dirs[log.dir()].reserve.admit(
+            &self.io,
+            log,
+            append.origin,
+            append.batch.body.len(),
+        );
+        admitted.inspect_err(|_| log.note_rejected(&append.batch.header))?;
+        let appended = log.append(cx, &mut self.io, append)?;
+        if !appended.duplicate {
+            self.logs.evict_batches(&mut self.io);
+        }
+        Ok(appended)
+    }
+
+    /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later
+    /// batches are rejected too until this one is retried.
+    pub fn refuse(&mut self, id: LogId, header: &BatchHeader) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.note_rejected(header);
+        }
+    }
+
+    /// Starts a leader epoch at the log end. KIP-101.
+    pub fn begin_epoch(&mut self, cx: &mut Cx<'_>, id: LogId, epoch: LeaderEpoch) {
+        self.with_log(cx, id, |log, cx, io| log.begin_epoch(cx, io, epoch));
+    }
+
+    /// Raises the high watermark, which bounds retention and is checkpointed.
+    pub fn note_high_watermark(&mut self, id: LogId, offset: Offset) {
+        if let Some(log) = self.logs.get_mut(id) {
+            log.note_high_watermark(offset);
+        }
+    }
+
+    /// Reads whole batches, starting with the first that ends at or after `read.from`.
+    ///
+    /// # Errors
+    /// The offset is out of range, or the log is offline. Corruption on disk is reported in [`Notice::ReadDone`].
+    pub fn read(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        read: Read,
+    ) -> Result<ReadOutcome, ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.read(cx, io, read))
+            .ok_or_else(deleted)?
+    }
+
+    /// Finds a record by its timestamp.
+    ///
+    /// # Errors
+    /// The log is offline. Corruption on disk is reported in [`Notice::LookupDone`].
+    pub fn lookup_timestamp(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        query: TimestampQuery,
+    ) -> Result<LookupOutcome, ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.lookup_timestamp(cx, io, query))
+            .ok_or_else(deleted)?
+    }
+
+    /// Cancels a read or lookup. One that is using a file still runs to its end, and reports its result.
+    pub fn give_up_read(&mut self, cx: &mut Cx<'_>, id: ReadId) {
+        self.advance_read(cx, id, ReadInput::Cancel);
+    }
+
+    /// Raises the log start offset to `to`. [`Notice::StartMoved`] follows when that is durable.
+    ///
+    /// # Errors
+    /// `to` is above the high watermark, or the log is offline, closed or being truncated.
+    pub fn delete_records(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        to: Offset,
+    ) -> Result<(), ReadError> {
+        self.with_log(cx, id, |log, cx, io| log.delete_records(cx, io, to))
+            .ok_or_else(deleted)?
+    }
+
+    /// Removes every batch with a record at or above `to`. If `to` is below the log start, the log is emptied and starts there.
+    ///
+    /// [`Notice::Truncated`] reports the new end, unless the log goes offline, is deleted or is closed first. Until then appends fail with
+    /// [`AppendError::Truncating`], [`begin_epoch`](LogStore::begin_epoch) has no lasting effect, offsets and epochs may be the old or the
+    /// new ones, and reads from disk wait. Several truncations of a log run in order, and each is reported.
+    pub fn truncate(&mut self, cx: &mut Cx<'_>, id: LogId, to: Offset) {
+        self.request_truncation(cx, id, Target::To(to));
+    }
+
+    /// Removes every record, and restarts the log at `start`. Otherwise like [`truncate`](LogStore::truncate).
+    pub fn truncate_fully(&mut self, cx: &mut Cx<'_>, id: LogId, start: Offset) {
+        self.request_truncation(cx, id, Target::All(start));
+    }
+
+    fn request_truncation(&mut self, cx: &mut Cx<'_>, id: LogId, target: Target) {
+        self.with_log(cx, id, |log, _, _| log.request_truncation(target));
+        self.advance_maintenance(cx, id);
+    }
+
+    /// Reads a small file in a log's directory. [`Notice::FileRead`] follows.
+    pub fn read_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) -> ReadId {
+        self.read_small_file(cx, Some(id), self.folder_of(id), name)
+    }
+
+    /// Reads a small file in one of `log.dirs`. [`Notice::FileRead`] follows.
+    pub fn read_root_file(&mut self, cx: &mut Cx<'_>, dir: usize, name: Name) -> ReadId {
+        let root = self
+            .directory_online(dir)
+            .then(|| self.io.volumes[dir].root);
+        self.read_small_file(cx, None, root.ok_or("the log directory is offline"), name)
+    }
+
+    fn read_small_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        log: Option<LogId>,
+        folder: Result<Folder, &str>,
+        name: Name,
+    ) -> ReadId {
+        let request = self.new_file_request(log);
+        match folder {
+            _ if self.io.stopping => {}
+            Ok(folder) => self
+                .io
+                .read_file(cx, folder, name, FileUse::External(request)),
+            Err(message) => self
+                .io
+                .notify(Notice::FileRead(request, Err(message.to_owned()))),
+        }
+        request
+    }
+
+    /// Atomically and durably replaces a small file in a log's directory. [`Notice::FileReplaced`] follows.
+    pub fn replace_file(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        name: Name,
+        content: Bytes,
+    ) -> ReadId {
+        let request = self.new_file_request(Some(id));
+        match self.folder_of(id) {
+            _ if self.io.stopping => {}
+            _ if content.len() as u64 > self.io.config.file_max => {
+                let message = format!("cannot read {} bytes of {name}: too large", content.len());
+                self.io.notify(Notice::FileReplaced(request, Err(message)));
+            }
+            Ok(folder) => {
+                let mut stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
+                files::omit_sync_for(Mutant::RenameMetadataFileBeforeSync, cx, &mut stages);
+                self.io.run(
+                    cx,
+                    folder.dir,
+                    stages,
+                    Purpose::Log(id, LogPlan::Replaced(request)),
+                );
+            }
+            Err(message) => self
+                .io
+                .notify(Notice::FileReplaced(request, Err(message.to_owned()))),
+        }
+        request
+    }
+
+    /// Removes a small file in a log's directory. If that fails, the next startup finds the file again.
+    pub fn remove_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) {
+        let request = self.new_file_request(Some(id));
+        if let (Ok(folder), Some(log), false) =
+            (self.folder_of(id), self.logs.get_mut(id), self.io.stopping)
+        {
+            log.forget_metadata_snapshot(&name);
+            self.io.run(
+                cx,
+                folder.dir,
+                [vec![folder.unlink(name)]],
+                Purpose::Log(id, LogPlan::Replaced(request)),
+            );
+        }
+    }
+
+    /// Only the quorum uses small files.
+    fn new_file_request(&mut self, log: Option<LogId>) -> ReadId {
+        ReadId {
+            nth: self.io.ops.new_id(),
+            room: Room::Quorum,
+            log,
+        }
+    }
+
+    fn folder_of(&self, id: LogId) -> Result<Folder, &'static str> {
+        let folder = self.logs.get(id).map(|log| log.identity().folder);
+        folder
+            .filter(|folder| !self.io.has_failed(folder.dir))
+            .ok_or("the log is offline")
+    }
+
+    fn path_of(&self, id: LogId) -> String {
+        self.logs
+            .get(id)
+            .map(|log| log.identity().path(&self.io))
+            .unwrap_or_default()
+    }
+}
+
+fn deleted() -> ReadError {
+    ReadError::Offline(DELETED.to_owned())
+}

@@ -1,0 +1,13 @@
+//! The top layer: the public interface, the routing of completions, and the schedulers of work that spans logs.
+
+mod commands;
+mod opener;
+mod plans;
+mod queries;
+mod retention_check;
+mod routing;
+mod shutdown;
+mod state;
+mod truncations;
+
+pub use state::LogStore;

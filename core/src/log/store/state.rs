@@ -1,0 +1,57 @@
+//! The parts of the store.
+
+use crate::io::Boot;
+use crate::log::config::{Sizes, StoreConfig};
+use crate::log::directory::{Directory, Removals};
+use crate::log::disk::Io;
+use crate::log::partition::Logs;
+
+use super::opener::Opener;
+use super::retention_check::RetentionCheck;
+use super::shutdown::Shutdown;
+use super::truncations::Truncations;
+
+/// All logs and log directories of a node.
+#[derive(Clone, Debug)]
+pub struct LogStore {
+    pub(in crate::log) io: Io,
+    pub(in crate::log) logs: Logs,
+    pub(in crate::log) dirs: Vec<Directory>,
+    pub(in crate::log) removals: Removals,
+    pub(in crate::log) truncations: Truncations,
+    pub(super) opener: Opener,
+    pub(super) retention: RetentionCheck,
+    pub(super) shutdown: Shutdown,
+}
+
+impl LogStore {
+    /// A store that has not started.
+    #[must_use]
+    pub fn new(config: StoreConfig, boot: &Boot) -> LogStore {
+        let io = Io::new(config, boot);
+        LogStore {
+            logs: Logs::new(io.volumes.len()),
+            dirs: io
+                .volumes
+                .iter()
+                .map(|volume| Directory::new(volume.root, boot))
+                .collect(),
+            io,
+            removals: Removals::default(),
+            truncations: Truncations::default(),
+            opener: Opener::default(),
+            retention: RetentionCheck::default(),
+            shutdown: Shutdown::default(),
+        }
+    }
+
+    /// Overrides internal sizes. Call it before [`start`](LogStore::start).
+    pub fn resize(&mut self, sizes: Sizes) {
+        let config = &mut self.io.config;
+        config.hot_bytes = sizes.hot_bytes;
+        config.cold_bytes = sizes.cold_bytes;
+        config.cold_files = sizes.cold_files;
+        config.frontier_bytes = sizes.frontier_bytes;
+        config.fenced_logs = sizes.fenced_logs;
+    }
+}
