@@ -64,7 +64,7 @@ use crate::event::{Event, Level};
 use crate::group::Groups;
 use crate::ids::{ConnId, LogId, NodeId};
 use crate::io::{Boot, Cx, Effect, Effects, Halt, Input, Room, Wake};
-use crate::log::{LogStore, Notice, Sizes};
+use crate::log::{LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image, OFFSETS_TOPIC};
 use crate::mutant::{Mutant, Mutants};
 use crate::partition::follower::Followers;
@@ -356,7 +356,7 @@ impl Node {
     fn route_events(&mut self, cx: &mut Cx) -> bool {
         let mut progressed = false;
         while self.phase != Phase::Halted {
-            if let Some(event) = self.store.next_notice() {
+            if let Some(event) = self.store.next_event() {
                 self.on_log_event(cx, event);
             } else if !self.replay.is_paused()
                 && let Some(event) = self.quorum.next_event()
@@ -370,42 +370,42 @@ impl Node {
         progressed
     }
 
-    fn on_log_event(&mut self, cx: &mut Cx, event: Notice) {
+    fn on_log_event(&mut self, cx: &mut Cx, event: LogEvent) {
         // A stop does not wait for free space. The metadata records or the vote that did not fit were never acknowledged.
         let too_late = self.phase == Phase::Stopping
             && matches!(
                 event,
-                Notice::AppendsLost(..) | Notice::FileReplaced(_, Err(_))
+                LogEvent::AppendsLost(..) | LogEvent::FileReplaced(_, Err(_))
             )
             && !cx.mutants.has(Mutant::StopFailsWithoutRoom);
-        if !too_late && self.quorum.on_notice(cx, &mut self.store, &event) {
+        if !too_late && self.quorum.on_log_event(cx, &mut self.store, &event) {
             return;
         }
         match event {
-            Notice::MetadataLogOpened(log) => {
+            LogEvent::MetadataLogOpened(log) => {
                 self.quorum.start(cx, &mut self.store, log);
                 if !self.quorum.is_alone() {
                     self.conns.serving = Serving::ControllerListeners;
                 }
             }
-            Notice::Opened(log) => {
+            LogEvent::Opened(log) => {
                 let partitions = &mut self.partitions;
                 self.replicas.open(cx, &mut self.store, partitions, log);
                 self.groups.note();
                 self.on_log_opened(cx, log);
                 self.broker.directories.review(log);
             }
-            Notice::AllOpened => {
+            LogEvent::AllOpened => {
                 self.broker.incarnation.logs_recovered = true;
                 self.compare_logs();
             }
-            Notice::Offline(log, _) => self.on_log_offline(cx, log),
-            Notice::Written(log, end) => self.on_written(cx, log, end),
-            Notice::Durable(log, end) => {
+            LogEvent::Offline(log, _) => self.on_log_offline(cx, log),
+            LogEvent::Written(log, end) => self.on_written(cx, log, end),
+            LogEvent::Durable(log, end) => {
                 self.on_durable(cx, log, end);
                 self.followers.on_synced(cx, &self.store, log);
             }
-            Notice::AppendsLost(log, from, message) => {
+            LogEvent::AppendsLost(log, from, message) => {
                 self.followers.on_lost(cx, log);
                 self.on_appends_lost(cx, log, from, &message);
                 cx.out.event(Event::Note {
@@ -413,7 +413,7 @@ impl Node {
                     message,
                 });
             }
-            Notice::ReadDone(read, outcome) => match read.room {
+            LogEvent::ReadDone(read, outcome) => match read.room {
                 Room::Group => self.groups.on_read(cx, read, outcome),
                 Room::Api if self.api.metadata_fetch.awaits(read) => self
                     .api
@@ -427,37 +427,37 @@ impl Node {
                 // The quorum has taken its reads above, and the log completes its own without an event.
                 Room::Quorum | Room::Log | Room::Broker | Room::Forward | Room::Follow => {}
             },
-            Notice::LookupDone(read, outcome) => {
+            LogEvent::LookupDone(read, outcome) => {
                 self.api
                     .list_offsets
                     .on_lookup(cx, &mut self.conns, read, outcome)
             }
-            Notice::StartMoved(log, start) => {
+            LogEvent::StartMoved(log, start) => {
                 self.on_start_moved(cx, log, start);
                 self.followers.on_start_moved(log);
             }
-            Notice::FileRead(read, content) => self.api.metadata_fetch.on_snapshot_read(
+            LogEvent::FileRead(read, content) => self.api.metadata_fetch.on_snapshot_read(
                 cx,
                 &mut self.conns,
                 &self.quorum,
                 read,
                 content,
             ),
-            Notice::Truncated(log, end) => {
+            LogEvent::Truncated(log, end) => {
                 let (store, partitions) = (&mut self.store, &mut self.partitions);
                 Replicas::truncated(cx, store, partitions, log, end);
                 self.groups.note();
                 self.followers.on_truncated(cx, log);
             }
-            Notice::Deleted(_) | Notice::FileReplaced(..) => {}
-            Notice::DirectoryFailed(..) => {
+            LogEvent::Deleted(_) | LogEvent::FileReplaced(..) => {}
+            LogEvent::DirectoryFailed(..) => {
                 // A single node sends no heartbeats, so its controller is notified directly.
                 let online = self.broker.incarnation.online_directories(&self.store);
                 self.controller.lose_directories(self.id, online);
                 self.broker.lifecycle.expedite(cx.now.mono);
             }
-            Notice::Fatal(message) => self.halt(cx, Halt::Fatal(message)),
-            Notice::Stopped => {
+            LogEvent::Fatal(message) => self.halt(cx, Halt::Fatal(message)),
+            LogEvent::Stopped => {
                 self.conns.close_all(cx.out);
                 self.halt(cx, Halt::Clean);
             }

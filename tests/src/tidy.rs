@@ -5,11 +5,13 @@
 
 mod closed_enums;
 mod code;
+mod log_layers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use closed_enums::closed_enums;
 use code::{code_only, is_word, line_of, without_tests, word_at};
+pub use log_layers::log_layers;
 
 /// One broken rule: where, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +33,9 @@ pub(crate) fn complaint(place: impl Into<String>, what: impl Into<String>) -> Co
 pub const LAYERS: &[&[&str]] = &[
     &["node"],
     &["api"],
-    &["group", "controller", "format", "broker"],
+    &["broker"],
+    &["controller_client"],
+    &["group", "controller", "format"],
     &["coordinator"],
     &["partition", "fetch"],
     &["quorum", "metadata"],
@@ -225,6 +229,7 @@ pub fn layout(names: &BTreeSet<String>) -> Vec<Complaint> {
         "README.md",
         "ARCHITECTURE.md",
         "docs",
+        "deploy",
         "core",
         "sim",
         "net",
@@ -687,6 +692,7 @@ mod tests {
             "README.md",
             "ARCHITECTURE.md",
             "docs",
+            "deploy",
             "core",
             "sim",
             "net",

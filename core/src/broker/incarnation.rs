@@ -120,12 +120,12 @@ impl Incarnation {
         let online = self.online_directories(logs.store);
         if !std::mem::replace(&mut self.is_verified, true) {
             let since = intact_incarnation(cx, logs, &online);
-            logs.store.remember(cx, incarnation, since);
+            logs.store.add_incarnation(cx, incarnation, since);
             return Ok(PreviousEpoch::Reading);
         }
-        Ok(match logs.store.remembers(incarnation) {
+        Ok(match logs.store.has_incarnation(incarnation) {
             true => PreviousEpoch::Known(previous_epoch(known, &online, |id| {
-                logs.store.remembers(id)
+                logs.store.has_incarnation(id)
             })),
             false => PreviousEpoch::Reading,
         })
@@ -150,7 +150,7 @@ impl Incarnation {
         };
         if registered.fenced {
             return Ok(self.conflict.yields(cx.now.mono, config)
-                && !store.remembers(registered.incarnation_id));
+                && !store.has_incarnation(registered.incarnation_id));
         }
         let has_stopped = store.clean_epoch() == Some(registered.broker_epoch);
         let is_copy = store.has_copied_directory() && !has_stopped;
@@ -193,12 +193,17 @@ impl Incarnation {
 fn intact_incarnation(cx: &mut Cx, logs: &LocalLogs, online: &[Uuid]) -> Option<Uuid> {
     let (store, image, node) = (&*logs.store, logs.image, logs.config.node_id());
     let known = image.brokers.get(&node);
-    let found = store.found_everything(|log| is_assigned(store, image, node, log));
+    let found = store.found_all_synced_records(|log| is_assigned(store, image, node, log));
     let found = cx.mutants.instead(Mutant::ClaimFormerEpoch, found, || true);
     let listed = known.is_some_and(|known| {
         let epoch = store.clean_epoch();
         let is_copy = store.has_copied_directory() && !cx.mutants.has(Mutant::TrustCopiedDirectory);
-        has_kept_directories(known, online, |id| !is_copy && store.remembers(id), epoch)
+        has_kept_directories(
+            known,
+            online,
+            |id| !is_copy && store.has_incarnation(id),
+            epoch,
+        )
     });
     let rule = Mutant::TrustWholeLogs;
     let listed = cx.mutants.instead(rule, listed, || known.is_some());

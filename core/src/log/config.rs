@@ -77,7 +77,7 @@ impl Default for LogConfig {
 impl LogConfig {
     /// Whether flushing is relaxed, so that an append is acknowledged once it is written.
     #[must_use]
-    pub fn is_loose(&self) -> bool {
+    pub fn has_relaxed_flush(&self) -> bool {
         self.flush_messages.is_some() || self.flush_ms.is_some()
     }
 }

@@ -1,7 +1,7 @@
 //! Partition logs on disk, in Kafka's layout and formats.
 //!
 //! [`LogStore`] assigns offsets, serves reads, and tracks what is durable. It never decides who may append, what is committed, or what a
-//! record means. It calls no other module: its caller drains [`Notice`]s.
+//! record means. It calls no other module: its caller drains [`LogEvent`]s.
 //!
 //! An append is *accepted* (it has its offsets), then *written* (it survives a process crash), then *durable* (it survives power loss: its
 //! data, its file's directory entry and its frontier record are synced).
@@ -33,7 +33,7 @@ pub use format::frontier::without_batch_checksums as frontier_without_batch_chec
 pub use partition::LogView;
 pub use store::LogStore;
 pub use types::{
-    Append, AppendError, Appended, FoundTimestamp, Lookup, LookupOutcome, NewLog, Notice, Origin,
+    Append, AppendError, Appended, FoundTimestamp, LogEvent, Lookup, LookupOutcome, NewLog, Origin,
     ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
 };
 

@@ -215,7 +215,7 @@ impl Records {
     }
 }
 
-/// Identifies a request whose result arrives later, in a [`Notice`].
+/// Identifies a request whose result arrives later, in a [`LogEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadId {
     /// Unique until the node restarts.
@@ -231,7 +231,7 @@ pub struct ReadId {
 pub enum ReadOutcome {
     /// From memory.
     Ready(Records),
-    /// From disk: [`Notice::ReadDone`] follows.
+    /// From disk: [`LogEvent::ReadDone`] follows.
     Later(ReadId),
 }
 
@@ -295,7 +295,7 @@ pub struct FoundTimestamp {
 pub enum LookupOutcome {
     /// Known at once; `None`: there is no such record.
     Ready(Option<FoundTimestamp>),
-    /// [`Notice::LookupDone`] follows.
+    /// [`LogEvent::LookupDone`] follows.
     Later(ReadId),
 }
 
@@ -318,7 +318,7 @@ pub struct ProducerState {
 
 /// An event that the store reports to its caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum LogEvent {
     /// `__cluster_metadata-0` is open, before every other log.
     MetadataLogOpened(LogId),
     /// A log is open: found at start, or created and durable as a directory.
@@ -334,7 +334,7 @@ pub enum Notice {
     /// The appends from this offset on were rolled back, for the given reason.
     AppendsLost(LogId, Offset, String),
     /// A truncation is durable, and the log ends here. If it removed anything, all remaining records are durable, without a
-    /// [`Notice::Durable`].
+    /// [`LogEvent::Durable`].
     Truncated(LogId, Offset),
     /// The result of a [`ReadOutcome::Later`].
     ReadDone(ReadId, Result<Records, ReadError>),

@@ -43,7 +43,7 @@ pub fn append<E>(
         && !cx.mutants.has(Mutant::AppendBelowMinIsr)
     {
         if let Ok(batch) = &batch {
-            store.refuse(log, &batch.header);
+            store.note_rejected(log, &batch.header);
         }
         return Err(Refusal::TooFewReplicas);
     }

@@ -46,7 +46,7 @@ use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use crate::io::{Cx, Room, Wake};
 use crate::log::{
-    Append, AppendError, Notice, Origin, Read, ReadError, ReadId, ReadOutcome, Records,
+    Append, AppendError, LogEvent, Origin, Read, ReadError, ReadId, ReadOutcome, Records,
 };
 use crate::mutant::Mutant;
 use crate::peer::{Ask, Peers, SetupTimeout};
@@ -451,27 +451,27 @@ impl Quorum {
     }
 
     /// Takes what the store tells. False if it concerns others.
-    pub fn on_notice<L: MetadataLog>(
+    pub fn on_log_event<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        notice: &Notice,
+        event: &LogEvent,
     ) -> bool {
-        match notice {
-            Notice::FileRead(id, result) => self.on_file_read(cx, store, *id, result),
-            Notice::FileReplaced(id, result) => self.on_file_replaced(cx, store, *id, result),
-            Notice::ReadDone(id, result) => self.on_read(cx, store, *id, result),
-            Notice::Written(log, end) => self.on_written(cx, store, *log, *end),
-            Notice::Durable(log, end) => self.on_durable(cx, store, *log, *end),
-            Notice::Truncated(log, end) if self.log == Some(*log) => {
+        match event {
+            LogEvent::FileRead(id, result) => self.on_file_read(cx, store, *id, result),
+            LogEvent::FileReplaced(id, result) => self.on_file_replaced(cx, store, *id, result),
+            LogEvent::ReadDone(id, result) => self.on_read(cx, store, *id, result),
+            LogEvent::Written(log, end) => self.on_written(cx, store, *log, *end),
+            LogEvent::Durable(log, end) => self.on_durable(cx, store, *log, *end),
+            LogEvent::Truncated(log, end) if self.log == Some(*log) => {
                 self.on_truncated(cx, store, *end);
                 true
             }
-            Notice::AppendsLost(log, from, message) => self.on_lost(
+            LogEvent::AppendsLost(log, from, message) => self.on_lost(
                 *log,
                 &format!("the records appended from offset {from} on are lost: {message}"),
             ),
-            Notice::Offline(log, message) => self.on_lost(*log, message),
+            LogEvent::Offline(log, message) => self.on_lost(*log, message),
             _ => false,
         }
     }

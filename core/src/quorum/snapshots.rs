@@ -205,7 +205,7 @@ impl Quorum {
         self.snapshots.taken_at = Some(cx.now.mono);
         let (start, end) = store.bounds(log);
         let mut ids = Vec::new();
-        for name in store.checkpoint_names(log) {
+        for name in store.snapshot_names(log) {
             match SnapshotId::from_file_name(&name) {
                 Some(id) => ids.push(id),
                 None => store.remove_file(cx, log, &name),

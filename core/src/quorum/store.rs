@@ -16,7 +16,7 @@ pub trait MetadataLog {
     /// Replaces a small file of the log's own directory, as durably as can be.
     fn replace_file(&mut self, cx: &mut Cx, log: LogId, name: &str, content: Bytes) -> ReadId;
     /// Names of the snapshots, and of what is left of unfinished ones, beside the log when it was opened.
-    fn checkpoint_names(&self, log: LogId) -> Vec<String>;
+    fn snapshot_names(&self, log: LogId) -> Vec<String>;
     /// Removes a small file of the log's own directory.
     fn remove_file(&mut self, cx: &mut Cx, log: LogId, name: &str);
     /// Bytes of the log.
@@ -29,9 +29,9 @@ pub trait MetadataLog {
     fn last_epoch(&self, log: LogId) -> LeaderEpoch;
     /// Where an epoch ends in the log, or the greatest one below it that is there; (-1, -1) if there is none.
     fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset);
-    /// Takes back every batch that ends above `to`; [`Notice::Truncated`](crate::log::Notice::Truncated) follows.
+    /// Takes back every batch that ends above `to`; [`LogEvent::Truncated`](crate::log::LogEvent::Truncated) follows.
     fn truncate(&mut self, cx: &mut Cx, log: LogId, to: Offset);
-    /// Removes every record; the log begins anew at `start`. The same notice follows.
+    /// Removes every record; the log begins anew at `start`. The same event follows.
     fn truncate_fully(&mut self, cx: &mut Cx, log: LogId, start: Offset);
     /// The id of the cluster.
     fn cluster_id(&self) -> Option<Str>;
@@ -59,8 +59,8 @@ impl MetadataLog for LogStore {
         LogStore::replace_file(self, cx, log, file_name(name), content)
     }
 
-    fn checkpoint_names(&self, log: LogId) -> Vec<String> {
-        let names = LogStore::checkpoint_names(self, log).into_iter();
+    fn snapshot_names(&self, log: LogId) -> Vec<String> {
+        let names = LogStore::snapshot_names(self, log).into_iter();
         names.map(|name| name.as_str().to_owned()).collect()
     }
 

@@ -297,7 +297,7 @@ impl MetadataLog for Fake {
             duplicate: false,
         })
     }
-    fn checkpoint_names(&self, _: LogId) -> Vec<String> {
+    fn snapshot_names(&self, _: LogId) -> Vec<String> {
         self.files
             .keys()
             .filter(|name| name.contains(".checkpoint"))
@@ -379,8 +379,8 @@ impl World {
             mutants: &mut self.mutants,
         };
         let result = call(&mut self.quorum, &mut cx, &mut self.store);
-        while let Some(notice) = self.quorum.next_event() {
-            self.told.push(notice);
+        while let Some(event) = self.quorum.next_event() {
+            self.told.push(event);
         }
         result
     }
@@ -391,7 +391,7 @@ impl World {
         loop {
             if let Some((id, read)) = self.store.reads.pop() {
                 let piece = self.store.piece(read);
-                assert!(self.notice(Notice::ReadDone(id, Ok(piece))));
+                assert!(self.event(LogEvent::ReadDone(id, Ok(piece))));
             } else if self.quorum.next_wakeup().is_some() {
                 self.with(|quorum, cx, store| quorum.on_wakeup(cx, store));
             } else {
@@ -427,7 +427,7 @@ impl World {
         self.start_up_to_election();
         if let Some((id, name, content)) = self.store.replacing.take() {
             self.store.files.insert(name, content);
-            assert!(self.notice(Notice::FileReplaced(id, Ok(()))));
+            assert!(self.event(LogEvent::FileReplaced(id, Ok(()))));
         }
     }
 
@@ -445,12 +445,12 @@ impl World {
         self.with(|quorum, cx, store| quorum.append(cx, store, &records))
     }
 
-    fn notice(&mut self, notice: Notice) -> bool {
-        self.with(|quorum, cx, store| quorum.on_notice(cx, store, &notice))
+    fn event(&mut self, event: LogEvent) -> bool {
+        self.with(|quorum, cx, store| quorum.on_log_event(cx, store, &event))
     }
 
     fn durable(&mut self, end: i64) {
-        assert!(self.notice(Notice::Durable(LOG_ID, Offset(end))));
+        assert!(self.event(LogEvent::Durable(LOG_ID, Offset(end))));
     }
 
     fn state(&self) -> QuorumState {
@@ -500,7 +500,7 @@ fn a_voter_elects_itself_and_commits_what_is_durable() {
         (1, Offset(1)),
         "half a batch is no batch"
     );
-    world.notice(Notice::Written(LOG_ID, Offset(9)));
+    world.event(LogEvent::Written(LOG_ID, Offset(9)));
     assert_eq!(world.told.len(), 1, "written is not durable");
     world.durable(3);
     assert!(
@@ -511,7 +511,7 @@ fn a_voter_elects_itself_and_commits_what_is_durable() {
         (Offset(3), Offset(3))
     );
     assert!(
-        !world.notice(Notice::Durable(LogId(7), Offset(1))),
+        !world.event(LogEvent::Durable(LogId(7), Offset(1))),
         "another log"
     );
 }
@@ -566,7 +566,7 @@ fn a_stop_while_the_log_is_read_is_no_failure() {
     world.restart(2);
     world.start_up_to_first_read();
     let (id, _) = world.store.reads.pop().expect("the log is read");
-    assert!(world.notice(Notice::ReadDone(id, Err(ReadError::Stopping))));
+    assert!(world.event(LogEvent::ReadDone(id, Err(ReadError::Stopping))));
     assert_eq!(world.told, []);
     assert_eq!(world.quorum.next_wakeup(), None);
 }
@@ -658,12 +658,12 @@ fn what_this_release_cannot_be_is_refused() {
 
 #[test]
 fn a_leader_that_cannot_keep_its_log_stops() {
-    let lost = Notice::AppendsLost(LOG_ID, Offset(1), "EIO".to_owned());
-    let offline = Notice::Offline(LOG_ID, "EIO".to_owned());
-    for notice in [lost, offline] {
+    let lost = LogEvent::AppendsLost(LOG_ID, Offset(1), "EIO".to_owned());
+    let offline = LogEvent::Offline(LOG_ID, "EIO".to_owned());
+    for event in [lost, offline] {
         let mut world = World::new(&[1]);
         world.start();
-        assert!(world.notice(notice));
+        assert!(world.event(event));
         assert!(matches!(&world.told[..], [QuorumEvent::Fatal(why)] if why.contains("EIO")));
         world.append();
         world.durable(9);
@@ -682,7 +682,7 @@ fn the_mutant_commits_what_is_only_written() {
     world.mutants = Mutants::only(crate::mutant::Mutant::AckBeforeSync);
     world.start();
     world.append();
-    world.notice(Notice::Written(LOG_ID, Offset(3)));
+    world.event(LogEvent::Written(LOG_ID, Offset(3)));
     assert!(matches!(
         world.told.last(),
         Some(QuorumEvent::Committed { .. })
@@ -709,7 +709,7 @@ impl World {
         let (read, name, content) = self.store.replacing.take().expect("it is stored");
         assert_eq!(name, id.file_name());
         self.store.files.insert(name, content);
-        assert!(self.notice(Notice::FileReplaced(read, Ok(()))));
+        assert!(self.event(LogEvent::FileReplaced(read, Ok(()))));
         true
     }
 

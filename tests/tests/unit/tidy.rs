@@ -64,6 +64,15 @@ fn each_source(what: &str, rule: impl Fn(&str, &str) -> Vec<Complaint>) {
 }
 
 #[test]
+fn the_layers_of_the_log_import_downwards_only() {
+    let paths = tree()
+        .into_iter()
+        .filter(|path| path.starts_with("core/src/log/"));
+    let sources = Vec::from_iter(paths.map(|path| (path.clone(), read(&path))));
+    check("log layers", tidy::log_layers(&sources));
+}
+
+#[test]
 fn modules_import_downwards_only() {
     each_source("imports", tidy::import_direction);
     each_source("crates", tidy::crate_direction);

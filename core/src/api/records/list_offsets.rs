@@ -243,7 +243,7 @@ impl OffsetLookups {
         };
         for read in wait.lookups.into_keys() {
             self.reads.remove(&read);
-            logs.store.give_up_read(cx, read);
+            logs.store.cancel_read(cx, read);
         }
         conns.complete(cx, &wait.ctx, Response::None);
     }

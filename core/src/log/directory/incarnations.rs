@@ -152,7 +152,12 @@ impl Incarnations {
             incarnations::FILE,
             incarnations::encode(&self.wanted),
         );
-        io.run_for_directory(cx, self.root.dir, stages, DirectoryPlan::Remembered);
+        io.run_for_directory(
+            cx,
+            self.root.dir,
+            stages,
+            DirectoryPlan::IncarnationsWritten,
+        );
     }
 
     /// Returns whether the write has replaced a doubted list.

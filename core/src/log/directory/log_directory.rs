@@ -12,7 +12,7 @@ use crate::log::format::checkpoint::{self, CLEAN_SHUTDOWN, CheckpointKind};
 use crate::log::format::frontier;
 use crate::log::format::names::{name, parse_log_name};
 use crate::log::partition::{Evidence, Identity, Log, Logs};
-use crate::log::types::{NewLog, Notice};
+use crate::log::types::{LogEvent, NewLog};
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 
@@ -148,7 +148,7 @@ impl Directory {
         match (startup.pending_files, startup.is_formatted) {
             (1.., _) => {}
             (0, true) => self.replay_frontier(cx, io),
-            (0, false) => io.notify(Notice::Fatal(format!(
+            (0, false) => io.notify(LogEvent::Fatal(format!(
                 "log directory {} is not formatted: it has no meta.properties. Run `trialog format` first",
                 io.path(self.root.dir)
             ))),
@@ -462,7 +462,7 @@ impl Directory {
         }
         match next {
             Some(next) => io.schedule.resume(Task::Fence(dir, next)),
-            None => io.notify(Notice::DirectoryFailed(dir)),
+            None => io.notify(LogEvent::DirectoryFailed(dir)),
         }
     }
 

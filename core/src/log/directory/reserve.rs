@@ -141,7 +141,7 @@ impl Reserve {
                 cx,
                 self.root.dir,
                 [vec![allocate]],
-                DirectoryPlan::ReserveMade,
+                DirectoryPlan::ReserveAllocated,
             );
         }
     }
@@ -291,14 +291,14 @@ impl Reserve {
         };
         let log = plan.purpose.log().and_then(|id| logs.get(id));
         let fails_fast = match plan.purpose {
-            Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveMade) => {
+            Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
                 return false;
             }
             // Producers get an error instead of waiting.
             Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
                 log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())
             }
-            Purpose::Log(_, LogPlan::GivenUp) => true,
+            Purpose::Log(_, LogPlan::RollCancelled) => true,
             purpose => is_obsolete(purpose, logs),
         };
         let defers = !fails_fast && self.may_defer(io);

@@ -9,13 +9,13 @@ use crate::io::{Cx, Entry, Name};
 use crate::log::disk::{FileUse, Io, StartFile, Task};
 use crate::log::format::checkpoint::{self, CheckpointKind, OffsetsReader};
 use crate::log::format::frontier::{self, LogKey, Prover};
-use crate::log::format::names::{DELETE_SUFFIX, name, parse_log_name};
-use crate::log::format::{incarnations, index_intervals};
+use crate::log::format::index_intervals;
+use crate::log::format::names::{DELETE_SUFFIX, parse_log_name};
 use crate::log::partition::Logs;
 use crate::mutant::Mutant;
 
 use super::checkpoints::Checkpoints;
-use super::frontier_files::{FrontierFiles, file_name};
+use super::frontier_files::FrontierFiles;
 
 /// Exists until every log of the node is open or offline.
 #[derive(Clone, Debug, Default)]
@@ -79,26 +79,24 @@ impl Startup {
         dir: usize,
         frontiers: &[u64],
     ) {
-        let mut files = vec![(name(checkpoint::META_PROPERTIES), StartFile::MetaProperties)];
+        let mut files = vec![StartFile::MetaProperties];
+        files.extend(CheckpointKind::ALL.map(StartFile::Checkpoint));
+        files.push(StartFile::Incarnations);
+        files.extend(self.was_clean.then_some(StartFile::CleanShutdown));
+        files.extend(frontiers.iter().copied().map(StartFile::Frontier));
         files.extend(
-            CheckpointKind::ALL.map(|kind| (name(kind.file()), StartFile::Checkpoint(kind))),
+            self.has_index_intervals
+                .then_some(StartFile::IndexIntervals),
         );
-        files.push((name(incarnations::FILE), StartFile::Incarnations));
-        if self.was_clean {
-            files.push((name(checkpoint::CLEAN_SHUTDOWN), StartFile::CleanShutdown));
-        }
-        files.extend(
-            frontiers
-                .iter()
-                .map(|number| (file_name(*number), StartFile::Frontier(*number))),
-        );
-        if self.has_index_intervals {
-            files.push((name(index_intervals::FILE), StartFile::IndexIntervals));
-        }
         self.pending_files = files.len();
         self.had_frontier = !frontiers.is_empty() && !frontiers.contains(&frontier::AFTER_KAFKA);
-        for (file, which) in files {
-            io.read_file(cx, io.volumes[dir].root, file, FileUse::Startup(which));
+        for file in files {
+            io.read_file(
+                cx,
+                io.volumes[dir].root,
+                file.name(),
+                FileUse::Startup(file),
+            );
         }
     }
 

@@ -7,7 +7,7 @@ use crate::ids::FileId;
 use crate::io::{Boot, Cx, Name};
 use crate::log::cache::{BlockCache, TailBudget};
 use crate::log::config::StoreConfig;
-use crate::log::types::Notice;
+use crate::log::types::LogEvent;
 
 use super::file_reads::{FileReads, FileResult};
 use super::operations::Operations;
@@ -31,7 +31,7 @@ pub struct Io {
     plans: BTreeMap<PlanId, Plan>,
     file_reads: FileReads,
     signals: Vec<Signal>,
-    notices: VecDeque<Notice>,
+    events: VecDeque<LogEvent>,
 }
 
 impl Io {
@@ -51,17 +51,17 @@ impl Io {
             plans: BTreeMap::new(),
             file_reads: FileReads::default(),
             signals: Vec::new(),
-            notices: VecDeque::new(),
+            events: VecDeque::new(),
         }
     }
 
     /// Reports to the store's caller.
-    pub fn notify(&mut self, notice: Notice) {
-        self.notices.push_back(notice);
+    pub fn notify(&mut self, event: LogEvent) {
+        self.events.push_back(event);
     }
 
-    pub fn next_notice(&mut self) -> Option<Notice> {
-        self.notices.pop_front()
+    pub fn next_event(&mut self) -> Option<LogEvent> {
+        self.events.pop_front()
     }
 
     /// Reports to the store.

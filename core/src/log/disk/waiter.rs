@@ -4,7 +4,9 @@ use std::fmt;
 
 use crate::ids::{FileId, LogId, Offset, Uuid};
 use crate::io::{DiskDone, DiskError, Name};
-use crate::log::format::checkpoint::CheckpointKind;
+use crate::log::format::checkpoint::{self, CheckpointKind};
+use crate::log::format::names::name;
+use crate::log::format::{frontier, incarnations, index_intervals};
 use crate::log::types::ReadId;
 
 pub type DiskResult = Result<DiskDone, DiskError>;
@@ -63,13 +65,36 @@ impl Purpose {
 
 impl fmt::Display for Purpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Purpose::Directory(plan) => write!(f, "{plan:?}"),
-            Purpose::Log(id, plan) => match format!("{plan:?}").split_once('(') {
-                Some((name, rest)) => write!(f, "{name}({id:?}, {rest}"),
-                None => write!(f, "{plan:?}({id:?})"),
-            },
-        }
+        use {
+            LogPlan::*,
+            Purpose::{Directory, Log},
+        };
+        f.write_str(match self {
+            Log(_, Created) => "creating a log",
+            Log(_, SegmentCreated(_) | EntriesSynced(_) | RollCancelled) => "creating a segment",
+            Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
+            Log(_, EpochsSynced(_)) => "writing leader epochs",
+            Log(_, LeftoversRemoved) => "recovering a log",
+            Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
+            Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
+            Log(_, Closed) => "closing a log",
+            Log(_, Renamed) => "deleting a log",
+            Log(_, Replaced(_)) => "writing a file of the metadata log",
+            Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
+                "reserving disk space"
+            }
+            Directory(DirectoryPlan::DirectoryReady | DirectoryPlan::FrontierReady) => {
+                "creating a frontier file"
+            }
+            Directory(
+                DirectoryPlan::Checkpointed(_)
+                | DirectoryPlan::IncarnationsWritten
+                | DirectoryPlan::IndexIntervalsWritten,
+            ) => "writing a checkpoint",
+            Directory(DirectoryPlan::MarkedClean | DirectoryPlan::Stopped) => {
+                "marking a clean shutdown"
+            }
+        })
     }
 }
 
@@ -86,21 +111,21 @@ pub enum LogPlan {
     /// This version of the leader epochs is durable.
     EpochsSynced(u64),
     /// Recovery has removed the leftovers of interrupted operations.
-    Tidied,
+    LeftoversRemoved,
     /// The files of the oldest segment are renamed to `.deleted`.
     SegmentRemoved,
     SegmentUnlinked,
     /// Recovery has removed the tail of the log.
-    TailCut,
+    TailRemoved,
     /// The truncation file no longer names a pending truncation.
-    CutEnded,
+    TruncationEnded,
     Closed,
     /// The directory of a deleted log has its new name.
     Renamed,
     /// The batches that did not fit on the disk are removed from the files.
     RolledBack,
     /// A plan of a roll that was undone has no operation in flight any more.
-    GivenUp,
+    RollCancelled,
     /// A file was replaced or removed for the quorum.
     Replaced(ReadId),
 }
@@ -109,12 +134,12 @@ pub enum LogPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryPlan {
     ReserveCreated,
-    ReserveMade,
+    ReserveAllocated,
     /// The clean shutdown marker is gone, and the first frontier file exists.
     DirectoryReady,
     FrontierReady,
     Checkpointed(CheckpointKind),
-    Remembered,
+    IncarnationsWritten,
     IndexIntervalsWritten,
     MarkedClean,
     /// The frontier files are removed, after the marker was written.
@@ -152,6 +177,19 @@ pub enum StartFile {
     IndexIntervals,
     CleanShutdown,
     Frontier(u64),
+}
+
+impl StartFile {
+    pub fn name(self) -> Name {
+        name(match self {
+            StartFile::MetaProperties => checkpoint::META_PROPERTIES,
+            StartFile::Checkpoint(kind) => kind.file(),
+            StartFile::Incarnations => incarnations::FILE,
+            StartFile::IndexIntervals => index_intervals::FILE,
+            StartFile::CleanShutdown => checkpoint::CLEAN_SHUTDOWN,
+            StartFile::Frontier(number) => return name(frontier::name(number)),
+        })
+    }
 }
 
 /// A message from a lower layer. The store handles it as soon as the call into that layer returns. A `usize` is an index in `log.dirs`.

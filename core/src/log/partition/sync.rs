@@ -44,7 +44,7 @@ impl SyncState {
         }
         let dir = data.folder().dir;
         if end > data.offsets.synced {
-            if urgent || !data.config.is_loose() || is_flush_due(data, end) {
+            if urgent || !data.config.has_relaxed_flush() || is_flush_due(data, end) {
                 io.volumes[dir].sync_queue.insert(data.id());
             } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
                 self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));

@@ -10,7 +10,7 @@ use crate::log::config::BATCH_MAX;
 use crate::log::disk::{Io, LogOp, LogPlan, Purpose, Stage, Step};
 use crate::log::format::frontier;
 use crate::log::format::names::{LOG, PRODUCER_SNAPSHOT, file_name};
-use crate::log::types::{Append, AppendError, Appended, Notice, Origin, has_producer};
+use crate::log::types::{Append, AppendError, Appended, LogEvent, Origin, has_producer};
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::wire::Parts;
@@ -309,7 +309,11 @@ impl Writer {
         }
         let (end, base, position) = match (self.in_flight.front(), data.segments.last()) {
             (Some(first), _) => {
-                io.notify(Notice::AppendsLost(data.id(), first.base, message.clone()));
+                io.notify(LogEvent::AppendsLost(
+                    data.id(),
+                    first.base,
+                    message.clone(),
+                ));
                 (first.base, first.segment, first.position)
             }
             // Only the file of an empty segment could not be created.
@@ -344,7 +348,8 @@ impl Writer {
 
     /// Accepts appends again, and returns true, if the last plan of a rollback has ended.
     pub fn finish_rollback(&mut self, io: &Io, id: LogId) -> bool {
-        let rollback = [LogPlan::RolledBack, LogPlan::GivenUp].map(|plan| Purpose::Log(id, plan));
+        let rollback =
+            [LogPlan::RolledBack, LogPlan::RollCancelled].map(|plan| Purpose::Log(id, plan));
         !io.plans().any(|plan| rollback.contains(&plan.purpose)) && self.disk_full.take().is_some()
     }
 }
@@ -418,7 +423,7 @@ fn cancel_rolls(cx: &mut Cx<'_>, io: &mut Io, id: LogId, base: Offset) {
     });
     for plan in undone.map(|plan| plan.id).collect::<Vec<_>>() {
         io.update_plan(cx, plan, |plan, _, _| {
-            plan.purpose = Purpose::Log(id, LogPlan::GivenUp);
+            plan.purpose = Purpose::Log(id, LogPlan::RollCancelled);
             plan.skip_remaining_stages();
             if plan.waits_for_space() {
                 plan.stop_waiting();

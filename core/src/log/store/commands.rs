@@ -1,4 +1,4 @@
-//! The part of the store's public interface that starts work. Results that need the disk arrive as [`Notice`]s.
+//! The part of the store's public interface that starts work. Results that need the disk arrive as [`LogEvent`]s.
 
 use bytes::Bytes;
 
@@ -10,8 +10,8 @@ use crate::log::disk::{FileUse, Folder, LogPlan, Purpose, files};
 use crate::log::format::truncation::Target;
 use crate::log::partition::{Disposal, ReadInput};
 use crate::log::types::{
-    Append, AppendError, Appended, DELETED, LookupOutcome, NewLog, Notice, Read, ReadError, ReadId,
-    ReadOutcome, TimestampQuery,
+    Append, AppendError, Appended, DELETED, LogEvent, LookupOutcome, NewLog, Read, ReadError,
+    ReadId, ReadOutcome, TimestampQuery,
 };
 use crate::mutant::Mutant;
 use crate::wire::batch::BatchHeader;
@@ -19,18 +19,18 @@ use crate::wire::batch::BatchHeader;
 use super::state::LogStore;
 
 impl LogStore {
-    /// Loads the log directories. [`Notice::MetadataLogOpened`], [`Notice::Opened`] and [`Notice::AllOpened`] follow, or [`Notice::Fatal`].
+    /// Loads the log directories. [`LogEvent::MetadataLogOpened`], [`LogEvent::Opened`] and [`LogEvent::AllOpened`] follow, or [`LogEvent::Fatal`].
     pub fn start(&mut self, cx: &mut Cx<'_>) {
         if self.dirs.is_empty() {
             self.io
-                .notify(Notice::Fatal("log.dirs names no directory".to_owned()));
+                .notify(LogEvent::Fatal("log.dirs names no directory".to_owned()));
         }
         for directory in &self.dirs {
             directory.list(cx, &mut self.io, None);
         }
     }
 
-    /// Starts a clean shutdown, which ends with [`Notice::Stopped`]. From now on appends and reads from disk fail, and requests for small
+    /// Starts a clean shutdown, which ends with [`LogEvent::Stopped`]. From now on appends and reads from disk fail, and requests for small
     /// files are ignored. `broker_epoch` goes into the marker (KIP-966); it is -1 if the node never registered.
     pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
         if !self.io.stopping {
@@ -47,8 +47,8 @@ impl LogStore {
     }
 
     /// Takes the oldest pending event.
-    pub fn next_notice(&mut self) -> Option<Notice> {
-        self.io.next_notice()
+    pub fn next_event(&mut self) -> Option<LogEvent> {
+        self.io.next_event()
     }
 
     /// Sets `producer.id.expiration.ms`.
@@ -57,8 +57,8 @@ impl LogStore {
     }
 
     /// Adds `incarnation` to every directory's list, and drops the entries before `since`, or all of them.
-    /// [`remembers`](LogStore::remembers) shows when that is durable.
-    pub fn remember(&mut self, cx: &mut Cx<'_>, incarnation: Uuid, since: Option<Uuid>) {
+    /// [`has_incarnation`](LogStore::has_incarnation) shows when that is durable.
+    pub fn add_incarnation(&mut self, cx: &mut Cx<'_>, incarnation: Uuid, since: Option<Uuid>) {
         for directory in &mut self.dirs {
             directory
                 .incarnations
@@ -66,7 +66,7 @@ impl LogStore {
         }
     }
 
-    /// Creates a log. [`Notice::Opened`] or [`Notice::Offline`] follows.
+    /// Creates a log. [`LogEvent::Opened`] or [`LogEvent::Offline`] follows.
     pub fn create(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
         let online = (0..self.dirs.len()).filter(|dir| !self.io.has_failed(*dir));
         let dir = new
@@ -118,7 +118,7 @@ impl LogStore {
         }
     }
 
-    /// Deletes a log. Its directory is renamed at once ([`Notice::Deleted`]), and removed after `file.delete.delay.ms`.
+    /// Deletes a log. Its directory is renamed at once ([`LogEvent::Deleted`]), and removed after `file.delete.delay.ms`.
     pub fn delete(&mut self, cx: &mut Cx<'_>, id: LogId) {
         self.retire(cx, id, Disposal::Remove);
     }
@@ -176,13 +176,13 @@ impl LogStore {
             self.logs.unclaim(id);
             if self.io.has_failed(dir) {
                 self.logs.remove(&mut self.io, id);
-                self.io.notify(Notice::Deleted(id));
+                self.io.notify(LogEvent::Deleted(id));
             }
             self.dispatch_signals(cx);
         }
     }
 
-    /// Assigns offsets to a batch and writes it. [`Notice::Written`] and [`Notice::Durable`] follow.
+    /// Assigns offsets to a batch and writes it. [`LogEvent::Written`] and [`LogEvent::Durable`] follow.
     ///
     /// # Errors
     /// See [`AppendError`]. The log is unchanged.
@@ -212,7 +212,7 @@ impl LogStore {
 
     /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later
     /// batches are rejected too until this one is retried.
-    pub fn refuse(&mut self, id: LogId, header: &BatchHeader) {
+    pub fn note_rejected(&mut self, id: LogId, header: &BatchHeader) {
         if let Some(log) = self.logs.get_mut(id) {
             log.note_rejected(header);
         }
@@ -233,7 +233,7 @@ impl LogStore {
     /// Reads whole batches, starting with the first that ends at or after `read.from`.
     ///
     /// # Errors
-    /// The offset is out of range, or the log is offline. Corruption on disk is reported in [`Notice::ReadDone`].
+    /// The offset is out of range, or the log is offline. Corruption on disk is reported in [`LogEvent::ReadDone`].
     pub fn read(
         &mut self,
         cx: &mut Cx<'_>,
@@ -247,7 +247,7 @@ impl LogStore {
     /// Finds a record by its timestamp.
     ///
     /// # Errors
-    /// The log is offline. Corruption on disk is reported in [`Notice::LookupDone`].
+    /// The log is offline. Corruption on disk is reported in [`LogEvent::LookupDone`].
     pub fn lookup_timestamp(
         &mut self,
         cx: &mut Cx<'_>,
@@ -259,11 +259,11 @@ impl LogStore {
     }
 
     /// Cancels a read or lookup. One that is using a file still runs to its end, and reports its result.
-    pub fn give_up_read(&mut self, cx: &mut Cx<'_>, id: ReadId) {
+    pub fn cancel_read(&mut self, cx: &mut Cx<'_>, id: ReadId) {
         self.advance_read(cx, id, ReadInput::Cancel);
     }
 
-    /// Raises the log start offset to `to`. [`Notice::StartMoved`] follows when that is durable.
+    /// Raises the log start offset to `to`. [`LogEvent::StartMoved`] follows when that is durable.
     ///
     /// # Errors
     /// `to` is above the high watermark, or the log is offline, closed or being truncated.
@@ -279,7 +279,7 @@ impl LogStore {
 
     /// Removes every batch with a record at or above `to`. If `to` is below the log start, the log is emptied and starts there.
     ///
-    /// [`Notice::Truncated`] reports the new end, unless the log goes offline, is deleted or is closed first. Until then appends fail with
+    /// [`LogEvent::Truncated`] reports the new end, unless the log goes offline, is deleted or is closed first. Until then appends fail with
     /// [`AppendError::Truncating`], [`begin_epoch`](LogStore::begin_epoch) has no lasting effect, offsets and epochs may be the old or the
     /// new ones, and reads from disk wait. Several truncations of a log run in order, and each is reported.
     pub fn truncate(&mut self, cx: &mut Cx<'_>, id: LogId, to: Offset) {
@@ -296,12 +296,12 @@ impl LogStore {
         self.advance_maintenance(cx, id);
     }
 
-    /// Reads a small file in a log's directory. [`Notice::FileRead`] follows.
+    /// Reads a small file in a log's directory. [`LogEvent::FileRead`] follows.
     pub fn read_file(&mut self, cx: &mut Cx<'_>, id: LogId, name: Name) -> ReadId {
         self.read_small_file(cx, Some(id), self.folder_of(id), name)
     }
 
-    /// Reads a small file in one of `log.dirs`. [`Notice::FileRead`] follows.
+    /// Reads a small file in one of `log.dirs`. [`LogEvent::FileRead`] follows.
     pub fn read_root_file(&mut self, cx: &mut Cx<'_>, dir: usize, name: Name) -> ReadId {
         let root = self
             .directory_online(dir)
@@ -324,12 +324,12 @@ impl LogStore {
                 .read_file(cx, folder, name, FileUse::External(request)),
             Err(message) => self
                 .io
-                .notify(Notice::FileRead(request, Err(message.to_owned()))),
+                .notify(LogEvent::FileRead(request, Err(message.to_owned()))),
         }
         request
     }
 
-    /// Atomically and durably replaces a small file in a log's directory. [`Notice::FileReplaced`] follows.
+    /// Atomically and durably replaces a small file in a log's directory. [`LogEvent::FileReplaced`] follows.
     pub fn replace_file(
         &mut self,
         cx: &mut Cx<'_>,
@@ -342,7 +342,8 @@ impl LogStore {
             _ if self.io.stopping => {}
             _ if content.len() as u64 > self.io.config.file_max => {
                 let message = format!("cannot read {} bytes of {name}: too large", content.len());
-                self.io.notify(Notice::FileReplaced(request, Err(message)));
+                self.io
+                    .notify(LogEvent::FileReplaced(request, Err(message)));
             }
             Ok(folder) => {
                 let mut stages = files::replace(cx, &mut self.io, folder, name.as_str(), content);
@@ -356,7 +357,7 @@ impl LogStore {
             }
             Err(message) => self
                 .io
-                .notify(Notice::FileReplaced(request, Err(message.to_owned()))),
+                .notify(LogEvent::FileReplaced(request, Err(message.to_owned()))),
         }
         request
     }

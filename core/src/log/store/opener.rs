@@ -7,7 +7,7 @@ use crate::log::disk::{Io, Task, Timer};
 use crate::log::format::checkpoint::decode_meta_properties;
 use crate::log::format::names::{METADATA_LOG, METADATA_TOPIC};
 use crate::log::partition::Logs;
-use crate::log::types::{NewLog, Notice};
+use crate::log::types::{LogEvent, NewLog};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Opener {
@@ -43,7 +43,7 @@ impl Opener {
                 .is_some_and(|startup| startup.unopened.remove(METADATA_LOG));
             if is_here && dir != expected {
                 let (found, expected) = (io.path(dir), io.path(expected));
-                return io.notify(Notice::Fatal(format!(
+                return io.notify(LogEvent::Fatal(format!(
                     "log directory {found} holds the metadata log, but the configuration expects it in {expected}: set metadata.log.dir={found} (or, if that log is obsolete, move its directory {METADATA_LOG} away) and restart"
                 )));
             }
@@ -107,7 +107,7 @@ impl Opener {
             for directory in dirs {
                 directory.reserve.acquire(cx, io);
             }
-            io.notify(Notice::AllOpened);
+            io.notify(LogEvent::AllOpened);
         }
     }
 }

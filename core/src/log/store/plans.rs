@@ -6,7 +6,7 @@ use crate::ids::LogId;
 use crate::io::{Cx, DiskError};
 use crate::log::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose};
 use crate::log::partition::{Log, RecoveryInput};
-use crate::log::types::Notice;
+use crate::log::types::LogEvent;
 use crate::mutant::Mutant;
 
 use super::state::LogStore;
@@ -82,18 +82,18 @@ impl LogStore {
             }
             LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
             LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
-            LogPlan::Tidied => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
-            LogPlan::TailCut => log.recover(cx, io, RecoveryInput::TailRemoved),
-            LogPlan::CutEnded => log.finish_recovery(cx, io),
+            LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
+            LogPlan::TailRemoved => log.recover(cx, io, RecoveryInput::TailRemoved),
+            LogPlan::TruncationEnded => log.finish_recovery(cx, io),
             LogPlan::SegmentRemoved => log.on_segment_deleted(cx, io),
             LogPlan::Renamed => log.on_renamed(io),
-            LogPlan::RolledBack | LogPlan::GivenUp => {
+            LogPlan::RolledBack | LogPlan::RollCancelled => {
                 if self.with_log(cx, id, Log::finish_rollback) == Some(true) {
                     self.with_log(cx, id, Log::write_epochs);
                     self.with_log(cx, id, Log::apply_retention);
                 }
             }
-            LogPlan::Replaced(read) => io.notify(Notice::FileReplaced(read, Ok(()))),
+            LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed | LogPlan::SegmentUnlinked | LogPlan::IndexRebuilt(_) => {}
         }
     }
@@ -119,9 +119,9 @@ impl LogStore {
             directory.require_recovery(cx, io);
         }
         match (plan, error) {
-            (LogPlan::GivenUp, DiskError::Full) => self.on_log_plan_done(cx, id, plan),
+            (LogPlan::RollCancelled, DiskError::Full) => self.on_log_plan_done(cx, id, plan),
             (LogPlan::Replaced(read), DiskError::Full) => {
-                io.notify(Notice::FileReplaced(read, Err(shortage)))
+                io.notify(LogEvent::FileReplaced(read, Err(shortage)))
             }
             (LogPlan::Created, DiskError::Full) => log.on_creation_failed(cx, io, &shortage),
             (LogPlan::Created, DiskError::Exists | DiskError::Denied) => {
@@ -142,7 +142,10 @@ impl LogStore {
                 io.report(cx, Level::Warn, message);
             }
             // The next startup recovers the log, and completes a recorded truncation.
-            (LogPlan::TailCut | LogPlan::CutEnded | LogPlan::Closed, DiskError::Full) => {}
+            (
+                LogPlan::TailRemoved | LogPlan::TruncationEnded | LogPlan::Closed,
+                DiskError::Full,
+            ) => {}
             // A later rebuild of the same segment has taken over the temporary files.
             (LogPlan::IndexRebuilt(_), DiskError::NotFound) => {}
             (_, DiskError::Denied) if log.is_self_contained() => log.on_access_denied(cx, io),
@@ -154,7 +157,7 @@ impl LogStore {
         let (io, logs, directory) = (&mut self.io, &mut self.logs, &mut self.dirs[dir]);
         match plan {
             DirectoryPlan::ReserveCreated => directory.reserve.on_created(cx, io),
-            DirectoryPlan::ReserveMade => directory.reserve.on_allocated(cx, io, logs),
+            DirectoryPlan::ReserveAllocated => directory.reserve.on_allocated(cx, io, logs),
             DirectoryPlan::DirectoryReady => {
                 for deleted in directory.on_ready() {
                     self.removals.remove_now(cx, io, dir, deleted);
@@ -170,7 +173,7 @@ impl LogStore {
                 }
                 self.dirs[dir].build_checkpoints(cx, &mut self.io, &mut self.logs);
             }
-            DirectoryPlan::Remembered => directory.on_incarnations_written(cx, io, logs),
+            DirectoryPlan::IncarnationsWritten => directory.on_incarnations_written(cx, io, logs),
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
@@ -187,7 +190,7 @@ impl LogStore {
                     .reserve
                     .on_not_acquired(cx, io, &mut self.logs, false)
             }
-            DirectoryPlan::ReserveMade => {
+            DirectoryPlan::ReserveAllocated => {
                 directory
                     .reserve
                     .on_not_acquired(cx, io, &mut self.logs, true)
@@ -205,7 +208,7 @@ impl LogStore {
                 io.report(cx, Level::Warn, message);
                 directory.checkpoints.on_not_written(kind);
             }
-            DirectoryPlan::Remembered => directory.incarnations.on_not_written(),
+            DirectoryPlan::IncarnationsWritten => directory.incarnations.on_not_written(),
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }

@@ -99,7 +99,7 @@ impl LogStore {
     }
 
     /// The metadata snapshots, including incomplete ones, that were in a log's directory at startup.
-    pub fn checkpoint_names(&self, id: LogId) -> Vec<Name> {
+    pub fn snapshot_names(&self, id: LogId) -> Vec<Name> {
         self.logs
             .get(id)
             .map_or_else(Vec::new, |log| log.metadata_snapshots().to_vec())
@@ -133,7 +133,7 @@ impl LogStore {
 
     /// Whether a directory failed before its id was read. Its logs are then unknown too.
     #[must_use]
-    pub fn unknown_directory(&self) -> bool {
+    pub fn has_unidentified_directory(&self) -> bool {
         self.dirs
             .iter()
             .any(|directory| directory.has_failed(&self.io) && directory.id.is_none())
@@ -169,14 +169,14 @@ impl LogStore {
     /// Whether startup found every synced record. `is_assigned` says whether the metadata expects a missing log on this broker. Valid once
     /// all logs are open.
     #[must_use]
-    pub fn found_everything(&self, is_assigned: impl Fn(&Missing) -> bool) -> bool {
+    pub fn found_all_synced_records(&self, is_assigned: impl Fn(&Missing) -> bool) -> bool {
         self.online_directories()
             .all(|directory| directory.incarnations.is_complete(&is_assigned))
     }
 
     /// Whether every directory durably lists this incarnation.
     #[must_use]
-    pub fn remembers(&self, incarnation: Uuid) -> bool {
+    pub fn has_incarnation(&self, incarnation: Uuid) -> bool {
         self.online_directories()
             .all(|directory| directory.incarnations.contains(incarnation))
     }

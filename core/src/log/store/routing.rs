@@ -7,7 +7,7 @@ use crate::log::disk::{
     Timer, Waiter,
 };
 use crate::log::partition::{Disposal, Log, ReadInput, RecoveryInput};
-use crate::log::types::{Notice, ReadId};
+use crate::log::types::{LogEvent, ReadId};
 use crate::work::Facts;
 
 use super::opener::adopt_meta_properties;
@@ -182,18 +182,18 @@ impl LogStore {
     fn on_file(&mut self, cx: &mut Cx<'_>, dir: usize, purpose: FileUse, result: FileResult) {
         let io = &mut self.io;
         match (purpose, result) {
-            (FileUse::External(read), result) => io.notify(Notice::FileRead(
+            (FileUse::External(read), result) => io.notify(LogEvent::FileRead(
                 read,
                 result.map_err(|error| format!("{}: {error}", io.path(dir))),
             )),
             (FileUse::Startup(which), Err(error)) => {
-                io.fail_directory(dir, format!("reading {which:?}: {error}"))
+                io.fail_directory(dir, format!("reading {}: {error}", which.name()))
             }
             (FileUse::Startup(which), Ok(content)) => {
                 if let (StartFile::MetaProperties, Some(content)) = (which, &content)
                     && let Err(message) = adopt_meta_properties(io, &mut self.dirs, dir, content)
                 {
-                    return io.notify(Notice::Fatal(message));
+                    return io.notify(LogEvent::Fatal(message));
                 }
                 self.dirs[dir].on_file(cx, io, which, content);
             }
@@ -374,9 +374,9 @@ impl LogStore {
                 "log directory {} holds the metadata log and failed, so the node must stop. Check the disk and restart",
                 io.path(dir)
             );
-            io.notify(Notice::Fatal(message));
+            io.notify(LogEvent::Fatal(message));
         } else if dirs.iter().all(|directory| directory.has_failed(io)) {
-            io.notify(Notice::Fatal(
+            io.notify(LogEvent::Fatal(
                 "every log directory failed. Check the disks and restart".to_owned(),
             ));
         } else {

@@ -9,7 +9,7 @@ use crate::log::cache::BlockCache;
 use crate::log::directory::Directory;
 use crate::log::disk::{Io, Task};
 use crate::log::partition::{Closing, Logs};
-use crate::log::types::{Notice, ReadError, ReadId};
+use crate::log::types::{LogEvent, ReadError, ReadId};
 use crate::mutant::Mutant;
 
 const LOGS_PER_STEP: usize = 64;
@@ -108,7 +108,7 @@ impl Shutdown {
         }
         if self.phase == Phase::Marking && self.marking.iter().all(|dir| io.has_failed(*dir)) {
             self.phase = Phase::Done;
-            io.notify(Notice::Stopped);
+            io.notify(LogEvent::Stopped);
         }
     }
 

@@ -4,7 +4,7 @@ use super::world::{World, batch, topic_id};
 use super::{small, small_log, values};
 use crate::ids::{Offset, PartitionIndex};
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::{LogStore, Notice};
+use crate::log::{LogEvent, LogStore};
 
 const LOGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -54,7 +54,7 @@ fn a_checkpoint_in_the_middle_of_a_start_says_what_it_said() {
                             None,
                         )
                     });
-                    interrupted += usize::from(!world.told.contains(&Notice::AllOpened));
+                    interrupted += usize::from(!world.reported.contains(&LogEvent::AllOpened));
                 }
             }
             world.settle();
@@ -81,7 +81,7 @@ fn a_stop_in_the_middle_of_a_start_is_not_clean() {
         for _ in 0..steps {
             world.step();
         }
-        let all = world.told.contains(&Notice::AllOpened);
+        let all = world.reported.contains(&LogEvent::AllOpened);
         interrupted += usize::from(!all);
         world.stop();
         let marked = world.disk.tree().contains_key(".kafka_cleanshutdown");

@@ -3,7 +3,7 @@
 use super::world::{World, batch};
 use super::{small, values, world_with};
 use crate::ids::Offset;
-use crate::log::{LogConfig, Notice, Read, ReadOutcome};
+use crate::log::{LogConfig, LogEvent, Read, ReadOutcome};
 
 /// A fetch asks every partition, also when it is full: that costs no read of the disk.
 #[test]
@@ -71,8 +71,8 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
     let mut world = world_with(3, 2);
     let id = world.find("t");
     let told = |world: &World| {
-        let ends = world.told.iter().filter_map(|notice| match notice {
-            Notice::Written(of, end) if *of == id => Some(end.0),
+        let ends = world.reported.iter().filter_map(|event| match event {
+            LogEvent::Written(of, end) if *of == id => Some(end.0),
             _ => None,
         });
         ends.max().unwrap_or(0) as usize

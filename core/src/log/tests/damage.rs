@@ -4,7 +4,7 @@ use super::world::World;
 use super::{batch, small_log, values};
 use crate::ids::{LogId, Lsn};
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::{Notice, ReadError, StoreConfig};
+use crate::log::{LogEvent, ReadError, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::TimestampTarget;
@@ -149,9 +149,9 @@ fn rot_in_an_old_segment_is_seen_before_it_is_served_and_takes_the_log_offline()
     assert!(world.marked(Mark::RotDetected));
     assert!(
         world
-            .told
+            .reported
             .iter()
-            .any(|told| matches!(told, Notice::Offline(of, why) if *of == id && why == message))
+            .any(|told| matches!(told, LogEvent::Offline(of, why) if *of == id && why == message))
     );
     assert!(matches!(world.read(id, 99), Err(ReadError::Offline(_))));
     // Nothing says that such a directory was stopped cleanly, and the next start serves what can be served.
@@ -234,7 +234,7 @@ fn a_rebuild_is_given_up_at_a_stop_and_when_the_log_is_deleted() {
         if seed % 2 == 0 {
             world.call(|store, cx| store.delete(cx, id));
             world.settle();
-            assert!(world.told.contains(&Notice::Deleted(id)));
+            assert!(world.reported.contains(&LogEvent::Deleted(id)));
             world.stop();
         } else {
             world.stop();

@@ -13,7 +13,11 @@ fn records_are_deleted_up_to_an_offset_and_stay_deleted() {
         .call(|store, cx| store.delete_records(cx, id, Offset(51)))
         .expect("taken");
     world.settle();
-    assert!(world.told.contains(&Notice::StartMoved(id, Offset(51))));
+    assert!(
+        world
+            .reported
+            .contains(&LogEvent::StartMoved(id, Offset(51)))
+    );
     let id = world.restart(true);
     assert_eq!(world.store.view(id).expect("there").start, Offset(51));
     assert_eq!(world.values(id), values(51, 49));
@@ -82,8 +86,8 @@ fn a_deleted_topic_goes_and_its_name_can_be_used_again() {
     world.call(|store, cx| store.delete(cx, id));
     let again = world.begin_create_as("t", "another id", small_log());
     world.settle();
-    assert!(world.told.contains(&Notice::Deleted(id)));
-    assert!(world.told.contains(&Notice::Opened(again)));
+    assert!(world.reported.contains(&LogEvent::Deleted(id)));
+    assert!(world.reported.contains(&LogEvent::Opened(again)));
     world.put(again, &batch(&values(0, 2), 5, None));
     world.settle();
     world.crash(true);
@@ -125,7 +129,7 @@ fn deletes_and_creates(mutants: Mutants) {
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.told.contains(&Notice::Opened(again)));
+        cut_short += usize::from(!world.reported.contains(&LogEvent::Opened(again)));
         world.crash(seed % 2 == 0);
         world.start();
         if let Some(old) = world.store.find(topic_id("t"), PartitionIndex(0)) {
@@ -205,7 +209,10 @@ fn a_log_may_be_deleted_at_any_moment() {
         }
         world.call(|store, cx| store.delete(cx, id));
         world.settle();
-        assert!(world.told.contains(&Notice::Deleted(id)), "seed {seed}");
+        assert!(
+            world.reported.contains(&LogEvent::Deleted(id)),
+            "seed {seed}"
+        );
         assert!(world.store.view(id).is_none());
         let end = world.store.view(other).expect("there").end;
         assert_eq!(world.durable(other), end.0);

@@ -5,7 +5,9 @@ use super::{goes_wrong, small, small_log, values, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::log::disk::Timer;
 use crate::log::disk::{LogPlan, Purpose};
-use crate::log::{Append, AppendError, Appended, LogConfig, LogStore, Notice, Origin, StoreConfig};
+use crate::log::{
+    Append, AppendError, Appended, LogConfig, LogEvent, LogStore, Origin, StoreConfig,
+};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::{TimestampTarget, ValidBatch};
@@ -39,9 +41,9 @@ fn fill(world: &mut World, id: LogId, from: usize, room: usize) -> usize {
     }
     world.settle();
     let lost = world
-        .told
+        .reported
         .iter()
-        .any(|told| matches!(told, Notice::AppendsLost(of, ..) if *of == id));
+        .any(|told| matches!(told, LogEvent::AppendsLost(of, ..) if *of == id));
     let end = world.store.view(id).expect("there").end.0 as usize;
     assert!(world.marked(Mark::DiskFull));
     assert!(end >= from && lost == (end < taken), "{lost} {end} {taken}");
@@ -154,14 +156,14 @@ fn without_a_reserve_the_metadata_log_waits_for_room() {
         assert_eq!(world.durable(metadata), 0);
         assert!(
             !world
-                .told
+                .reported
                 .iter()
-                .any(|n| matches!(n, Notice::AppendsLost(..)))
+                .any(|n| matches!(n, LogEvent::AppendsLost(..)))
         );
         world.disk.room = None;
         world.sleep(1001);
         assert_eq!(world.durable(metadata), 10, "seed {seed}");
-        assert!(world.told.contains(&Notice::Opened(created)));
+        assert!(world.reported.contains(&LogEvent::Opened(created)));
     }
 }
 
@@ -185,7 +187,7 @@ fn a_full_disk_can_be_stopped_and_started() {
         world.settle();
         world.disk.room = None;
         world.sleep(1001);
-        assert!(world.told.contains(&Notice::AllOpened), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::AllOpened), "seed {seed}");
         let id = world.find("t");
         assert_eq!(world.values(id), values(0, end));
         world
@@ -217,7 +219,7 @@ fn logs_may_be_deleted_and_the_node_stopped_while_plans_wait_for_room() {
         }
         world.call(|store, cx| store.shutdown(cx, 5));
         world.settle();
-        assert!(world.told.contains(&Notice::Stopped), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
     }
 }
 
@@ -456,7 +458,7 @@ fn nobody_looks_for_room_that_is_there() {
         let looks = |timer: &Timer| matches!(timer, Timer::DiskSpace(_));
         let timers = world.store.io.schedule.timers.iter();
         assert_eq!(timers.filter(|(_, timer)| looks(timer)).count(), 0);
-        world.told.clear();
+        world.reported.clear();
     }
 }
 

@@ -71,7 +71,7 @@ fn a_loosely_flushed_log_is_flushed_up_to_its_active_segment() {
             "{} of {active}",
             log.offsets.synced
         );
-        assert!(log.recovery_point(&mut world.mutants) >= active);
+        assert!(log.recovery_point(&mut crate::mutant::Mutants::default()) >= active);
         let open = log.segments.iter().filter(|s| s.file.is_some());
         assert_eq!(open.count(), 1, "seed {seed}");
         world.store.note_high_watermark(id, Offset(200));

@@ -11,9 +11,9 @@ const FILE: &str = "trialog-incarnations";
 
 impl World {
     fn remember(&mut self, incarnation: Uuid, since: Option<Uuid>) {
-        self.call(|store, cx| store.remember(cx, incarnation, since));
+        self.call(|store, cx| store.add_incarnation(cx, incarnation, since));
         self.settle();
-        assert!(self.store.remembers(incarnation));
+        assert!(self.store.has_incarnation(incarnation));
     }
 
     /// The machine loses power, and starts again.
@@ -28,7 +28,7 @@ impl World {
     }
 
     fn has_everything(&self) -> bool {
-        self.store.found_everything(|_| true)
+        self.store.found_all_synced_records(|_| true)
     }
 }
 
@@ -42,11 +42,11 @@ fn a_power_cut_costs_nothing_that_was_synced() {
             world.step();
         }
         world.reboot();
-        assert!(world.has_everything() && world.store.remembers(ONE));
-        assert!(!world.store.remembers(TWO));
+        assert!(world.has_everything() && world.store.has_incarnation(ONE));
+        assert!(!world.store.has_incarnation(TWO));
         world.remember(TWO, Some(ONE));
         assert!(
-            world.store.remembers(ONE),
+            world.store.has_incarnation(ONE),
             "until the metadata shows the next"
         );
     }
@@ -58,7 +58,7 @@ fn a_start_that_may_have_lost_records_begins_the_list_anew() {
     world.remember(ONE, None);
     world.remember(TWO, None);
     world.reboot();
-    assert!(world.store.remembers(TWO) && !world.store.remembers(ONE));
+    assert!(world.store.has_incarnation(TWO) && !world.store.has_incarnation(ONE));
 }
 
 /// A crash at any moment while the list is written leaves the old one or the new one.
@@ -68,14 +68,14 @@ fn a_list_is_replaced_as_a_whole() {
     for seed in 0..200 {
         let (mut world, _) = with_log(seed);
         world.remember(ONE, None);
-        world.call(|store, cx| store.remember(cx, TWO, None));
+        world.call(|store, cx| store.add_incarnation(cx, TWO, None));
         let steps = world.dice.below(30);
         for _ in 0..steps {
             world.step();
         }
-        let told = world.store.remembers(TWO);
+        let told = world.store.has_incarnation(TWO);
         world.reboot();
-        let [one, two] = [ONE, TWO].map(|id| world.store.remembers(id));
+        let [one, two] = [ONE, TWO].map(|id| world.store.has_incarnation(id));
         assert!(
             one != two && (two || !told),
             "seed {seed}: {one} {two} {told}"
@@ -98,7 +98,7 @@ fn a_damaged_log_or_list_proves_nothing() {
         world.disk.rot(&file, |bytes| bytes[20] ^= 1);
         world.start();
         assert_eq!(world.has_everything(), whole, "{file}");
-        assert_eq!(world.store.remembers(ONE), !whole, "{file}");
+        assert_eq!(world.store.has_incarnation(ONE), !whole, "{file}");
     }
 }
 
@@ -120,9 +120,9 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
         };
         for _ in 0..3 {
             world.start();
-            assert!(!world.store.found_everything(of_t), "seed {seed}");
+            assert!(!world.store.found_all_synced_records(of_t), "seed {seed}");
             assert!(
-                world.store.found_everything(|log| !of_t(log)),
+                world.store.found_all_synced_records(|log| !of_t(log)),
                 "its topic may be gone"
             );
             if world.dice.one_in(2) {
@@ -135,7 +135,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
         world.remember(TWO, None);
         world.crash(false);
         world.start();
-        assert!(world.has_everything() && !world.store.remembers(ONE));
+        assert!(world.has_everything() && !world.store.has_incarnation(ONE));
     }
 }
 

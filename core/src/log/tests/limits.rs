@@ -7,7 +7,7 @@ use super::{goes_wrong, small, small_log, values, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::io::Name;
 use crate::log::config::BATCH_MAX;
-use crate::log::{Append, AppendError, LogConfig, Notice, Origin, ReadError, StoreConfig};
+use crate::log::{Append, AppendError, LogConfig, LogEvent, Origin, ReadError, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::{TimestampTarget, ValidBatch};
@@ -124,15 +124,15 @@ fn a_file_that_could_not_be_read_back_is_not_written() {
         let content = Bytes::from(vec![7; len]);
         let write = world.call(|store, cx| store.replace_file(cx, id, name.clone(), content));
         world.settle();
-        let told = world.told.iter().find_map(|notice| match notice {
-            Notice::FileReplaced(of, result) if *of == write => Some(result.is_ok()),
+        let told = world.reported.iter().find_map(|event| match event {
+            LogEvent::FileReplaced(of, result) if *of == write => Some(result.is_ok()),
             _ => None,
         });
         assert_eq!(told, Some(fits));
         let read = world.call(|store, cx| store.read_file(cx, id, name.clone()));
         world.settle();
         let there = Ok(Some(Bytes::from(vec![7; 2500])));
-        assert!(world.told.contains(&Notice::FileRead(read, there)));
+        assert!(world.reported.contains(&LogEvent::FileRead(read, there)));
     }
     assert_eq!(world.store.view(id).expect("there").end, Offset(0));
 }
@@ -208,7 +208,10 @@ fn a_roll_that_finds_no_file_descriptor_is_tried_again() {
         assert!(!told.contains("is full"), "{told}");
         world.disk.files_max = None;
         world.sleep(1001);
-        assert!(world.told.contains(&Notice::Opened(other)), "seed {seed}");
+        assert!(
+            world.reported.contains(&LogEvent::Opened(other)),
+            "seed {seed}"
+        );
         world.put(id, &batch(&values(end, 2), 5, None));
         world.settle();
         assert_eq!(world.durable(id), end as i64 + 2);

@@ -24,7 +24,7 @@ use self::world::{META, ROOT, World, batch, boot, topic_id};
 use crate::ids::{DirId, LogId, Offset, PartitionIndex};
 use crate::io::{LogDirBoot, Name};
 use crate::log::format::checkpoint::encode_partition_metadata;
-use crate::log::{LogConfig, LogStore, NewLog, Notice, ReadError, StoreConfig};
+use crate::log::{LogConfig, LogEvent, LogStore, NewLog, ReadError, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::TimestampTarget;
@@ -171,17 +171,19 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
             if !world.step() && id.is_some() && left.is_multiple_of(3) {
                 left = left.min(60);
             }
-            if let Some(Notice::Fatal(message)) =
-                world.told.iter().find(|n| matches!(n, Notice::Fatal(_)))
+            if let Some(LogEvent::Fatal(message)) = world
+                .reported
+                .iter()
+                .find(|n| matches!(n, LogEvent::Fatal(_)))
             {
                 return Err(message.clone());
             }
-            for notice in &world.told {
-                if let Notice::Offline(_, message) = notice {
+            for event in &world.reported {
+                if let LogEvent::Offline(_, message) = event {
                     return Err(message.clone());
                 }
             }
-            let all = world.told.contains(&Notice::AllOpened);
+            let all = world.reported.contains(&LogEvent::AllOpened);
             let known = world
                 .store
                 .find(world::topic_id("t"), crate::ids::PartitionIndex(0));
@@ -196,7 +198,7 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
             let Some(view) = world.store.view(log).filter(|view| view.online) else {
                 continue;
             };
-            exists |= world.told.contains(&Notice::Opened(log));
+            exists |= world.reported.contains(&LogEvent::Opened(log));
             if id != Some(log) {
                 id = Some(log);
                 let (end, promised) = (view.end.0 as usize, view.durable.0 as usize);
@@ -243,8 +245,8 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
     if !exists {
         return Ok(());
     }
-    let offline = world.told.iter().find_map(|notice| match notice {
-        Notice::Offline(_, message) | Notice::Fatal(message) => Some(message.clone()),
+    let offline = world.reported.iter().find_map(|event| match event {
+        LogEvent::Offline(_, message) | LogEvent::Fatal(message) => Some(message.clone()),
         _ => None,
     });
     if let Some(message) = offline {
@@ -392,9 +394,9 @@ fn a_failed_sync_fences_the_directory() {
     assert_eq!(world.durable(id), 10);
     assert!(
         world
-            .told
+            .reported
             .iter()
-            .any(|n| matches!(n, Notice::DirectoryFailed(0)))
+            .any(|n| matches!(n, LogEvent::DirectoryFailed(0)))
     );
     assert_eq!(
         world
@@ -421,8 +423,8 @@ fn a_directory_that_failed_serves_nothing_while_its_logs_go_out_of_service_one_b
             world.append(log, &records).expect("accepted");
         }
         let offline = |world: &World| {
-            let gone = |notice: &&Notice| matches!(notice, Notice::Offline(..));
-            world.told.iter().filter(gone).count()
+            let gone = |event: &&LogEvent| matches!(event, LogEvent::Offline(..));
+            world.reported.iter().filter(gone).count()
         };
         while offline(&world) == 0 {
             assert!(world.step(), "the sync has failed");
@@ -437,7 +439,7 @@ fn a_directory_that_failed_serves_nothing_while_its_logs_go_out_of_service_one_b
                 let moved = world.call(|store, cx| store.delete_records(cx, log, Offset(0)));
                 assert!(matches!(moved, Err(ReadError::Offline(_))));
             }
-            let failed = world.told.contains(&Notice::DirectoryFailed(0));
+            let failed = world.reported.contains(&LogEvent::DirectoryFailed(0));
             let Some(log) = next.next() else {
                 assert!(failed, "all are out of service");
                 break;
@@ -463,7 +465,7 @@ fn set_a_log_aside(mutants: Mutants) {
     let id = world.find("t");
     world.call(|store, cx| store.set_aside(cx, id));
     world.settle();
-    assert!(world.told.contains(&Notice::Deleted(id)));
+    assert!(world.reported.contains(&LogEvent::Deleted(id)));
     for _ in 0..2 {
         world.sleep(600_000);
         let tree = world.disk.tree();
@@ -497,8 +499,8 @@ fn a_metadata_log_in_another_directory_stops_the_start() {
     let lost = "other/__cluster_metadata-0/00000000000000000000.log";
     world.disk.put(lost, b"");
     world.start();
-    let fatal = world.told.iter().find_map(|notice| match notice {
-        Notice::Fatal(message) => Some(message),
+    let fatal = world.reported.iter().find_map(|event| match event {
+        LogEvent::Fatal(message) => Some(message),
         _ => None,
     });
     let message = fatal.expect("it does not start");
@@ -600,14 +602,19 @@ fn a_stop_does_not_wait_for_the_logs_of_a_directory_that_fails() {
     for seed in 0..100 {
         let (mut world, logs) = world_with_a_failing_directory(seed, 7);
         let stop_first = world.dice.one_in(2);
-        let offline = |world: &World| world.told.iter().any(|n| matches!(n, Notice::Offline(..)));
+        let offline = |world: &World| {
+            world
+                .reported
+                .iter()
+                .any(|n| matches!(n, LogEvent::Offline(..)))
+        };
         while !stop_first && !offline(&world) {
             assert!(world.step(), "the sync has failed");
         }
         world.call(|store, cx| store.shutdown(cx, 5));
         world.settle();
-        assert!(world.told.contains(&Notice::Stopped), "seed {seed}");
-        assert!(world.told.contains(&Notice::DirectoryFailed(1)));
+        assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::DirectoryFailed(1)));
         let offline = |log: &&LogId| !world.store.view(**log).is_some_and(|view| view.online);
         assert_eq!(logs.iter().filter(offline).count(), 7);
         assert!(world.disk.tree().contains_key(".kafka_cleanshutdown"));
@@ -637,7 +644,7 @@ fn a_stop_does_not_wait_for_what_found_no_room_in_a_directory_that_fails() {
             store.dispatch_signals(cx)
         });
         world.settle();
-        assert!(world.told.contains(&Notice::Stopped), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
     }
     assert!(found_no_room > 10, "{found_no_room}");
 }
@@ -653,14 +660,14 @@ fn a_directory_that_fails_while_its_logs_are_opened_is_left_as_it_is() {
             world.disk.put(&path, b"");
         }
         world.call(LogStore::start);
-        let is_metadata = |notice: &Notice| matches!(notice, Notice::MetadataLogOpened(_));
-        while !world.told.iter().any(is_metadata) {
+        let is_metadata = |event: &LogEvent| matches!(event, LogEvent::MetadataLogOpened(_));
+        while !world.reported.iter().any(is_metadata) {
             assert!(world.step(), "the metadata log opens");
         }
         for _ in 0..world.dice.below(150) {
             world.step();
         }
-        fenced += usize::from(!world.told.contains(&Notice::AllOpened));
+        fenced += usize::from(!world.reported.contains(&LogEvent::AllOpened));
         world.call(|store, cx| {
             store.io.fail_directory(1, "a sync".to_owned());
             store.dispatch_signals(cx)
@@ -680,8 +687,8 @@ fn a_directory_that_fails_while_its_logs_are_opened_is_left_as_it_is() {
             let new = now.iter().find(|op| !before.contains(op));
             assert_eq!(new, None, "seed {seed}");
         }
-        assert!(world.told.contains(&Notice::DirectoryFailed(1)));
-        assert!(world.told.contains(&Notice::AllOpened), "seed {seed}");
+        assert!(world.reported.contains(&LogEvent::DirectoryFailed(1)));
+        assert!(world.reported.contains(&LogEvent::AllOpened), "seed {seed}");
     }
     assert!(fenced > 20, "{fenced}");
 }
@@ -724,8 +731,8 @@ fn foreign_and_unformatted_directories_are_refused() {
             world.disk.put("meta.properties", content);
         }
         world.start();
-        let fatal = world.told.iter().find_map(|notice| match notice {
-            Notice::Fatal(message) => Some(message.clone()),
+        let fatal = world.reported.iter().find_map(|event| match event {
+            LogEvent::Fatal(message) => Some(message.clone()),
             _ => None,
         });
         assert!(fatal.expect("refused").contains(what), "{what}");
@@ -772,10 +779,14 @@ fn files_of_other_rooms_are_replaced_whole() {
     let name = Name::new("quorum-state").expect("a name");
     let read = world.call(|store, cx| store.read_file(cx, id, name.clone()));
     world.settle();
-    assert!(world.told.contains(&Notice::FileRead(read, Ok(None))));
+    assert!(world.reported.contains(&LogEvent::FileRead(read, Ok(None))));
     let write = world.call(|store, cx| store.replace_file(cx, id, name.clone(), "state".into()));
     world.settle();
-    assert!(world.told.contains(&Notice::FileReplaced(write, Ok(()))));
+    assert!(
+        world
+            .reported
+            .contains(&LogEvent::FileReplaced(write, Ok(())))
+    );
     world.crash(true);
     world.start();
     let id = world.find_metadata();
@@ -783,8 +794,8 @@ fn files_of_other_rooms_are_replaced_whole() {
     world.settle();
     assert!(
         world
-            .told
-            .contains(&Notice::FileRead(read, Ok(Some("state".into()))))
+            .reported
+            .contains(&LogEvent::FileRead(read, Ok(Some("state".into()))))
     );
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::world::{World, batch, boot, topic_id};
 use super::{goes_wrong, small};
 use crate::log::format::checkpoint::encode_partition_metadata;
-use crate::log::{LogConfig, LogStore, Notice};
+use crate::log::{LogConfig, LogEvent, LogStore};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::time::WallMs;
@@ -152,7 +152,7 @@ fn old_messages_survive_a_first_start_that_is_cut_short() {
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.told.contains(&Notice::AllOpened));
+        cut_short += usize::from(!world.reported.contains(&LogEvent::AllOpened));
         world.restart(steps % 2 == 0);
         assert_eq!(served(&mut world, 0), segment, "{steps} steps");
     }

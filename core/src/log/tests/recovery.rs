@@ -9,7 +9,7 @@ use crate::io::Name;
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::frontier;
 use crate::log::{
-    Append, LogConfig, LogStore, LookupOutcome, Notice, Origin, Read, ReadError, StoreConfig,
+    Append, LogConfig, LogEvent, LogStore, LookupOutcome, Origin, Read, ReadError, StoreConfig,
     TimestampQuery,
 };
 use crate::mark::Mark;
@@ -316,8 +316,8 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
                 appended += 1;
             }
         }
-        let found = world.told.iter().find_map(|notice| match notice {
-            Notice::LookupDone(id, result) if *id == asked => Some(result.clone()),
+        let found = world.reported.iter().find_map(|event| match event {
+            LogEvent::LookupDone(id, result) if *id == asked => Some(result.clone()),
             _ => None,
         });
         let found = found.expect("answered").expect("readable").expect("found");
@@ -353,7 +353,7 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         assert_eq!(refused, Err(ReadError::Stopping));
         world.settle();
     }
-    assert!(world.told.contains(&Notice::Stopped));
+    assert!(world.reported.contains(&LogEvent::Stopped));
     assert!(!world.disk.tree().contains_key("t-0/quorum-state"));
 }
 
@@ -612,8 +612,8 @@ fn loses_epochs(mutants: Mutants) {
         world.config.default_config = config;
         world.store = LogStore::new(world.config.clone(), &boot());
         world.call(LogStore::start);
-        let opened = |told: &Notice| matches!(told, Notice::Opened(_));
-        while !world.told.iter().any(opened) {
+        let opened = |told: &LogEvent| matches!(told, LogEvent::Opened(_));
+        while !world.reported.iter().any(opened) {
             assert!(world.step(), "seed {seed}: never open");
         }
         let id = world.find("t");
@@ -621,13 +621,13 @@ fn loses_epochs(mutants: Mutants) {
         lost += usize::from(end < Offset(4));
         world.call(|store, cx| store.begin_epoch(cx, id, LeaderEpoch(2)));
         put(&mut world, id, 10, 2);
-        let written = Notice::Written(id, end.next().next());
+        let written = LogEvent::Written(id, end.next().next());
         for _ in 0..40 {
-            if !world.told.contains(&written) {
+            if !world.reported.contains(&written) {
                 world.step();
             }
         }
-        if !world.told.contains(&written) {
+        if !world.reported.contains(&written) {
             continue;
         }
         world.events.clear();
@@ -710,7 +710,7 @@ fn gaps_of_compaction_survive_a_first_start_that_is_cut_short() {
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.told.contains(&Notice::AllOpened));
+        cut_short += usize::from(!world.reported.contains(&LogEvent::AllOpened));
         let id = world.restart(steps % 2 == 0);
         assert_eq!(world.values(id), values(0, 4), "{steps} steps");
         // From the next checkpoint on a gap is one of ours.

@@ -4,7 +4,7 @@ use super::world::{World, batch};
 use super::{goes_wrong, small, small_log, values};
 use crate::ids::{LogId, Offset};
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::{LogConfig, Notice};
+use crate::log::{LogConfig, LogEvent};
 use crate::mutant::{Mutant, Mutants};
 
 /// A world whose log `t` has 40 records in several segments, all of them durable.
@@ -31,8 +31,8 @@ fn delete_below(world: &mut World, id: LogId, to: i64) {
 
 /// The greatest start that was told.
 fn told(world: &World, id: LogId) -> Offset {
-    let moves = world.told.iter().filter_map(|notice| match notice {
-        Notice::StartMoved(log, start) if *log == id => Some(*start),
+    let moves = world.reported.iter().filter_map(|event| match event {
+        LogEvent::StartMoved(log, start) if *log == id => Some(*start),
         _ => None,
     });
     moves.max().unwrap_or_default()
@@ -183,9 +183,12 @@ fn a_deletion_during_a_stop_does_not_fail_the_directory() {
         let deleted = world.call(|store, cx| store.delete_records(cx, id, Offset(25)));
         refused += usize::from(deleted.is_err());
         world.settle();
-        assert!(world.told.contains(&Notice::Stopped), "after {steps} steps");
+        assert!(
+            world.reported.contains(&LogEvent::Stopped),
+            "after {steps} steps"
+        );
         let marked = world.disk.tree().contains_key(".kafka_cleanshutdown");
-        assert!(marked, "after {steps} steps: {:?}", world.told);
+        assert!(marked, "after {steps} steps: {:?}", world.reported);
     }
     assert!(refused > 10, "{refused}");
 }

@@ -5,7 +5,7 @@ use super::{goes_wrong, long_values, small, small_log, values, with_log, world_w
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use crate::io::Name;
 use crate::log::{
-    Append, AppendError, LogConfig, LogStore, Notice, Origin, Read, ReadError, ReadOutcome,
+    Append, AppendError, LogConfig, LogEvent, LogStore, Origin, Read, ReadError, ReadOutcome,
     StoreConfig,
 };
 use crate::mutant::{Mutant, Mutants};
@@ -27,9 +27,9 @@ fn ask(world: &mut World, id: LogId, what: Ask) {
 
 /// Where the log ends after the last truncation that was told.
 fn told(world: &World, id: LogId) -> Option<i64> {
-    let mut told = world.told.iter().rev();
-    told.find_map(|notice| match notice {
-        Notice::Truncated(log, end) if *log == id => Some(end.0),
+    let mut told = world.reported.iter().rev();
+    told.find_map(|event| match event {
+        LogEvent::Truncated(log, end) if *log == id => Some(end.0),
         _ => None,
     })
 }
@@ -37,7 +37,7 @@ fn told(world: &World, id: LogId) -> Option<i64> {
 fn truncate(world: &mut World, id: LogId, what: Ask) -> i64 {
     ask(world, id, what);
     world.settle();
-    told(world, id).unwrap_or_else(|| panic!("{what:?} is not over: {:?}", world.told.last()))
+    told(world, id).unwrap_or_else(|| panic!("{what:?} is not over: {:?}", world.reported.last()))
 }
 
 fn bounds(world: &World, id: LogId) -> (i64, i64) {
@@ -133,8 +133,8 @@ fn a_truncation_waits_for_what_is_under_way() {
         ask(&mut world, id, Ask::To(30));
         ask(&mut world, id, Ask::To(9));
         world.settle();
-        let ends = world.told.iter().filter_map(|notice| match notice {
-            Notice::Truncated(_, end) => Some(end.0),
+        let ends = world.reported.iter().filter_map(|event| match event {
+            LogEvent::Truncated(_, end) => Some(end.0),
             _ => None,
         });
         assert_eq!(ends.collect::<Vec<_>>(), [20, 20, 8], "{steps} steps");
@@ -182,8 +182,8 @@ fn reads_wait_for_the_end_of_a_truncation() {
             let result = match outcome {
                 ReadOutcome::Ready(records) => Ok(records),
                 ReadOutcome::Later(wanted) => {
-                    let done = world.told.iter().find_map(|notice| match notice {
-                        Notice::ReadDone(id, result) if *id == wanted => Some(result.clone()),
+                    let done = world.reported.iter().find_map(|event| match event {
+                        LogEvent::ReadDone(id, result) if *id == wanted => Some(result.clone()),
                         _ => None,
                     });
                     done.expect("answered")
@@ -363,7 +363,7 @@ fn cut_power(
     id = find(&world);
     let mut found = bounds(&world, id);
     let is_new = found == new;
-    assert!(!over || is_new, "{context}: {found:?} after the notice");
+    assert!(!over || is_new, "{context}: {found:?} after the event");
     // What was not promised may be missing.
     let is_old = found.0 == 0 && found.1 >= promised && found.1 <= 60;
     assert!(is_new || is_old, "{context}: {found:?}");
@@ -536,7 +536,7 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
         }
         world.call(|store, cx| store.delete(cx, id));
         world.settle();
-        assert!(world.told.contains(&Notice::Deleted(id)));
+        assert!(world.reported.contains(&LogEvent::Deleted(id)));
         assert_eq!(world.store.truncations.running, 0);
         world.put(other, &batch(&values(0, 4), 5, None));
         world.settle();
@@ -602,11 +602,11 @@ fn small_files_are_replaced_while_the_log_is_truncated() {
         let wanted = world.call(|store, cx| store.replace_file(cx, id, state.clone(), vote.into()));
         let read = world.call(|store, cx| store.read_file(cx, id, state));
         world.settle();
-        let replaced = Notice::FileReplaced(wanted, Ok(()));
-        assert!(world.told.contains(&replaced), "{steps} steps");
+        let replaced = LogEvent::FileReplaced(wanted, Ok(()));
+        assert!(world.reported.contains(&replaced), "{steps} steps");
         let is_read =
-            |notice: &Notice| matches!(notice, Notice::FileRead(id, Ok(_)) if *id == read);
-        assert!(world.told.iter().any(is_read), "{steps} steps");
+            |event: &LogEvent| matches!(event, LogEvent::FileRead(id, Ok(_)) if *id == read);
+        assert!(world.reported.iter().any(is_read), "{steps} steps");
         assert_eq!(told(&world, id), Some(10), "{steps} steps");
     }
 }

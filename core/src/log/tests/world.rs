@@ -9,7 +9,7 @@ use crate::event::Event;
 use crate::ids::{DirId, LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 use crate::io::{Boot, Cx, Effect, Effects, LogDirBoot, Token};
 use crate::log::{
-    Append, AppendError, Appended, LogConfig, LogStore, LookupOutcome, NewLog, Notice, Origin,
+    Append, AppendError, Appended, LogConfig, LogEvent, LogStore, LookupOutcome, NewLog, Origin,
     Read, ReadError, ReadOutcome, Records, StoreConfig, TimestampQuery,
 };
 use crate::mark::Mark;
@@ -34,7 +34,7 @@ pub(super) struct World {
     jobs: Vec<(Token, Job)>,
     out: Effects,
     /// Everything told so far.
-    pub(super) told: Vec<Notice>,
+    pub(super) reported: Vec<LogEvent>,
     pub(super) events: Vec<Event>,
 }
 
@@ -67,7 +67,7 @@ impl World {
             config,
             jobs: Vec::new(),
             out: Effects::default(),
-            told: Vec::new(),
+            reported: Vec::new(),
             events: Vec::new(),
         }
     }
@@ -90,8 +90,8 @@ impl World {
             }
         }
         self.events.append(&mut self.out.events);
-        while let Some(notice) = self.store.next_notice() {
-            self.told.push(notice);
+        while let Some(event) = self.store.next_event() {
+            self.reported.push(event);
         }
         result
     }
@@ -149,9 +149,9 @@ impl World {
         self.call(|store, cx| store.shutdown(cx, 5));
         self.settle();
         assert!(
-            self.told.contains(&Notice::Stopped),
+            self.reported.contains(&LogEvent::Stopped),
             "{:?}",
-            self.told.last()
+            self.reported.last()
         );
         self.reborn(false, false);
     }
@@ -172,14 +172,18 @@ impl World {
         assert!(crash || self.disk.is_idle());
         self.disk.crash(&mut self.dice, power, ROOT);
         self.jobs.clear();
-        self.told.clear();
+        self.reported.clear();
         self.store = LogStore::new(self.config.clone(), &boot());
     }
 
     pub(super) fn create(&mut self, topic: &str, config: LogConfig) -> LogId {
         let id = self.begin_create(topic, config);
         self.settle();
-        assert!(self.told.contains(&Notice::Opened(id)), "{:?}", self.told);
+        assert!(
+            self.reported.contains(&LogEvent::Opened(id)),
+            "{:?}",
+            self.reported
+        );
         id
     }
 
@@ -238,8 +242,8 @@ impl World {
             ReadOutcome::Ready(records) => Ok(records),
             ReadOutcome::Later(wanted) => {
                 self.settle();
-                let done = self.told.iter().find_map(|notice| match notice {
-                    Notice::ReadDone(id, result) if *id == wanted => Some(result.clone()),
+                let done = self.reported.iter().find_map(|event| match event {
+                    LogEvent::ReadDone(id, result) if *id == wanted => Some(result.clone()),
                     _ => None,
                 });
                 done.expect("the read is answered")
@@ -256,8 +260,8 @@ impl World {
             LookupOutcome::Ready(found) => found,
             LookupOutcome::Later(wanted) => {
                 self.settle();
-                let done = self.told.iter().find_map(|notice| match notice {
-                    Notice::LookupDone(id, result) if *id == wanted => Some(result.clone()),
+                let done = self.reported.iter().find_map(|event| match event {
+                    LogEvent::LookupDone(id, result) if *id == wanted => Some(result.clone()),
                     _ => None,
                 });
                 done.expect("answered").expect("readable")

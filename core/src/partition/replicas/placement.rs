@@ -97,7 +97,7 @@ pub(super) fn locate(
             failed.to_owned()
         }
         (None, Some(_)) if dir.is_some() => return Some(Source::Create(dir)),
-        (None, _) if may_have_failed && (is_electable || store.unknown_directory()) => {
+        (None, _) if may_have_failed && (is_electable || store.has_unidentified_directory()) => {
             failed.to_owned()
         }
         (None, Some(id)) if is_electable => format!(

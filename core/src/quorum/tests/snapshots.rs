@@ -142,7 +142,7 @@ fn a_snapshot_is_due_after_its_interval_if_there_is_something_new() {
     assert!(world.with(|quorum, cx, _| quorum.begin_snapshot(cx, id)));
     world.with(|quorum, cx, store| quorum.finish_snapshot(cx, store));
     let (read, ..) = world.store.replacing.take().expect("it is stored");
-    assert!(world.notice(Notice::FileReplaced(read, Ok(()))));
+    assert!(world.event(LogEvent::FileReplaced(read, Ok(()))));
     assert!(!due(&world, 1_000_000), "nothing is new");
     let last = world.append();
     world.durable(last.0 + 1);

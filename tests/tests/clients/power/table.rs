@@ -75,19 +75,19 @@ pub struct Spared {
 /// Parts of operations that sync what promises rest on, ways of replacing files that others need, and what takes another world.
 pub const SPARED: &[Spared] = &[
     Spared {
-        site: "log/append, log/rebuild: the renames of indexes and producers",
+        site: "log/partition: the renames of indexes and producers",
         kind: Directory,
         path: "/t-0",
         why: "a rolled segment without indexes is read again at the next start, and the producers with it",
     },
     Spared {
-        site: "log/append: the rename of the leader epochs",
+        site: "log/partition: the rename of the leader epochs",
         kind: Directory,
         path: "/t-0",
         why: "recovery reads the last segment, whose batches tell them again, and a later segment's name is synced after them in the same directory; on one node none begins behind what is durable, and what would come of one that does the log's own tests show (OpenOverLostEpochs)",
     },
     Spared {
-        site: "log/append: the names of segments that a full disk took back",
+        site: "log/partition: the names of segments that a full disk took back",
         kind: Directory,
         path: "/t-0",
         why: "a real disk that is full for one batch and not for the next, in another segment, takes a disk of the tests' own: the log's tests show it (KeepRolledBackSegment)",
@@ -99,19 +99,19 @@ pub const SPARED: &[Spared] = &[
         why: "an older one is as good: a start raises it to what is durable",
     },
     Spared {
-        site: "log/start: that Apache Kafka crashed here",
+        site: "log/directory: that Apache Kafka crashed here",
         kind: Directory,
         path: "/data",
         why: "it takes a directory of a crashed Apache Kafka's, whose first start the power cuts short; the log's own tests show it",
     },
     Spared {
-        site: "log/incarnations: the list before its rename",
+        site: "log/directory: the list before its rename",
         kind: File,
         path: "/data/trialog-incarnations.tmp",
         why: "one that is damaged proves nothing, and of a single node nobody asks for a proof: its replicas lead all the same",
     },
     Spared {
-        site: "log/shutdown: the offset index",
+        site: "log/store/shutdown: the offset index",
         kind: File,
         path: "t-0/00000000000000000000.index",
         why: "one that ends early is gone on from where it ends, one that is wrong is made anew",
@@ -134,29 +134,29 @@ pub const SYNCS: &[Sync] = syncs! {
     full "log/directory: a checkpoint's rename, start offsets": Directory "/data" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
     full "log/directory: a checkpoint before its rename, high watermarks": File "/data/replication-offset-checkpoint.tmp" 0 + 1, stopped_and_hollow => "damaged";
 
-    full "log/removal: partition.metadata before its rename": File "t-0/partition.metadata.tmp" 0 + 1, created => "cannot be read";
-    full "log/removal: the first names in a log's directory": Directory "/t-0" 0 + 2, created => "first was promised at offset 0, and is lost";
-    smoke "log/removal: the name of a log's directory": Directory "/data" 0 + 1, created => "first was promised at offset 0, and is lost";
-    full "log/removal: the new name of a deleted log": Directory "/data" 0 + 1, topic_deleted => "partition.metadata is missing";
+    full "log/partition: partition.metadata before its rename": File "t-0/partition.metadata.tmp" 0 + 1, created => "cannot be read";
+    full "log/partition: the first names in a log's directory": Directory "/t-0" 0 + 2, created => "first was promised at offset 0, and is lost";
+    smoke "log/partition: the name of a log's directory": Directory "/data" 0 + 1, created => "first was promised at offset 0, and is lost";
+    full "log/partition: the new name of a deleted log": Directory "/data" 0 + 1, topic_deleted => "partition.metadata is missing";
 
-    smoke "log/append: the name of a new segment": Directory "/t-0" 0 + 2, rolled => "second was promised at offset 1, and is lost";
-    full "log/append: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
-    full "log/append: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
-    full "log/append: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
-    full "log/append: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
-    full "log/append: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, room_again => "is lost";
-    full "log/append: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, room_for_a_segment => "is lost";
+    smoke "log/partition: the name of a new segment": Directory "/t-0" 0 + 2, rolled => "second was promised at offset 1, and is lost";
+    full "log/partition: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
+    full "log/partition: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
+    full "log/partition: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
+    full "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
+    full "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, room_again => "is lost";
+    full "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, room_for_a_segment => "is lost";
 
-    full "log/retention: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
+    full "log/partition: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
 
-    full "log/opening: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
-    full "log/opening: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_cut => "is lost";
+    full "log/partition: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
+    full "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_cut => "is lost";
 
-    full "log/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
-    full "log/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
-    smoke "log/shutdown: the names of indexes and producers": Directory "/t-0" 0 + 1, stopped_and_lost => "a late retry was appended again";
-    full "log/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
-    full "log/shutdown: the name of the marker, and that our files are gone": Directory "/data" 3 + 1, stopped_and_lost => "is left after a clean stop";
+    full "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
+    full "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
+    smoke "log/store/shutdown: the names of indexes and producers": Directory "/t-0" 0 + 1, stopped_and_lost => "a late retry was appended again";
+    full "log/store/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
+    full "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" 3 + 1, stopped_and_lost => "is left after a clean stop";
 
     full "quorum: quorum-state before its rename": File "__cluster_metadata-0/quorum-state.tmp" 0 + 1, started => "does not start";
     full "quorum: the rename of quorum-state": Directory "/__cluster_metadata-0" 0 + 1, epoch_taken => "was taken twice";

@@ -264,7 +264,7 @@ impl Fetches {
         self.stop_watching(logs, &mut fetch);
         for read in fetch.slots.iter().filter_map(|slot| slot.reading) {
             self.reads.remove(&read);
-            logs.store.give_up_read(cx, read);
+            logs.store.cancel_read(cx, read);
         }
         self.sessions.give_back(fetch.session, fetch.keys());
         conns.complete(cx, &fetch.ctx, Response::None);

@@ -111,7 +111,7 @@ fn try_append(
             .is_some_and(|partition| partition.is_opening())
     {
         // Once it is open, the log must not take a later batch of this producer before the retry of this one.
-        logs.store.refuse(log, &batch.header);
+        logs.store.note_rejected(log, &batch.header);
         let why = "the broker has not been able to create the partition's log yet";
         return Err(Box::new(Outcome::because(
             ErrorCode::NOT_LEADER_OR_FOLLOWER,

@@ -7,7 +7,7 @@ use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::frontier;
 use crate::log::partition::rolling;
 use crate::log::partition::writer::{WriteState, issue_write};
-use crate::log::types::{Append, AppendError, Appended, Notice};
+use crate::log::types::{Append, AppendError, Appended, LogEvent};
 use crate::mutant::Mutant;
 use crate::wire::batch::BatchHeader;
 
@@ -103,13 +103,13 @@ impl Log {
         let Some(written) = written else { return };
         self.data.offsets.written = written;
         if io.tails.bytes <= BACKLOG_FACTOR * io.config.hot_bytes {
-            io.notify(Notice::Written(self.data.id(), written));
+            io.notify(LogEvent::Written(self.data.id(), written));
         }
-        if (self.data.config.is_loose() && may_relax(cx, io))
+        if (self.data.config.has_relaxed_flush() && may_relax(cx, io))
             || cx.mutants.has(Mutant::AckBeforeSync)
         {
             self.data.offsets.acknowledged = written;
-            io.notify(Notice::Durable(self.data.id(), written));
+            io.notify(LogEvent::Durable(self.data.id(), written));
             self.data.allow_eviction(io);
         }
         self.schedule_sync(cx, io);
@@ -154,7 +154,7 @@ impl Log {
         }
         self.sync.note_synced(mark.end);
         if before.acknowledged < self.data.offsets.acknowledged && !self.is_recovering() {
-            io.notify(Notice::Durable(self.data.id(), mark.end));
+            io.notify(LogEvent::Durable(self.data.id(), mark.end));
         }
         if before.start_awaits_sync() && !self.data.offsets.start_awaits_sync() {
             io.signal(Signal::WriteCheckpoint(
@@ -217,7 +217,7 @@ impl Log {
             self.data.confirm_first_segment();
         }
         if self.data.offsets.durable_start > before {
-            io.notify(Notice::StartMoved(
+            io.notify(LogEvent::StartMoved(
                 self.data.id(),
                 self.data.offsets.durable_start,
             ));

@@ -12,7 +12,7 @@ use crate::log::partition::contents::{Contents, Identity};
 use crate::log::partition::recovery::{Evidence, Recovery, RecoveryInput};
 use crate::log::partition::segment::Segment;
 use crate::log::partition::{creation, rolling};
-use crate::log::types::{DELETED, Notice, ReadError};
+use crate::log::types::{DELETED, LogEvent, ReadError};
 use crate::mutant::{Mutant, Mutants};
 use crate::rng::Purpose;
 
@@ -114,10 +114,10 @@ impl Log {
     pub(super) fn go_online(&mut self, io: &mut Io) {
         self.state = State::Online;
         if self.data.identity.is_metadata() {
-            io.notify(Notice::MetadataLogOpened(self.data.id()));
+            io.notify(LogEvent::MetadataLogOpened(self.data.id()));
             io.signal(Signal::MetadataLogOpened);
         } else {
-            io.notify(Notice::Opened(self.data.id()));
+            io.notify(LogEvent::Opened(self.data.id()));
         }
     }
 
@@ -235,9 +235,9 @@ impl Log {
             log: self.data.identity.name(),
             message: message.clone(),
         });
-        io.notify(Notice::Offline(self.data.id(), message));
+        io.notify(LogEvent::Offline(self.data.id(), message));
         if self.data.identity.is_metadata() {
-            io.notify(Notice::Fatal(
+            io.notify(LogEvent::Fatal(
                 "the metadata log is offline, so the node must stop".to_owned(),
             ));
         }
@@ -344,7 +344,7 @@ impl Log {
                 disposal,
                 has_handles,
             };
-            io.notify(Notice::Deleted(self.data.id()));
+            io.notify(LogEvent::Deleted(self.data.id()));
         }
     }
 

@@ -9,7 +9,7 @@ use crate::log::format::truncation::Target;
 use crate::log::partition::read::{Goal, ReadInput};
 use crate::log::partition::recovery::{Recovery, RecoveryInput};
 use crate::log::partition::retention::{self, Decision};
-use crate::log::types::{Notice, ReadError};
+use crate::log::types::{LogEvent, ReadError};
 use crate::mutant::Mutant;
 
 use super::state::{Cleanup, Log, Maintenance, State};
@@ -116,7 +116,7 @@ impl Log {
 
     /// Reports the first requested truncation as done. After the last one, parked reads start.
     pub fn finish_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
-        io.notify(Notice::Truncated(self.data.id(), self.data.offsets.end));
+        io.notify(LogEvent::Truncated(self.data.id(), self.data.offsets.end));
         self.truncations.pop_front();
         if self.truncations.is_empty() {
             for id in self.reads.ids() {
@@ -188,7 +188,7 @@ impl Log {
             offsets.durable_start,
             || offsets.start,
         );
-        io.notify(Notice::StartMoved(self.data.id(), start));
+        io.notify(LogEvent::StartMoved(self.data.id(), start));
         self.apply_retention(cx, io);
     }
 
@@ -225,7 +225,7 @@ impl Log {
             });
         }
         if to <= offsets.durable_start {
-            io.notify(Notice::StartMoved(id, offsets.durable_start));
+            io.notify(LogEvent::StartMoved(id, offsets.durable_start));
             return Ok(());
         }
         offsets.start = offsets.start.max(to);

@@ -10,7 +10,7 @@ use crate::io::{Cx, DiskDone, DiskError, Room};
 use crate::log::disk::{DiskResult, FileError, FileResult, Io, Signal};
 use crate::log::format::names::{LOG, file_name};
 use crate::log::partition::contents::Contents;
-use crate::log::types::{Notice, ReadError, ReadId};
+use crate::log::types::{LogEvent, ReadError, ReadId};
 use crate::mark::Mark;
 use crate::work::Facts;
 
@@ -165,8 +165,8 @@ impl Reads {
     ) -> Progress {
         match status {
             Status::Waiting => Progress::Nothing,
-            Status::Records(result) => self.finish(io, id, Notice::ReadDone(id, result)),
-            Status::Found(found) => self.finish(io, id, Notice::LookupDone(id, Ok(found))),
+            Status::Records(result) => self.finish(io, id, LogEvent::ReadDone(id, result)),
+            Status::Found(found) => self.finish(io, id, LogEvent::LookupDone(id, Ok(found))),
             Status::MaxTimestampLoaded => {
                 self.remove(io, id);
                 Progress::MaxTimestampLoaded
@@ -251,7 +251,7 @@ impl Reads {
         Progress::Corrupt(message)
     }
 
-    fn finish(&mut self, io: &mut Io, id: ReadId, result: Notice) -> Progress {
+    fn finish(&mut self, io: &mut Io, id: ReadId, result: LogEvent) -> Progress {
         self.remove(io, id);
         io.notify(result);
         Progress::Ended
@@ -259,8 +259,10 @@ impl Reads {
 
     pub fn fail(&mut self, io: &mut Io, id: ReadId, error: &ReadError) {
         match self.remove(io, id).zip(id.log) {
-            Some((Goal::Records(_), _)) => io.notify(Notice::ReadDone(id, Err(error.clone()))),
-            Some((Goal::Timestamp(_), _)) => io.notify(Notice::LookupDone(id, Err(error.clone()))),
+            Some((Goal::Records(_), _)) => io.notify(LogEvent::ReadDone(id, Err(error.clone()))),
+            Some((Goal::Timestamp(_), _)) => {
+                io.notify(LogEvent::LookupDone(id, Err(error.clone())))
+            }
             Some((Goal::MaxTimestamp, log)) => io.signal(Signal::TimestampUnavailable(log)),
             Some((Goal::Rebuild(rebuild), _)) => {
                 for waiting in rebuild.waiting {

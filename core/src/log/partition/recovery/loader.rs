@@ -107,7 +107,7 @@ impl Loader {
             cx,
             io,
             [folder.unlink_all(listing.unlink), rename.collect()],
-            LogPlan::Tidied,
+            LogPlan::LeftoversRemoved,
         );
     }
 

@@ -361,7 +361,7 @@ impl Recovery {
                 }
             }
         };
-        data.run(cx, io, stages, LogPlan::TailCut);
+        data.run(cx, io, stages, LogPlan::TailRemoved);
     }
 
     fn on_scan_complete(
@@ -520,7 +520,7 @@ impl Recovery {
         matches!(self.phase, Phase::Syncing { .. })
     }
 
-    /// Takes the next step once the log is durable. Returns true if it may serve. A truncation instead ends with [`LogPlan::CutEnded`].
+    /// Takes the next step once the log is durable. Returns true if it may serve. A truncation instead ends with [`LogPlan::TruncationEnded`].
     pub fn poll(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> bool {
         let Phase::Syncing { lost_epochs } = self.phase else {
             return false;
@@ -586,7 +586,7 @@ fn write_truncation_file(
 
 fn end_truncation(cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
     let stages = write_truncation_file(cx, io, data, None, data.offsets.synced);
-    data.run(cx, io, stages, LogPlan::CutEnded);
+    data.run(cx, io, stages, LogPlan::TruncationEnded);
 }
 
 /// Like Kafka, keeps the producer snapshots at segment bases, and the latest one if it is in the active segment.
