@@ -182,7 +182,7 @@ catalogue! {
     /// A leader dies. Its successor, which lags a third replica, is isolated as soon as it is elected.
     TwoElections "two-elections": Targeted, on Any, nodes 2, seeds 30 every 10, involves [ProcessCrash, Isolation, LinkClog];
     /// A follower receives a batch of a later leader epoch than it requested, as a Kafka leader can send.
-    LaterBatch "later-batch": Targeted, on Any, nodes 2, seeds 12 every 20;
+    LaterBatch "later-batch": Targeted, on Any, nodes 2, seeds 25 every 20;
     /// A node crashes while it truncates a segment.
     DeathInTruncation "death-in-truncation": Targeted, on Any, nodes 2, seeds 30 every 15, involves [ProcessCrash, PowerCut];
     /// The process is killed, so its connections reset.

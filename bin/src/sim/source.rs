@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use trialog_core::config::effective::is_effective;
-use trialog_core::config::{Config, properties, unknown};
+use trialog_core::config::{properties, table, unknown};
 use trialog_core::mutant::Mutant;
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, PlanError, Properties, SavedFailure};
@@ -301,14 +301,20 @@ fn read_config(path: &Path) -> Result<Properties, Failure> {
     for entry in entries {
         if plan::is_node_specific(&entry.name) {
             replaced.push(entry.name);
-        } else if Config::is_unknown(&entry.name) {
+        } else if let Some(row) = table::position(&table::BROKER, &entry.name) {
+            table::BROKER[row].parse(&entry.value).map_err(|error| {
+                Failure::config(format_args!(
+                    "{file}, line {}: {}",
+                    entry.line, error.message
+                ))
+            })?;
+            shared.insert(entry.name, entry.value.trim().to_owned());
+        } else {
             exit::say(format_args!(
                 "{file}, line {}: {}",
                 entry.line,
                 unknown::tell(&entry.name)
             ));
-        } else {
-            shared.insert(entry.name, entry.value.trim().to_owned());
         }
     }
     if !replaced.is_empty() {

@@ -299,7 +299,7 @@ fn group(field: &Field<'_>, group: &Group, plan: &Plan, config: &Config) -> Chec
         field.within(
             "commit_interval",
             member.commit_interval,
-            millis(10, 30_000),
+            millis(10, 15_000),
         )?;
         field.within(
             "metadata_max_age",

@@ -365,7 +365,7 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 #[test]
 fn a_member_that_crashes_before_its_commit_causes_redeliveries() {
     let redeliveries = |faults: Value| {
-        let member = json!({"id": 20, "commit_interval": "30s", "poll_interval": "300ms"});
+        let member = json!({"id": 20, "commit_interval": "15s", "poll_interval": "300ms"});
         let plan = json!({"duration": "10s", "properties": {}, "topics": 1, "faults": faults, "clients": {"producers": 1, "groups": [{"members": [member]}]}});
         let report = trialog_sim::run_plan(&load(&plan.to_string(), 1).expect("a plan"));
         assert_eq!(report.violation, None);
@@ -407,6 +407,9 @@ fn a_server_properties_file_configures_all_nodes() {
             .expect("a command"),
     );
     home.run(78, "trialog sim run -X log.roll.ms=soon");
+    home.write("bad.properties", "\nlog.roll.ms=soon");
+    let (_, err) = home.run(78, "trialog sim run -c bad.properties");
+    assert!(err.contains("bad.properties, line 2: "), "{err}");
 }
 
 #[test]

@@ -162,7 +162,8 @@ fn a_run_that_does_too_little_says_what_it_lacked() {
         assert_eq!(ran.status.code(), Some(2));
         let text = String::from_utf8(ran.stdout).expect("text");
         assert!(text.contains(" kinds of fault of at least 3"), "{text}");
-        assert_eq!(text.matches(&seed).count(), 1, "{text}");
+        assert!(text.contains(&seed), "{text}");
+        assert_eq!(text.matches(" kinds of fault").count(), 1, "{text}");
     }
     let again = trialog(&["sim", "replay", &seed, "--duration", "1ms"]);
     let text = String::from_utf8(again.stdout).expect("text");

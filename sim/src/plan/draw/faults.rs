@@ -178,7 +178,7 @@ impl Schedule<'_> {
             };
             let percent = match kind {
                 // A node continues without its second log directory, which reaches more code.
-                Fault::DiskError if self.plan.cluster.log_dirs > 1 => 45,
+                Fault::DiskError if self.plan.cluster.log_dirs > 1 => 65,
                 // A third of these seeds allow no clock jumps.
                 Fault::ClockJump if self.plan.nodes == 1 => 45,
                 _ => percent,

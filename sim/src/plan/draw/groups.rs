@@ -85,7 +85,10 @@ fn member(cx: &Context<'_>, item: &Field<'_>, id: u64, group: &Group) -> Result<
         poll_interval: Nanos(draws.pick(&[300, 1000, 2000]) * MILLISECOND),
         commit_interval: Nanos(draws.pick(&[500, 2000, 5000]) * MILLISECOND),
         commits_on_revoke: !draws.one_in(3) || cx.is_custom(),
-        metadata_max_age: Nanos(draws.pick(&[3, 15, 300]) * SECOND),
+        // A member that starts before its topic exists reads nothing until it refreshes.
+        metadata_max_age: Nanos(
+            draws.pick(if cx.is_custom() { &[1] } else { &[3, 15, 300] }) * SECOND,
+        ),
         // In a test of the user's settings, only faults should cause redeliveries.
         restart_interval: Nanos(
             draws.pick(if cx.is_custom() { &[0] } else { &[0, 5, 20] }) * SECOND,
