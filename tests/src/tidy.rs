@@ -503,6 +503,11 @@ const COMMON_PATHS: &[&str] = &[
     "/etc/resolv.conf",
     "/etc/nsswitch.conf",
     "/var/lib/trialog",
+    "/usr/local/bin/",
+    "/etc/systemd/system/",
+    "/etc/trialog/",
+    // Prometheus's HTTP API.
+    "/api/v1/query",
     "/tmp/kafka-logs",
     "/data/",
 ];
@@ -532,7 +537,9 @@ pub fn portable(path: &str, text: &str, documents: &BTreeSet<String>) -> Vec<Com
         for (at, _) in line.match_indices("://") {
             let is_web = line[..at].ends_with("http") || line[..at].ends_with("https");
             let host = &line[at + "://".len()..];
-            if is_web && !NAMING_HOSTS.iter().any(|name| host.starts_with(name)) {
+            let is_placeholder = host.starts_with('{');
+            if is_web && !is_placeholder && !NAMING_HOSTS.iter().any(|name| host.starts_with(name))
+            {
                 blame(format!("names a host: {host}"));
             }
         }
