@@ -10,8 +10,8 @@ use trialog_tests::metrics::MonitoredNode;
 use crate::Line;
 
 /// Many short rounds alternate between two brokers, so that noise from the machine affects both alike.
-const ROUNDS: usize = 41;
-const ROUND_TIME: Duration = Duration::from_millis(250);
+const ROUNDS: usize = 601;
+const ROUND_TIME: Duration = Duration::from_millis(20);
 const IN_FLIGHT: u32 = 5;
 const SCRAPES: u32 = 20;
 
