@@ -133,14 +133,16 @@ impl Replicas {
                     .map_or_else(String::new, |topic| format!("{}-{index}", topic.name)),
                 ..History::default()
             });
-            let is_unclean = partition.leader.0 >= 0
-                && !history.epochs.is_empty()
-                && !history.electable.contains(&partition.leader.0);
+            let electable = [partition.isr.as_slice(), &partition.elr].concat();
+            // An unclean election replaces the whole ISR and ELR. Its winner may be fenced again within the same image.
+            let is_unclean = partition.leader_epoch.0 > 0
+                && !electable.is_empty()
+                && !electable.iter().any(|id| history.electable.contains(id));
             if is_unclean && checker.rules_in(image, topic).unclean {
                 history.is_forfeited = true;
                 checker.roll_back(&history.name, Cause::UncleanElection);
             }
-            history.electable = [partition.isr.as_slice(), &partition.elr].concat();
+            history.electable = electable;
             history.check_electable(key, machines, checker);
         }
     }

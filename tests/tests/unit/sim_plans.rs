@@ -363,6 +363,19 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 }
 
 #[test]
+fn permitted_rollbacks_violate_no_invariant() {
+    let home = Home::new();
+    let size = full_or_smoke("--seeds 11..25", "--seed 21 --duration 25s");
+    let unclean = "--nodes 3 -X unclean.leader.election.enable=true -X default.replication.factor=2 -X min.insync.replicas=1 -X broker.session.timeout.ms=3000";
+    for settings in [unclean, "-X log.flush.interval.ms=5000"] {
+        home.json(
+            0,
+            &format!("run {size} --faults isolation,power-cut,clean-restart {settings}"),
+        );
+    }
+}
+
+#[test]
 fn a_member_that_crashes_before_its_commit_causes_redeliveries() {
     let redeliveries = |faults: Value| {
         let member = json!({"id": 20, "commit_interval": "15s", "poll_interval": "300ms"});
