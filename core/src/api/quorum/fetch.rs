@@ -16,6 +16,9 @@ use crate::time::Instant;
 use crate::wire::fetch_response::{FetchableTopicResponse, PartitionData};
 use crate::wire::{ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest};
 
+/// The first version that can carry the leader, a divergence or a snapshot id. The listener also advertises older ones.
+const QUORUM_FIELDS_SINCE: i16 = 12;
+
 #[derive(Clone, Debug, Default)]
 pub struct MetadataFetches {
     cluster_id: ClusterIdCheck,
@@ -185,7 +188,12 @@ impl MetadataFetches {
 }
 
 impl PendingFetch {
-    fn respond(&self, cx: &mut Cx, conns: &mut Connections, partition: PartitionData) {
+    fn respond(&self, cx: &mut Cx, conns: &mut Connections, mut partition: PartitionData) {
+        if self.ctx.version < QUORUM_FIELDS_SINCE {
+            partition.current_leader = Default::default();
+            partition.diverging_epoch = Default::default();
+            partition.snapshot_id = Default::default();
+        }
         let topic = self.request.topics.first();
         let response = FetchResponse {
             responses: vec![FetchableTopicResponse {

@@ -30,6 +30,7 @@ fn every_row_completes_its_request_exactly_once() {
             frame.resize(100, 0);
             let conn = world.connect_at(ListenerId(listener));
             world.send_raw(conn, frame);
+            world.settle();
             world.pass(Duration::from_secs(1));
             let completed = take_completed(&mut world);
             let seen = Vec::from_iter(
