@@ -64,11 +64,12 @@ impl LogStore {
             })
     }
 
-    /// The leader epoch of the record at `offset`; -1 if unknown.
+    /// The leader epoch of the record at `offset`; -1 if unknown or deleted.
     #[must_use]
     pub fn epoch_at(&self, id: LogId, offset: Offset) -> LeaderEpoch {
         self.logs
             .get(id)
+            .filter(|log| offset >= log.offsets().start)
             .map_or(LeaderEpoch::NONE, |log| log.epochs().at(offset))
     }
 

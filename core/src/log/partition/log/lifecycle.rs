@@ -361,7 +361,13 @@ impl Log {
             return None;
         }
         if has_handles {
-            for file in self.data.segments.iter().filter_map(|segment| segment.file) {
+            // A segment that was still waiting for disk space has no open file.
+            let created = self
+                .data
+                .segments
+                .iter()
+                .filter(|segment| segment.creating.is_none());
+            for file in created.filter_map(|segment| segment.file) {
                 io.close_segment(cx, self.dir(), file);
             }
             io.ops.detach(cx, self.data.folder().close());

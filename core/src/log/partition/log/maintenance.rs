@@ -189,6 +189,15 @@ impl Log {
             || offsets.start,
         );
         io.notify(LogEvent::StartMoved(self.data.id(), start));
+        // Until now a power loss could bring the deleted records back, and they would need their epochs.
+        if self.is_serving()
+            && self
+                .data
+                .epochs
+                .truncate_start(offsets.durable_start, offsets.end)
+        {
+            self.write_epochs(cx, io);
+        }
         self.apply_retention(cx, io);
     }
 
@@ -229,9 +238,6 @@ impl Log {
             return Ok(());
         }
         offsets.start = offsets.start.max(to);
-        if self.data.epochs.truncate_start(offsets.start, offsets.end) {
-            self.write_epochs(cx, io);
-        }
         match self.data.offsets.start_awaits_sync() {
             true => self.schedule_sync(cx, io),
             false => io.signal(Signal::WriteCheckpoint(
