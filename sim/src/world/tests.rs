@@ -46,10 +46,10 @@ fn a_node_that_gives_up_on_a_healthy_disk_breaks_an_invariant_of_its_own() {
     let fatal = Effect::Halt {
         halt: Halt::Fatal("no reason".to_owned()),
     };
-    let mut has_disk_failure = started();
-    has_disk_failure.machines[0].has_disk_failure = true;
-    has_disk_failure.carry_out(0, fatal.clone());
-    assert_eq!(broken(&has_disk_failure), None);
+    let mut failed = started();
+    failed.machines[0].has_disk_failure = true;
+    failed.carry_out(0, fatal.clone());
+    assert_eq!(broken(&failed), None);
     let mut healthy = started();
     healthy.carry_out(0, fatal);
     assert_eq!(broken(&healthy), Some(Invariant::NodeInvariant));
@@ -81,6 +81,10 @@ fn a_node_that_panics_breaks_an_invariant_of_its_own() {
             peer: "10.0.0.1:1".to_owned(),
         },
     );
+    // A node checks its invariants only every few steps.
+    for _ in 0..4 {
+        world.step(0, Input::Wakeup);
+    }
     assert_eq!(broken(&world), Some(Invariant::NodeInvariant));
 }
 
@@ -249,7 +253,7 @@ fn a_lost_record_of_acks_one_is_lost_and_not_late() {
     assert_eq!(violation.invariant, Invariant::Lost);
     assert!(violation.message.contains("p0#0"), "{}", violation.message);
     assert!(
-        violation.message.contains("t0-0 at 0"),
+        violation.message.contains("topic-0-0 at 0"),
         "{}",
         violation.message
     );

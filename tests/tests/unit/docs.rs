@@ -48,6 +48,8 @@ fn every_fault_and_invariant_is_documented() {
     let source = read("sim/src/check/invariant.rs");
     let arms = source.split("=> \"").skip(1);
     let mut names: Vec<&str> = arms.filter_map(|rest| rest.split('"').next()).collect();
+    // The other arms hold the sentences of `Invariant::rule`.
+    names.retain(|name| !name.contains(' '));
     assert!(names.contains(&"lost"), "no invariant names found");
     names.extend(Fault::ALL.iter().map(|fault| fault.name()));
     let page = read("docs/simulation.md");
