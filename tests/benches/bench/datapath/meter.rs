@@ -12,6 +12,7 @@ pub type Sample = Vec<(&'static str, f64)>;
 pub struct Meter<'a> {
     brokers: Vec<&'a Broker>,
     broker_seconds: f64,
+    jit_seconds: f64,
     machine_seconds: f64,
     step_time: [f64; 2],
 }
@@ -50,10 +51,19 @@ impl<'a> Meter<'a> {
             .map(|broker| broker.peak_resident_bytes())
             .max();
         let [step, process] = [0, 1].map(|index| end.step_time[index] - self.step_time[index]);
+        let jit = (end.jit_seconds - self.jit_seconds).max(0.0);
         vec![
             (
                 "broker CPU s/GB",
-                (end.broker_seconds - self.broker_seconds) / gigabytes,
+                (end.broker_seconds - self.broker_seconds - jit) / gigabytes,
+            ),
+            (
+                "JIT CPU s/GB, not counted above",
+                if end.jit_seconds > 0.0 {
+                    jit / gigabytes
+                } else {
+                    f64::NAN
+                },
             ),
             (
                 "machine CPU s/GB",
@@ -68,10 +78,30 @@ impl<'a> Meter<'a> {
         Meter {
             brokers: brokers.to_vec(),
             broker_seconds: brokers.iter().map(|broker| broker.cpu_seconds()).sum(),
+            jit_seconds: brokers.iter().map(|broker| jit_seconds(broker)).sum(),
             machine_seconds: machine_seconds(),
             step_time: step_time(brokers[0]),
         }
     }
+}
+
+/// The CPU time of a JVM's compiler threads. It falls towards zero as the JVM warms up.
+fn jit_seconds(broker: &Broker) -> f64 {
+    let threads =
+        std::fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("the broker runs");
+    let ticks = threads.flatten().filter_map(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+        let user_and_system = stat
+            .split_once("CompilerThre)")?
+            .1
+            .split_whitespace()
+            .skip(11)
+            .take(2);
+        user_and_system
+            .map(|field| field.parse::<f64>().ok())
+            .sum::<Option<f64>>()
+    });
+    ticks.sum::<f64>() / rustix::param::clock_ticks_per_second() as f64
 }
 
 /// The busy time of all cores. It includes the generator and the kernel's writeback threads.
