@@ -131,14 +131,11 @@ mod tests {
     fn the_lowest_cgroup_limit_applies() -> std::io::Result<()> {
         let mount = tempfile::tempdir()?;
         let mount = mount.path();
-        std::fs::create_dir_all(mount.join("pod/app"))?;
-        std::fs::write(mount.join("pod/app/memory.max"), "max\n")?;
-        assert_eq!(cgroup_memory_limit(mount, "0::/pod/app\n"), None);
-        std::fs::write(mount.join("pod/memory.max"), "4096\n")?;
-        assert_eq!(
-            cgroup_memory_limit(mount, "1:cpu:/\n0::/pod/app\n"),
-            Some(4096)
-        );
+        std::fs::create_dir_all(mount.join("pod"))?;
+        std::fs::write(mount.join("pod/memory.max"), "max\n")?;
+        assert_eq!(cgroup_memory_limit(mount, "0::/pod\n"), None);
+        std::fs::write(mount.join("memory.max"), "4096\n")?;
+        assert_eq!(cgroup_memory_limit(mount, "1:cpu:/\n0::/pod\n"), Some(4096));
         assert!(memory_bytes() > Some(1 << 20));
         Ok(())
     }

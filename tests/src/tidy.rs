@@ -499,6 +499,7 @@ pub fn finished(path: &str, source: &str) -> Vec<Complaint> {
 const COMMON_PATHS: &[&str] = &[
     "/dev/",
     "/proc/",
+    "/sys/fs/cgroup",
     "/usr/bin/",
     "/etc/resolv.conf",
     "/etc/nsswitch.conf",

@@ -1,3 +1,5 @@
+//! Pausing and frame memory on a real socket.
+
 use super::*;
 use crate::frame_memory::FREE;
 use bytes::Bytes;

@@ -14,18 +14,18 @@ pub enum Backend {
     Threads,
     /// io_uring.
     Uring {
-        /// Smaller batches use plain system calls.
-        batch_min: usize,
+        /// Use the ring even for batches that are cheaper as plain system calls.
+        always: bool,
     },
 }
 
 impl Backend {
-    /// io_uring for every batch of several operations. A lone operation gains nothing from it, and would pay for a kernel worker's wakeup.
+    /// io_uring for every batch that is large enough to pay for the wakeup of a kernel worker.
     ///
     /// # Errors
     /// If the kernel is too old, or a sysctl or seccomp filter forbids io_uring.
     pub fn uring() -> io::Result<Backend> {
-        Ring::new(1).map(|_| Backend::Uring { batch_min: 2 })
+        Ring::new(1).map(|_| Backend::Uring { always: false })
     }
 }
 
@@ -33,6 +33,8 @@ impl Backend {
 #[derive(Clone, Copy)]
 pub(super) struct EngineConfig {
     pub(super) backend: Backend,
+    /// Smaller batches use plain system calls.
+    pub(super) batch_min: usize,
     /// Operations of a batch that may block at the same time.
     pub(super) concurrency: usize,
     /// Descriptors that a batch may keep open.
@@ -49,9 +51,9 @@ impl Engine {
     pub(super) fn new(config: EngineConfig) -> Engine {
         let ring = match config.backend {
             Backend::Threads => None,
-            Backend::Uring { batch_min } => Ring::new(config.concurrency)
+            Backend::Uring { always } => Ring::new(config.concurrency)
                 .inspect_err(|error| tracing::warn!("Cannot create an io_uring: {error}. One disk thread uses plain system calls instead. Check `ulimit -l` and `ulimit -n`."))
-                .map(|ring| (ring, batch_min))
+                .map(|ring| (ring, if always { 1 } else { config.batch_min }))
                 .ok(),
         };
         Engine {

@@ -14,6 +14,8 @@ use crate::pool::Pool;
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.
 const RING_THREADS: usize = 3;
+/// ext4 hands every buffered write of a ring to a kernel worker. For fewer files, that costs more than the system calls that it saves.
+const RING_WRITES_MIN: usize = 8;
 
 /// How the disk performs its I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,7 @@ impl LogDirThreads {
     ) -> io::Result<LogDirThreads> {
         let config = EngineConfig {
             backend: options.backend,
+            batch_min: 2,
             concurrency: options.io_threads,
             descriptors_max: cache_size / options.descriptors_per_dir(),
         };
@@ -90,6 +93,7 @@ impl LogDirThreads {
             let sender = outcomes.clone();
             let writer = move || Writer {
                 engine: Engine::new(EngineConfig {
+                    batch_min: RING_WRITES_MIN,
                     concurrency: 1,
                     ..config
                 }),

@@ -27,7 +27,7 @@ macro_rules! with_both_backends {
 
             #[tokio::test]
             async fn uring() {
-                super::$case(super::Backend::Uring { batch_min: 1 }).await;
+                super::$case(super::Backend::Uring { always: true }).await;
             }
         }
     )*};

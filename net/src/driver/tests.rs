@@ -1,3 +1,5 @@
+//! The event loop and the listener, with scripted machines.
+
 use super::network::accept;
 use super::*;
 use crate::admission::ACCEPTED_MAX;

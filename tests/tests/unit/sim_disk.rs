@@ -15,7 +15,7 @@ use trialog_tests::crashfs::CrashFs;
 
 const ROOT: DirId = DirId(0);
 /// The suite issues one operation at a time, so the ring must take single ones.
-const BACKENDS: [Backend; 2] = [Backend::Threads, Backend::Uring { batch_min: 1 }];
+const BACKENDS: [Backend; 2] = [Backend::Threads, Backend::Uring { always: true }];
 
 /// A disk of the driver, one operation at a time.
 struct Driven {
