@@ -3,7 +3,7 @@
 use std::io;
 
 use tokio::runtime::{Builder, Runtime};
-use trialog_core::config::Config;
+use trialog_core::config::{Config, cache};
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
@@ -34,6 +34,20 @@ impl IoDriver {
     }
 }
 
+/// Limits the default cache to an eighth of the memory. The result is a property, so that a recording includes it.
+pub fn fit_cache(config: Config) -> Result<Config, Failure> {
+    let affordable = machine::memory_bytes().unwrap_or(u64::MAX) / 8;
+    if affordable >= cache::DEFAULT_BYTES || config.set().contains_key(cache::NAME) {
+        return Ok(config);
+    }
+    let mut properties = config.set().clone();
+    properties.insert(
+        cache::NAME.to_owned(),
+        affordable.max(cache::MIN_BYTES).to_string(),
+    );
+    Config::parse(&properties).map_err(Failure::config)
+}
+
 /// Sizes the runtime, and logs the result in one line.
 pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
     let (backend, name) = match (driver != IoDriver::Tokio).then(Backend::uring) {
@@ -53,6 +67,7 @@ pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
     let tuning = Tuning::new(config, cores, backend);
     tracing::info!(
         cores,
+        cache_bytes = config.cache_bytes(),
         network_threads = tuning.network_threads,
         io_threads = tuning.disk.io_threads,
         "I/O driver: {name}."

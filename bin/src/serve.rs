@@ -143,7 +143,7 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
 }
 
 async fn node(serve: Serve) -> Result<(), Failure> {
-    let config = serve.config;
+    let config = runtime::fit_cache(serve.config)?;
     let mut roots = Vec::new();
     for (n, path) in (0..).zip(config.log_dirs()) {
         let root = PathBuf::from(path);

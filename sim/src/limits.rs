@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 26] = [
+const LEFT_OUT: [&str; 29] = [
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken what acks=all promises, so only one topic draws them.
@@ -44,6 +44,10 @@ const LEFT_OUT: [&str; 26] = [
     // What clients send must fit in.
     "queued.max.request.bytes",
     "socket.request.max.bytes",
+    // Only the production driver reads these.
+    "replica.socket.receive.",
+    "socket.receive.",
+    "socket.send.",
 ];
 
 /// A property and small values that it may have.
@@ -88,6 +92,7 @@ fn small(row: &Property) -> Vec<&'static str> {
         () if has("idle") => &["2000", "10000"],
         () if has("ms") => &["500", "2000", "10000"],
         () if has("bytes") => &["0", "100", "1000", "10000"],
+        () if has("fetchers") => &["2", "3"],
         () if has("slots") => &["1", "2"],
         () => &[],
     };

@@ -34,12 +34,13 @@ pub fn is_effective(name: &str) -> bool {
 /// As [`is_effective`], for a value in the metadata. Some properties are read only from `server.properties`, at startup.
 #[must_use]
 pub fn is_effective_dynamically(name: &str) -> bool {
-    const STARTUP_ONLY: [&str; 5] = [
+    const STARTUP_ONLY: [&str; 6] = [
         "config.providers",
         "listener.security.protocol.map",
         "listeners",
         "num.io.threads",
         "num.network.threads",
+        "num.replica.fetchers",
     ];
     is_effective(name) && !STARTUP_ONLY.contains(&name)
 }
@@ -81,7 +82,7 @@ mod tests {
     fn what_a_property_does_is_told_for_every_name_of_kafka_and_no_other() {
         let told = |name| documentation(name).unwrap_or("nothing");
         assert!(told("retention.ms").starts_with("Segments whose newest"));
-        assert_eq!(told("num.io.threads"), WITHOUT_EFFECT);
+        assert_eq!(told("background.threads"), WITHOUT_EFFECT);
         assert_eq!(told("share.session.timeout.ms"), WITHOUT_EFFECT);
         assert_eq!(told("my.own"), "nothing");
     }

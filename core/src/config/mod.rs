@@ -2,6 +2,7 @@
 //!
 //! Owns the values of one node; never reads a file and decides nothing but whether the values may stand together.
 
+pub mod cache;
 pub mod connections;
 mod double;
 pub mod dynamic;
@@ -33,6 +34,7 @@ pub struct Config {
     set: BTreeMap<String, String>,
     /// Worth telling the operator: unknown properties, combinations that Kafka warns of.
     notes: Vec<String>,
+    cache_bytes: u64,
     node_id: i32,
     roles: Roles,
     listeners: Vec<Listener>,
@@ -98,6 +100,7 @@ impl Config {
             values,
             notes: without_effect(&set),
             set,
+            cache_bytes: cache::DEFAULT_BYTES,
             node_id: -1,
             roles: Roles::default(),
             listeners: Vec::new(),
@@ -210,7 +213,15 @@ impl Config {
     /// Is `name` no property of a broker or of one of its listeners?
     #[must_use]
     pub fn is_unknown(name: &str) -> bool {
-        table::position(&table::BROKER, name).is_none() && !connections::is_of_listener(name)
+        table::position(&table::BROKER, name).is_none()
+            && !connections::is_of_listener(name)
+            && name != cache::NAME
+    }
+
+    /// `trialog.cache.bytes`.
+    #[must_use]
+    pub fn cache_bytes(&self) -> u64 {
+        self.cache_bytes
     }
 
     /// `node.id`.
@@ -311,6 +322,7 @@ impl Config {
     fn resolve(&mut self) -> Result<(), ConfigError> {
         let at = |name: &'static str| move |message: String| ConfigError::new(name, message);
         self.node_id = i32::try_from(self.int("node.id")).unwrap_or(-1);
+        self.cache_bytes = cache::parse(&self.set)?;
         self.roles = Roles::of(self.list("process.roles"));
         self.controller_listeners = self.list("controller.listener.names").to_vec();
         let protocols = self.protocols()?;
@@ -649,7 +661,7 @@ type Require<'a> = dyn FnMut(bool, &str, &dyn Fn() -> String) + 'a;
 fn without_effect(set: &BTreeMap<String, String>) -> Vec<String> {
     let names = set.keys().map(String::as_str);
     let (unknown, known): (Vec<&str>, Vec<&str>) = names
-        .filter(|name| !connections::is_of_listener(name))
+        .filter(|name| !connections::is_of_listener(name) && *name != cache::NAME)
         .partition(|name| Config::is_unknown(name));
     let idle: Vec<&str> = known
         .into_iter()

@@ -32,7 +32,7 @@ fn a_plain_server_properties_is_accepted() {
 #[test]
 fn what_does_nothing_yet_is_told() {
     let own = [
-        ("num.io.threads", "8"),
+        ("num.replica.alter.log.dirs.threads", "8"),
         ("log.retention.ms", "5"),
         ("log.cleaner.threads", "2"),
         ("max.connections.per.ip.overrides", "broker.example:5"),
@@ -44,7 +44,7 @@ fn what_does_nothing_yet_is_told() {
     };
     assert_eq!(
         idle,
-        "set, but without effect in this release: log.cleaner.threads, num.io.threads"
+        "set, but without effect in this release: log.cleaner.threads, num.replica.alter.log.dirs.threads"
     );
     assert!(name.contains("broker.example"), "{name}");
     assert!(

@@ -53,9 +53,12 @@ pub struct BlockBatch {
     pub last: Offset,
 }
 
-/// Slices a block. A part of less than half is copied, or an unread response would keep the whole block in memory.
-pub fn part_of(block: &Bytes, part: Range<usize>) -> Bytes {
-    match part.len() < block.len() / 2 {
+/// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.
+pub const READ_AHEAD_FACTOR: usize = 8;
+
+/// Slices a block. Copies the part if the block is more than `factor_max` times as large, because a slice keeps all of it in memory.
+pub fn part_of(block: &Bytes, part: Range<usize>, factor_max: usize) -> Bytes {
+    match part.len() < block.len() / factor_max {
         true => Bytes::copy_from_slice(&block[part]),
         false => block.slice(part),
     }
@@ -79,7 +82,8 @@ impl BlockCache {
         if len > 0 {
             let begin = first.at as usize;
             records.first = first.base;
-            records.parts = Parts::from(part_of(&block.data, begin..begin + len));
+            records.parts =
+                Parts::from(part_of(&block.data, begin..begin + len, READ_AHEAD_FACTOR));
         }
         Some(records)
     }

@@ -93,6 +93,8 @@ pub struct Sizes {
     pub cold_files: usize,
     /// [`StoreConfig::frontier_bytes`].
     pub frontier_bytes: u64,
+    /// [`StoreConfig::recovery_snapshot_bytes`].
+    pub recovery_snapshot_bytes: u64,
     /// [`StoreConfig::fenced_logs`].
     pub fenced_logs: usize,
     /// Records per batch of the metadata log. A larger topic creation continues in further batches of one transaction.
@@ -109,6 +111,7 @@ impl Default for Sizes {
             cold_bytes: deployed.cold_bytes,
             cold_files: deployed.cold_files,
             frontier_bytes: deployed.frontier_bytes,
+            recovery_snapshot_bytes: deployed.recovery_snapshot_bytes,
             fenced_logs: deployed.fenced_logs,
             metadata_records: 1_000,
             appends: 500,
@@ -139,6 +142,8 @@ pub struct StoreConfig {
     pub concurrency: usize,
     /// A frontier file is rotated when it has so many bytes.
     pub frontier_bytes: u64,
+    /// The least growth of an active segment between two recovery snapshots.
+    pub recovery_snapshot_bytes: u64,
     /// Logs of a failed directory that one step takes out of service, at least 1.
     pub fenced_logs: usize,
     /// The size limit, in bytes, of a file that is read or written whole.
@@ -161,11 +166,12 @@ impl Default for StoreConfig {
             metadata_dir: 0,
             metadata_config: LogConfig::default(),
             default_config: LogConfig::default(),
-            hot_bytes: 64 << 20,
-            cold_bytes: 64 << 20,
+            hot_bytes: crate::config::cache::DEFAULT_BYTES / 2,
+            cold_bytes: crate::config::cache::DEFAULT_BYTES / 2,
             cold_files: 256,
             concurrency: 32,
             frontier_bytes: 4 << 20,
+            recovery_snapshot_bytes: 1 << 20,
             fenced_logs: 250,
             file_max: 1 << 30,
             reserve_bytes: 16 << 20,
@@ -228,6 +234,7 @@ impl LogConfig {
             compression_level: self.compression_level,
             max_message_bytes: self.max_message_bytes.min(BATCH_MAX.cast_signed()),
             faults_told: crate::work::FAULTS_TOLD,
+            detach: false,
             now,
         }
     }

@@ -7,6 +7,8 @@ define! {
     ForgetDirectorySync,
     AcceptStaleToken,
     ForgetProducerState,
+    ForgetProducersOfRecoverySnapshot,
+    TrustRecoverySnapshotBeyondSynced,
     TimeIndexLies,
     KeepRefusedSequence,
     LowerRecoveryPoint,

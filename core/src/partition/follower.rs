@@ -1,15 +1,18 @@
 //! Copies of partitions that other brokers lead: a follower fetches, appends, syncs, and only then asks for more, so that what it asks from is what it
 //! has synced. KIP-101, KIP-279, KIP-595.
 //!
-//! Owns one fetcher for each leader: its session, what it asked, and when it asks again. Where the leader's log has parted from the copy, the copy loses its
+//! Owns `num.replica.fetchers` fetchers for each leader: its session, what it asked, and when it asks again. Where the leader's log has parted from the copy, the copy loses its
 //! end first. Never decides who leads; never serves.
 
+mod append;
+mod fetcher_id;
 mod truncation_guard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
+use append::{Check, append, begins_within};
+use fetcher_id::FetcherId;
 pub use truncation_guard::TruncationGuard;
 
 use super::{Partition, Partitions};
@@ -17,21 +20,20 @@ use crate::config::Config;
 use crate::event::{Event, Flow, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::{Cx, Effect, Room, Token, Wake};
-use crate::log::{Append, LogStore, LogView, Origin};
+use crate::log::{LogStore, LogView};
 use crate::mark::Mark;
 use crate::metadata::Image;
 use crate::mutant::{Mutant, Mutants};
 use crate::peer::{Peers, Reply, SetupTimeout};
 use crate::pending::Pending;
 use crate::time::Instant;
-use crate::wire::batch::PREFIX_LEN;
 use crate::wire::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use crate::wire::fetch_response::PartitionData;
 use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
-use crate::work::{Facts, Job, Scanned, ScannedBatch, ValidBatch};
+use crate::work::{Facts, Job};
 
 /// So long a fetcher waits for the syncs of its last answer; copies that take longer are asked for later.
 const LINGER: Duration = Duration::from_millis(10);
@@ -69,16 +71,17 @@ pub struct Followers {
     diverged: Vec<(LogId, Offset)>,
     node: NodeId,
     listener: String,
+    fetchers_per_leader: u32,
     wait_ms: i32,
     min_bytes: i32,
     max_bytes: i32,
     partition_bytes: i32,
     patience: Duration,
     backoff: Duration,
-    peers: Peers<Asked>,
+    peers: Peers<Asked, FetcherId>,
     /// The [`registration`] of each leader when it was last fetched from.
-    registrations: BTreeMap<NodeId, Option<(i64, bool)>>,
-    fetchers: BTreeMap<NodeId, Fetcher>,
+    registrations: BTreeMap<FetcherId, Option<(i64, bool)>>,
+    fetchers: BTreeMap<FetcherId, Fetcher>,
     copies: BTreeMap<LogId, Copy>,
     /// Batches whose checksums are being looked at.
     checks: Pending<Check>,
@@ -107,6 +110,13 @@ struct Fetcher {
     rests_until: Instant,
 }
 
+impl Fetcher {
+    fn is_due(&self, now: Instant) -> bool {
+        let lingers = !self.busy.is_empty() && self.lingers_until > now;
+        !self.asked && !lingers && self.rests_until <= now
+    }
+}
+
 /// What the leader was told of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
@@ -120,7 +130,7 @@ struct Known {
 struct Copy {
     topic_id: Uuid,
     index: PartitionIndex,
-    leader: NodeId,
+    fetcher: FetcherId,
     epoch: LeaderEpoch,
     /// The leader's log start offset. A fetch session tells it once, perhaps before the copy reaches that far.
     leader_start: Offset,
@@ -139,14 +149,6 @@ enum Phase {
     Placing,
     /// Nothing is asked before that time.
     Resting(Instant),
-}
-
-/// Batches that came for a copy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Check {
-    log: LogId,
-    epoch: LeaderEpoch,
-    block: Bytes,
 }
 
 /// A broker's epoch, and whether it is fenced.
@@ -170,6 +172,7 @@ impl Followers {
             diverged: Vec::new(),
             node,
             listener: config.inter_broker_listener(),
+            fetchers_per_leader: own("num.replica.fetchers").unsigned_abs(),
             wait_ms: own("replica.fetch.wait.max.ms").max(0),
             // With none the leader would never wait.
             min_bytes: own("replica.fetch.min.bytes").max(1),
@@ -192,7 +195,7 @@ impl Followers {
     }
 
     /// The channel to the leaders.
-    pub fn peers(&mut self) -> &mut Peers<Asked> {
+    pub fn peers(&mut self) -> &mut Peers<Asked, FetcherId> {
         &mut self.peers
     }
 
@@ -202,7 +205,12 @@ impl Followers {
             Some(Copy {
                 topic_id: partition.topic_id,
                 index: partition.index,
-                leader: partition.follows()?,
+                fetcher: FetcherId::assign(
+                    partition.follows()?,
+                    partition.topic_id,
+                    partition.index,
+                    self.fetchers_per_leader,
+                ),
                 epoch: partition.assignment().leader_epoch,
                 leader_start: Offset(0),
                 phase: if partition.is_truncating() {
@@ -215,7 +223,7 @@ impl Followers {
         let known = self.copies.get(&log).copied();
         match (known, wanted) {
             (Some(known), Some(wanted))
-                if known.leader == wanted.leader
+                if known.fetcher == wanted.fetcher
                     && (known.epoch == wanted.epoch
                         || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) => {}
             (_, Some(mut wanted)) => {
@@ -239,7 +247,7 @@ impl Followers {
         if let Phase::Resting(until) = copy.phase {
             self.resting.remove(&(until, log));
         }
-        if let Some(fetcher) = self.fetchers.get_mut(&copy.leader) {
+        if let Some(fetcher) = self.fetchers.get_mut(&copy.fetcher) {
             fetcher.busy.remove(&log);
             fetcher.changed.insert(log);
         }
@@ -253,7 +261,7 @@ impl Followers {
             self.resting.remove(&(until, log));
         }
         copy.phase = phase;
-        let fetcher = self.fetchers.entry(copy.leader).or_default();
+        let fetcher = self.fetchers.entry(copy.fetcher).or_default();
         fetcher.changed.insert(log);
         match phase {
             Phase::Writing | Phase::Truncating => {
@@ -289,7 +297,7 @@ impl Followers {
     /// A copy starts elsewhere for good: its leader waits for that.
     pub fn on_start_moved(&mut self, log: LogId) {
         let copy = self.copies.get(&log);
-        if let Some(fetcher) = copy.and_then(|copy| self.fetchers.get_mut(&copy.leader)) {
+        if let Some(fetcher) = copy.and_then(|copy| self.fetchers.get_mut(&copy.fetcher)) {
             fetcher.changed.insert(log);
         }
     }
@@ -333,10 +341,14 @@ impl Followers {
             self.set(cx, log, Phase::Ready);
         }
         let mut next = self.fetchers.keys().next().copied();
-        while let Some(leader) = next {
-            next = self.fetchers.keys().copied().find(|other| *other > leader);
-            self.await_syncs(cx, store, leader);
-            let changed = self.fetchers.get(&leader).filter(|own| !own.asked);
+        while let Some(id) = next {
+            next = self.fetchers.keys().copied().find(|other| *other > id);
+            // This runs after every step, so it must not visit the partitions of a waiting fetcher.
+            if !self.fetchers[&id].is_due(cx.now.mono) {
+                continue;
+            }
+            self.await_syncs(cx, store, id);
+            let changed = self.fetchers.get(&id);
             for log in changed.into_iter().flat_map(|own| &own.changed) {
                 let ready = self
                     .copies
@@ -346,7 +358,7 @@ impl Followers {
                     follow_start(cx, store, partition, copy.leader_start);
                 }
             }
-            self.fetch(cx, store, image, leader);
+            self.fetch(cx, store, image, id);
         }
         moved
     }
@@ -354,10 +366,10 @@ impl Followers {
     /// A fetch from a broker that lost power hangs until `replica.socket.timeout.ms`, and would block replication if that broker leads
     /// again sooner. So the connection is dropped when the broker is fenced or registers again.
     fn drop_stale_connections(&mut self, cx: &mut Cx, image: &Image) {
-        self.registrations.retain(|leader, known| {
-            let is_current = *known == registration(image, *leader);
+        self.registrations.retain(|id, known| {
+            let is_current = *known == registration(image, id.leader);
             if !is_current && !cx.mutants.has(Mutant::AwaitFetchOfDeadLeader) {
-                self.peers.forget(cx, |node| node == *leader);
+                self.peers.forget(cx, |node| node == *id);
             }
             is_current
         });
@@ -385,11 +397,11 @@ impl Followers {
     }
 
     /// What this node appended as the leader may not be synced yet: the new leader would take it for safe if it were asked from behind it.
-    fn await_syncs(&mut self, cx: &mut Cx, store: &LogStore, leader: NodeId) {
-        let changed = self.fetchers.get(&leader).map(|own| &own.changed);
+    fn await_syncs(&mut self, cx: &mut Cx, store: &LogStore, id: FetcherId) {
+        let changed = self.fetchers.get(&id).map(|own| &own.changed);
         let is_ready = |log: &LogId| {
             let copy = self.copies.get(log);
-            copy.is_some_and(|copy| copy.leader == leader && copy.phase == Phase::Ready)
+            copy.is_some_and(|copy| copy.fetcher == id && copy.phase == Phase::Ready)
         };
         let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.durable < v.end);
         let behind = changed.into_iter().flatten();
@@ -403,17 +415,16 @@ impl Followers {
     }
 
     /// Asks `leader` for what comes next, if it is time.
-    fn fetch(&mut self, cx: &mut Cx, store: &LogStore, image: &Image, leader: NodeId) {
-        let Some(fetcher) = self.fetchers.get_mut(&leader) else {
+    fn fetch(&mut self, cx: &mut Cx, store: &LogStore, image: &Image, id: FetcherId) {
+        let Some(fetcher) = self.fetchers.get_mut(&id) else {
             return;
         };
-        let waits = !fetcher.busy.is_empty() && fetcher.lingers_until > cx.now.mono;
-        if fetcher.asked || waits || fetcher.rests_until > cx.now.mono {
+        if !fetcher.is_due(cx.now.mono) {
             return;
         }
         let (mut asked, mut forgotten) = (Vec::new(), Vec::new());
         for log in std::mem::take(&mut fetcher.changed) {
-            let copy = self.copies.get(&log).filter(|copy| copy.leader == leader);
+            let copy = self.copies.get(&log).filter(|copy| copy.fetcher == id);
             let ready = copy.filter(|copy| copy.phase == Phase::Ready);
             match (ready, store.view(log)) {
                 (Some(copy), Some(view)) => {
@@ -442,12 +453,12 @@ impl Followers {
         });
         if fetcher.known.is_empty() {
             fetcher.session = (0, 0);
-            if fetcher.busy.is_empty() && !self.copies.values().any(|copy| copy.leader == leader) {
-                self.fetchers.remove(&leader);
+            if fetcher.busy.is_empty() && !self.copies.values().any(|copy| copy.fetcher == id) {
+                self.fetchers.remove(&id);
             }
             return;
         }
-        let broker = image.brokers.get(&leader.0);
+        let broker = image.brokers.get(&id.leader.0);
         let points = broker.into_iter().flat_map(|broker| &broker.end_points);
         let place = points
             .into_iter()
@@ -459,9 +470,9 @@ impl Followers {
             fetcher.rests_until = cx.now.mono + PAUSE;
             return;
         };
-        self.peers.place(cx, leader, &place.host, place.port);
+        self.peers.place(cx, id, &place.host, place.port);
         self.registrations
-            .insert(leader, registration(image, leader));
+            .insert(id, registration(image, id.leader));
         let me = image.brokers.get(&self.node.0);
         let request = FetchRequest {
             replica_state: ReplicaState {
@@ -491,7 +502,7 @@ impl Followers {
         fetcher.asked = true;
         let wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         self.peers
-            .ask(cx, leader, request, self.patience + wait, Asked::Fetch);
+            .ask(cx, id, request, self.patience + wait, Asked::Fetch);
     }
 
     fn on_reply(
@@ -499,7 +510,7 @@ impl Followers {
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
-        reply: &Reply<Asked>,
+        reply: &Reply<Asked, FetcherId>,
         moved: &mut Moved,
     ) {
         let answer = reply.outcome.as_ref().ok();
@@ -523,11 +534,11 @@ impl Followers {
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
-        leader: NodeId,
+        id: FetcherId,
         answer: Option<FetchResponse>,
         moved: &mut Moved,
     ) {
-        let Some(fetcher) = self.fetchers.get_mut(&leader) else {
+        let Some(fetcher) = self.fetchers.get_mut(&id) else {
             return;
         };
         fetcher.asked = false;
@@ -539,8 +550,7 @@ impl Followers {
                 fetcher.changed.insert(log);
             }
             let ready = self.copies.iter();
-            let ready =
-                ready.filter(|(_, copy)| copy.leader == leader && copy.phase == Phase::Ready);
+            let ready = ready.filter(|(_, copy)| copy.fetcher == id && copy.phase == Phase::Ready);
             let ready: Vec<LogId> = ready.map(|(log, _)| *log).collect();
             for log in ready {
                 self.rest(cx, log, PAUSE);
@@ -563,7 +573,7 @@ impl Followers {
             for told in topic.partitions {
                 let log = store.find(topic.topic_id, PartitionIndex(told.partition_index));
                 if let Some(log) = log {
-                    self.take(cx, store, partitions, (leader, log), told, moved);
+                    self.take(cx, store, partitions, (id, log), told, moved);
                 }
             }
         }
@@ -575,11 +585,11 @@ impl Followers {
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
-        (leader, log): (NodeId, LogId),
+        (id, log): (FetcherId, LogId),
         told: PartitionData,
         moved: &mut Moved,
     ) {
-        let fetcher = self.fetchers.get(&leader);
+        let fetcher = self.fetchers.get(&id);
         let known = fetcher.and_then(|fetcher| fetcher.known.get(&log)).copied();
         let (Some(copy), Some(known), Some(view), Some(partition)) = (
             self.copies.get(&log).copied(),
@@ -589,7 +599,7 @@ impl Followers {
         ) else {
             return;
         };
-        let is_current = (copy.leader, copy.epoch) == (leader, known.epoch)
+        let is_current = (copy.fetcher, copy.epoch) == (id, known.epoch)
             && copy.phase == Phase::Ready
             && known.from == next_offset(&self.within, log, &view);
         if !is_current {
@@ -695,7 +705,7 @@ impl Followers {
                 level: Level::Warn,
                 message: format!(
                     "rejected the fetch response from broker {}, the leader of {topic}-{}: {why}",
-                    copy.leader, copy.index
+                    copy.fetcher.leader, copy.index
                 ),
             });
             return self.rest(cx, log, self.backoff);
@@ -736,7 +746,7 @@ impl Followers {
         };
         let waiter = Asked::Place(log, epoch, bound);
         self.peers
-            .ask(cx, copy.leader, request, self.patience, waiter);
+            .ask(cx, copy.fetcher, request, self.patience, waiter);
     }
 
     /// The leader has told where its log ends or starts: the copy loses what is behind that, or begins anew.
@@ -808,53 +818,6 @@ fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start:
 fn next_offset(within: &BTreeMap<LogId, Offset>, log: LogId, view: &LogView<'_>) -> Offset {
     let start = within.get(&log).filter(|_| view.start == view.end);
     start.map_or(view.end, |start| view.end.max(*start))
-}
-
-/// Where the first batch begins that came for an empty copy, if that is to begin within the batch: records were deleted up to there.
-fn begins_within(store: &LogStore, log: LogId, found: &Scanned) -> Option<Offset> {
-    let (view, first) = (store.view(log)?, found.batches.first()?.header);
-    let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
-    (view.start == view.end && is_within).then_some(first.base_offset)
-}
-
-/// Appends a batch of the leader as it is. One that is there already is passed over.
-fn append(
-    cx: &mut Cx,
-    store: &mut LogStore,
-    check: &Check,
-    batch: &ScannedBatch,
-) -> Result<(), String> {
-    let header = batch.header;
-    let end = store.view(check.log).map_or(Offset(0), |view| view.end);
-    if header.last_offset() < end {
-        return Ok(());
-    }
-    if !batch.crc_holds {
-        return Err(format!(
-            "the batch at offset {} is damaged",
-            header.base_offset
-        ));
-    }
-    let is_later = header.leader_epoch > check.epoch && !cx.mutants.has(Mutant::TakeLaterEpoch);
-    if header.base_offset < end || is_later {
-        return Err(format!(
-            "received a batch at offset {} in epoch {}, expected offset {end} in epoch {}",
-            header.base_offset, header.leader_epoch, check.epoch
-        ));
-    }
-    let at = batch.at as usize;
-    let append = Append {
-        batch: ValidBatch {
-            header,
-            body: check.block.slice(at + PREFIX_LEN..at + header.size()),
-            log_append_time: -1,
-            marker: batch.marker,
-        },
-        epoch: header.leader_epoch,
-        origin: Origin::Leader,
-    };
-    let appended = store.append(cx, check.log, append);
-    appended.map(|_| ()).map_err(|error| error.to_string())
 }
 
 /// The partitions of a fetch, those of a topic together.

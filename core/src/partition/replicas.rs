@@ -415,6 +415,8 @@ pub fn store_config(config: &Config) -> StoreConfig {
         metadata_dir: config.metadata_log_dir(),
         metadata_config,
         default_config,
+        hot_bytes: config.cache_bytes() / 2,
+        cold_bytes: config.cache_bytes() / 2,
         producer_id_expiration_ms: config.int("producer.id.expiration.ms"),
         // Kafka takes 0, too: without a pause.
         checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),

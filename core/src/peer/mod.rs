@@ -55,9 +55,9 @@ pub(crate) enum PeerInput {
 
 /// What became of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply<W> {
+pub struct Reply<W, K = NodeId> {
     /// Who was asked.
-    pub from: NodeId,
+    pub from: K,
     /// Whoever waits.
     pub waiter: W,
     /// The answer, or why there is none.
@@ -65,14 +65,15 @@ pub struct Reply<W> {
 }
 
 /// The channels to all nodes that one room speaks to; `W` names what waits for an answer.
+/// Each key `K` has its own connection to the node that it converts to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peers<W> {
+pub struct Peers<W, K = NodeId> {
     client_id: Str,
     setup_timeout: SetupTimeout,
-    peers: BTreeMap<NodeId, Peer<W>>,
-    conns: BTreeMap<ConnId, NodeId>,
-    connecting: Pending<NodeId>,
-    replies: VecDeque<Reply<W>>,
+    peers: BTreeMap<K, Peer<W>>,
+    conns: BTreeMap<ConnId, K>,
+    connecting: Pending<K>,
+    replies: VecDeque<Reply<W, K>>,
     correlation_id: i32,
 }
 
@@ -128,10 +129,10 @@ struct Sent<W> {
     waiter: W,
 }
 
-impl<W> Peers<W> {
+impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
     /// Nobody is known yet. Completions of connects come back to `room`; `client_id` is what other nodes are told.
     #[must_use]
-    pub fn new(room: Room, client_id: String, setup_timeout: SetupTimeout) -> Peers<W> {
+    pub fn new(room: Room, client_id: String, setup_timeout: SetupTimeout) -> Peers<W, K> {
         Peers {
             client_id: Str::from(client_id),
             setup_timeout,
@@ -144,7 +145,7 @@ impl<W> Peers<W> {
     }
 
     /// Where a node is reached. If that is news, the old connection ends.
-    pub fn place(&mut self, cx: &mut Cx, node: NodeId, host: &str, port: u16) {
+    pub fn place(&mut self, cx: &mut Cx, node: K, host: &str, port: u16) {
         let known = self.peers.get(&node);
         if known.is_some_and(|peer| peer.host == host && peer.port == port) {
             return;
@@ -171,7 +172,7 @@ impl<W> Peers<W> {
 
     /// Is it known where a node is reached?
     #[must_use]
-    pub fn knows(&self, node: NodeId) -> bool {
+    pub fn knows(&self, node: K) -> bool {
         self.peers.contains_key(&node)
     }
 
@@ -179,7 +180,7 @@ impl<W> Peers<W> {
     pub fn ask(
         &mut self,
         cx: &mut Cx,
-        node: NodeId,
+        node: K,
         ask: impl Into<Ask>,
         patience: Duration,
         waiter: W,
@@ -196,7 +197,7 @@ impl<W> Peers<W> {
     }
 
     /// The next of the replies, in the order in which they came.
-    pub fn next_reply(&mut self) -> Option<Reply<W>> {
+    pub fn next_reply(&mut self) -> Option<Reply<W, K>> {
         self.replies.pop_front()
     }
 
@@ -256,7 +257,7 @@ impl<W> Peers<W> {
     /// A connection could not be opened.
     pub fn connect_failed(&mut self, cx: &mut Cx, token: Token, error: ConnectError) {
         let node = self.connecting.complete(token, cx.mutants);
-        let is_awaited = |node: &NodeId| {
+        let is_awaited = |node: &K| {
             let peer = self.peers.get(node);
             peer.is_some_and(|peer| peer.link == Link::Connecting(token))
         };
@@ -289,8 +290,9 @@ impl<W> Peers<W> {
                     Some(versions) => {
                         peer.link = Link::Up { conn, versions };
                         if std::mem::take(&mut peer.is_failing) {
-                            cx.out
-                                .event(Event::Cluster(ClusterEvent::PeerRecovered { peer: node }));
+                            cx.out.event(Event::Cluster(ClusterEvent::PeerRecovered {
+                                peer: node.into(),
+                            }));
                         }
                         peer.failures = 0;
                         peer.connect_failures = 0;
@@ -334,7 +336,7 @@ impl<W> Peers<W> {
     /// Gives up what has waited long enough, and tries again where that is due.
     pub fn on_wakeup(&mut self, cx: &mut Cx) {
         let now = cx.now.mono;
-        let nodes: Vec<NodeId> = self.peers.keys().copied().collect();
+        let nodes: Vec<K> = self.peers.keys().copied().collect();
         for node in nodes {
             let Some(peer) = self.peers.get_mut(&node) else {
                 continue;
@@ -384,17 +386,17 @@ impl<W> Peers<W> {
     }
 
     /// Whoever asked another node than this one need not wait for its answer: that node may be gone for good.
-    pub fn turn_to(&mut self, cx: &mut Cx, node: NodeId) {
+    pub fn turn_to(&mut self, cx: &mut Cx, node: K) {
         self.forget(cx, |other| other != node);
     }
 
     /// Closes the connections to these nodes, fails their requests and drops their addresses.
-    pub fn forget(&mut self, cx: &mut Cx, is_forgotten: impl Fn(NodeId) -> bool) {
+    pub fn forget(&mut self, cx: &mut Cx, is_forgotten: impl Fn(K) -> bool) {
         if self.peers.is_empty() {
             return;
         }
         let nodes = self.peers.keys().copied();
-        let nodes: Vec<NodeId> = nodes.filter(|node| is_forgotten(*node)).collect();
+        let nodes: Vec<K> = nodes.filter(|node| is_forgotten(*node)).collect();
         for node in nodes {
             for waiting in self.let_go(cx, node, Failure::Lost) {
                 self.reply(node, waiting.waiter, Err(Failure::Lost));
@@ -403,7 +405,7 @@ impl<W> Peers<W> {
         }
     }
 
-    fn reply(&mut self, from: NodeId, waiter: W, outcome: Result<Answer, Failure>) {
+    fn reply(&mut self, from: K, waiter: W, outcome: Result<Answer, Failure>) {
         self.replies.push_back(Reply {
             from,
             waiter,
@@ -412,7 +414,7 @@ impl<W> Peers<W> {
     }
 
     /// Connects if that is needed and due, or sends what waits.
-    fn go_on(&mut self, cx: &mut Cx, node: NodeId) {
+    fn go_on(&mut self, cx: &mut Cx, node: K) {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
@@ -420,7 +422,9 @@ impl<W> Peers<W> {
             Link::Down if !peer.waiting.is_empty() && peer.rests_until <= cx.now.mono => {
                 let token = self.connecting.wait(node);
                 peer.link = Link::Connecting(token);
-                let timeout = self.setup_timeout.connect(cx, node, peer.connect_failures);
+                let timeout = self
+                    .setup_timeout
+                    .connect(cx, node.into(), peer.connect_failures);
                 cx.out.push(Effect::Connect {
                     token,
                     host: peer.host.clone(),
@@ -462,7 +466,7 @@ impl<W> Peers<W> {
     }
 
     /// The connection to a node is of no use any more. What was sent has failed; what was not waits for the next one.
-    fn failed(&mut self, cx: &mut Cx, node: NodeId, cause: PeerFailure) {
+    fn failed(&mut self, cx: &mut Cx, node: K, cause: PeerFailure) {
         // The end of an idle connection is routine.
         if let Some(peer) = self.peers.get_mut(&node)
             && !(peer.sent.is_empty()
@@ -471,7 +475,7 @@ impl<W> Peers<W> {
         {
             peer.is_failing = true;
             cx.out.event(Event::Cluster(ClusterEvent::PeerFailed {
-                peer: node,
+                peer: node.into(),
                 address: format!("{}:{}", peer.host, peer.port),
                 cause,
                 failures: peer.failures + 1,
@@ -485,14 +489,14 @@ impl<W> Peers<W> {
         let pause = PAUSE * 2_u32.saturating_pow(peer.failures.min(6));
         peer.failures += 1;
         let pause = u64::try_from(pause.min(PAUSE_MAX).as_nanos()).unwrap_or(u64::MAX);
-        let (subject, nth) = (u64::from(node.0.unsigned_abs()), cx.now.mono.0);
+        let (subject, nth) = (u64::from(node.into().0.unsigned_abs()), cx.now.mono.0);
         let more = cx.rng.below(pause, Purpose::PeerPause, subject, nth);
         peer.rests_until = cx.now.mono + Duration::from_nanos(pause / 2 + more / 2);
         self.go_on(cx, node);
     }
 
     /// Ends the connection to a node, and what was sent on it. Returns what was not.
-    fn let_go(&mut self, cx: &mut Cx, node: NodeId, why: Failure) -> VecDeque<Waiting<W>> {
+    fn let_go(&mut self, cx: &mut Cx, node: K, why: Failure) -> VecDeque<Waiting<W>> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return VecDeque::new();
         };

@@ -123,6 +123,8 @@ pub struct ValidateRules {
     pub max_message_bytes: i32,
     /// The most faults of single records that are told: a client takes a record that is not named for one that only had bad company.
     pub faults_told: usize,
+    /// Return a copy of the batch, so that it does not keep the rest of its request in memory.
+    pub detach: bool,
     /// The wall clock when the job was issued: judges timestamps, and is the append time of `LogAppendTime`.
     pub now: WallMs,
 }
@@ -141,6 +143,7 @@ impl Default for ValidateRules {
             compression_level: 0,
             max_message_bytes: 1_048_588,
             faults_told: FAULTS_TOLD,
+            detach: false,
             now: WallMs(0),
         }
     }

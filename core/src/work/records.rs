@@ -168,7 +168,20 @@ impl<S: Source> Records<S> {
     }
 
     /// Walks over the next record.
+    #[inline(always)]
     pub fn next_record(&mut self) -> Result<RecordFacts, RecordError> {
+        match parse_buffered(self.source.fill(10)?) {
+            Some((record, len)) => {
+                self.source.consume(len);
+                Ok(record)
+            }
+            None => self.stream_record(),
+        }
+    }
+
+    /// Handles a record that crosses the end of the window, and finds the cause of an error.
+    #[inline(never)]
+    fn stream_record(&mut self) -> Result<RecordFacts, RecordError> {
         self.left = 10;
         let size = self.varint()?;
         if !(0..=i64::from(i32::MAX)).contains(&size) {
@@ -198,6 +211,55 @@ impl<S: Source> Records<S> {
             has_key,
         })
     }
+}
+
+/// The fast path: the first record of `bytes` and its length, if it is valid and complete.
+#[inline(always)]
+fn parse_buffered(bytes: &[u8]) -> Option<(RecordFacts, usize)> {
+    let mut rest = bytes;
+    let size = i32::try_from(take_varint(&mut rest)?).ok()?;
+    let (record, rest) = rest.split_at_checked(usize::try_from(size).ok()?)?;
+    let (_attributes, mut fields) = record.split_first()?;
+    let record = RecordFacts {
+        timestamp_delta: take_varint(&mut fields)?,
+        offset_delta: take_varint(&mut fields)?,
+        has_key: take_field(&mut fields)?,
+    };
+    take_field(&mut fields)?;
+    for _ in 0..u64::try_from(take_varint(&mut fields)?).ok()? {
+        take_field(&mut fields).filter(|has_name| *has_name)?;
+        take_field(&mut fields)?;
+    }
+    fields
+        .is_empty()
+        .then_some((record, bytes.len() - rest.len()))
+}
+
+#[inline(always)]
+fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
+    let unzigzag = |bits: i64| (bits >> 1) ^ -(bits & 1);
+    let (value, rest) = match **bytes {
+        [low @ ..0x80, ref rest @ ..] => (unzigzag(low.into()), rest),
+        [low, high @ ..0x80, ref rest @ ..] => {
+            (unzigzag(i64::from(low & 0x7f) | i64::from(high) << 7), rest)
+        }
+        _ => {
+            let (value, len) = varlong(bytes)?;
+            (value, &bytes[len..])
+        }
+    };
+    *bytes = rest;
+    Some(value)
+}
+
+/// Skips a length-prefixed field. Returns false if it is null.
+#[inline(always)]
+fn take_field(bytes: &mut &[u8]) -> Option<bool> {
+    let len = take_varint(bytes)?;
+    if len != -1 {
+        *bytes = bytes.get(usize::try_from(len).ok()?..)?;
+    }
+    Some(len != -1)
 }
 
 /// A small record of an uncompressed batch, whole.
@@ -245,4 +307,30 @@ pub fn next_whole(records: &Bytes) -> Option<(SmallRecord, usize)> {
         value: field(&mut at)?,
     };
     (at <= end).then_some((record, end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fast_path_agrees_with_the_streaming_parser_after_any_changed_byte() {
+        // Deltas of three and two bytes, a key, a null value and one header. Another record's bytes follow.
+        let valid = [
+            28, 0, 0x80, 0x80, 1, 0x82, 1, 2, b'k', 1, 2, 2, b'h', 2, b'v', 0, 0,
+        ];
+        assert!(matches!(parse_buffered(&valid), Some((_, 15))));
+        for (index, byte) in
+            (0..valid.len()).flat_map(|index| (0..=255).map(move |byte| (index, byte)))
+        {
+            let mut bytes = valid;
+            bytes[index] = byte;
+            let mut records = Records::new(&bytes[..]);
+            let streamed = records
+                .stream_record()
+                .ok()
+                .map(|record| (record, bytes.len() - records.source.len()));
+            assert_eq!(parse_buffered(&bytes), streamed, "{bytes:?}");
+        }
+    }
 }

@@ -74,6 +74,8 @@ pub fn validate(
     let target = rules.compression.unwrap_or(source_codec);
     let body = if target != source_codec {
         recompress(&mut header, source_codec, target, &payload, rules, budget)?
+    } else if header == original && rules.detach {
+        Bytes::copy_from_slice(&records[PREFIX_LEN..])
     } else if header == original {
         records.slice(PREFIX_LEN..)
     } else {

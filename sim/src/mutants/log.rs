@@ -21,6 +21,13 @@ bank! {
     /// Producer state starts empty after a restart. A retry is appended again, or what follows is out of sequence.
     ForgetProducerState: on 1 [Derived, Duplicate, Order],
 
+    /// Recovery skips the batches that a recovery snapshot covers, but does not load their producer state.
+    ForgetProducersOfRecoverySnapshot: on 1 [Derived, Duplicate, Order],
+
+    /// Recovery starts from a snapshot that covers more than the records known to be synced and to stay. A truncation then misses the
+    /// batches before the snapshot's last one.
+    TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost],
+
     /// The time index names an offset that is too late.
     TimeIndexLies: on 1 [Derived, TimestampLookup],
 

@@ -53,6 +53,7 @@ struct SizesFormat {
     cold_bytes: u64,
     cold_files: usize,
     frontier_bytes: u64,
+    recovery_snapshot_bytes: u64,
     fenced_logs: usize,
     metadata_records: usize,
     appends: usize,

@@ -19,6 +19,7 @@ mod record;
 mod record_cluster;
 mod replica_waits;
 mod retention;
+mod runtime;
 mod sim_coverage;
 mod sim_disk;
 mod sim_plans;

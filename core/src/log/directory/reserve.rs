@@ -294,6 +294,8 @@ impl Reserve {
             Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
                 return false;
             }
+            // It is optional, and must not use up the reserve.
+            Purpose::Log(_, LogPlan::RecoverySnapshot) => return false,
             // Producers get an error instead of waiting.
             Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
                 log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())

@@ -73,6 +73,7 @@ impl fmt::Display for Purpose {
             Log(_, Created) => "creating a log",
             Log(_, SegmentCreated(_) | EntriesSynced(_) | RollCancelled) => "creating a segment",
             Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
+            Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
             Log(_, LeftoversRemoved) => "recovering a log",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
@@ -108,6 +109,8 @@ pub enum LogPlan {
     /// A rolled segment's indexes and producer snapshot are durable.
     Sealed(Offset),
     IndexRebuilt(Offset),
+    /// The file of a recovery snapshot is created, or written.
+    RecoverySnapshot,
     /// This version of the leader epochs is durable.
     EpochsSynced(u64),
     /// Recovery has removed the leftovers of interrupted operations.

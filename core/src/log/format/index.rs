@@ -98,6 +98,12 @@ impl SegmentIndex {
         self.bytes_since_entry += header.size() as u64;
     }
 
+    /// Prepares a decoded index for the batch at `position`.
+    pub fn resume_at(&mut self, position: u32) {
+        self.bytes_since_entry =
+            u64::from(position - self.offsets.last().map_or(0, |entry| entry.1));
+    }
+
     /// Adds `max` to the time index if it is later than its last entry.
     pub fn note_time(&mut self, max: MaxTimestamp, mutants: &mut Mutants) {
         let last = self.times.last().map_or(NO_TIMESTAMP, |entry| entry.0);

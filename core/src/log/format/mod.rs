@@ -6,5 +6,6 @@ pub mod incarnations;
 pub mod index;
 pub mod index_intervals;
 pub mod names;
+pub mod recovery_snapshot;
 pub mod transaction_index;
 pub mod truncation;

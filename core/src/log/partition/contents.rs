@@ -69,6 +69,8 @@ pub struct Contents {
     pub snapshots: BTreeSet<Offset>,
     /// The metadata snapshots, including incomplete ones, that were on disk at startup.
     pub metadata_snapshots: Vec<Name>,
+    /// The file `trialog-recovery` may exist.
+    pub has_recovery_snapshot: bool,
     pub checkpointed: Checkpointed,
 }
 
@@ -85,6 +87,7 @@ impl Contents {
             aborted: AbortedTransactions::default(),
             snapshots: BTreeSet::new(),
             metadata_snapshots: Vec::new(),
+            has_recovery_snapshot: false,
             checkpointed: Checkpointed::default(),
         }
     }

@@ -17,6 +17,7 @@ mod rejected;
 mod retention;
 mod rolling;
 mod segment;
+mod snapshotter;
 mod sync;
 mod table;
 mod tail;

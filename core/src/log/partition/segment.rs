@@ -7,6 +7,7 @@ use crate::io::Name;
 use crate::log::config::LogConfig;
 use crate::log::format::index::{MaxTimestamp, SegmentIndex, relative};
 use crate::log::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX, file_name};
+use crate::log::format::recovery_snapshot::BatchIdentity;
 use crate::mutant::Mutants;
 use crate::rng::{Purpose, Rng};
 use crate::time::WallMs;
@@ -50,6 +51,10 @@ pub struct Segment {
     pub evicted_max: MaxTimestamp,
     /// Timestamp of its first batch; `None` without batches or before it is known.
     pub first_timestamp: Option<i64>,
+    /// The last batch that was indexed. A rollback may have removed it.
+    pub last_batch: Option<BatchIdentity>,
+    /// The segment's size at its last recovery snapshot.
+    pub snapshot_size: u32,
     /// When it was created or opened.
     pub created: WallMs,
     /// When it was last appended to. After a start, the modification time of its file.
@@ -73,6 +78,8 @@ impl Segment {
             max: Some(MaxTimestamp::default()),
             evicted_max: MaxTimestamp::default(),
             first_timestamp: None,
+            last_batch: None,
+            snapshot_size: 0,
             created: now,
             modified: now,
         }
@@ -137,6 +144,7 @@ impl Segment {
         interval: u32,
         mutants: &mut Mutants,
     ) {
+        self.last_batch = Some(BatchIdentity::new(header, position));
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
@@ -204,6 +212,7 @@ impl Segment {
 
     /// Empties the indexes, so that a scan can rebuild them.
     pub fn reset_indexes(&mut self) {
+        self.snapshot_size = 0;
         self.index = Some(SegmentIndex::default());
         self.max = Some(MaxTimestamp::default());
     }

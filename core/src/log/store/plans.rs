@@ -80,6 +80,7 @@ impl LogStore {
                 self.with_log(cx, id, Log::poll_recovery);
                 self.with_log(cx, id, Log::apply_retention);
             }
+            LogPlan::RecoverySnapshot => log.on_snapshot_plan_ended(cx, io, true),
             LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
             LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
             LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
@@ -131,6 +132,9 @@ impl LogStore {
             (LogPlan::SegmentCreated(base), DiskError::Full) => {
                 let message = directory.reserve.on_shortage(cx, io, &mut self.logs, error);
                 self.complete_writes(cx, id, |log| log.on_segment_not_created(base, message));
+            }
+            (LogPlan::RecoverySnapshot, DiskError::Full) => {
+                log.on_snapshot_plan_ended(cx, io, false)
             }
             (LogPlan::RolledBack, DiskError::Full) => log.on_rollback_failed(),
             (LogPlan::EpochsSynced(_), DiskError::Full) => log.on_epochs_not_written(),

@@ -52,6 +52,7 @@ impl LogStore {
         config.cold_bytes = sizes.cold_bytes;
         config.cold_files = sizes.cold_files;
         config.frontier_bytes = sizes.frontier_bytes;
+        config.recovery_snapshot_bytes = sizes.recovery_snapshot_bytes;
         config.fenced_logs = sizes.fenced_logs;
     }
 }

@@ -158,6 +158,7 @@ fn sizes(mut draws: Draws) -> Sizes {
         fenced_logs: draws.pick(&[deployed.fenced_logs, 1, 3]),
         metadata_records: draws.pick(&[deployed.metadata_records, 1, 3]),
         appends: draws.pick(&[deployed.appends, 1, 2]),
+        recovery_snapshot_bytes: draws.pick(&[deployed.recovery_snapshot_bytes, 4000, 1000]),
     }
 }
 

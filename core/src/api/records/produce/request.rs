@@ -171,6 +171,8 @@ impl PendingProduce {
                     let mut rules = view.config.rules(cx.now.wall);
                     // The partitions of a request share the limit on record errors.
                     rules.faults_told = (rules.faults_told / (slot + 1)).max(3);
+                    rules.detach =
+                        (records.len() as u64) < u64::from(self.ctx.size_bytes) / COPY_RATIO;
                     let job = Job::Validate { records, rules };
                     cx.out.push(Effect::Work { token, job });
                     State::Checking(token)
@@ -234,12 +236,7 @@ impl PendingProduce {
                 message: String::new(),
                 records: Vec::new(),
             };
-            let mut checked = std::mem::replace(checked.as_mut(), Err(placeholder));
-            if let Ok(batch) = &mut checked
-                && (batch.body.len() as u64) < u64::from(self.ctx.size_bytes) / COPY_RATIO
-            {
-                batch.body = Bytes::copy_from_slice(&batch.body);
-            }
+            let checked = std::mem::replace(checked.as_mut(), Err(placeholder));
             slot.state = append_batch(cx, logs, log, checked, self.acks, verifies);
             if let State::Appended { end, .. } = slot.state
                 && let Some(partition) = logs.partitions.of_mut(log)

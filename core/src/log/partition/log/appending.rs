@@ -171,6 +171,18 @@ impl Log {
         self.release_durable_segments(cx, io);
         self.schedule_sync(cx, io);
         self.poll_recovery(cx, io);
+        if self.is_serving()
+            && self.truncations.is_empty()
+            && self.writer.disk_full().is_none()
+            && !io.stopping
+        {
+            self.snapshotter.poll(cx, io, &mut self.data);
+        }
+    }
+
+    pub fn on_snapshot_plan_ended(&mut self, cx: &mut Cx<'_>, io: &mut Io, succeeded: bool) {
+        self.snapshotter
+            .on_plan_ended(cx, io, &self.data, succeeded);
     }
 
     pub(super) fn release_durable_segments(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
@@ -236,6 +248,9 @@ impl Log {
     }
 
     pub fn roll_back_if_drained(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.writer.disk_full().is_some() {
+            self.snapshotter.discard_unsynced();
+        }
         self.writer.roll_back_if_drained(cx, io, &mut self.data);
     }
 

@@ -109,6 +109,7 @@ impl Log {
         io.report(cx, Level::Info, message);
         self.drop_cached(io);
         self.sync.reset();
+        self.snapshotter.discard_unsynced();
         self.maintenance =
             Maintenance::Recovering(Recovery::for_truncation(cx, io, &mut self.data, target));
         self.recover(cx, io, RecoveryInput::StartTruncation);

@@ -11,6 +11,7 @@ use crate::log::partition::epochs::Epochs;
 use crate::log::partition::offsets::Offsets;
 use crate::log::partition::read::Reads;
 use crate::log::partition::recovery::Recovery;
+use crate::log::partition::snapshotter::Snapshotter;
 use crate::log::partition::sync::SyncState;
 use crate::log::partition::view::LogView;
 use crate::log::partition::writer::Writer;
@@ -24,6 +25,7 @@ pub struct Log {
     pub(super) data: Contents,
     pub(super) writer: Writer,
     pub(super) sync: SyncState,
+    pub(super) snapshotter: Snapshotter,
     pub(super) reads: Reads,
     /// Requested truncations. The first is in progress, or starts when nothing uses the files.
     pub(super) truncations: VecDeque<Target>,
@@ -96,6 +98,7 @@ impl Log {
             data,
             writer: Writer::default(),
             sync: SyncState::default(),
+            snapshotter: Snapshotter::default(),
             reads: Reads::default(),
             truncations: VecDeque::new(),
             cleanup,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::ids::{LeaderEpoch, Offset};
 use crate::io::{Cx, DiskOp, Token};
-use crate::log::cache::{Block, BlockBatch, part_of};
+use crate::log::cache::{Block, BlockBatch, READ_AHEAD_FACTOR, part_of};
 use crate::log::config::BATCH_MAX;
 use crate::log::disk::{FileUse, Io, LogOp};
 use crate::log::format::index::{IndexFiles, SegmentIndex};
@@ -291,7 +291,7 @@ impl Cursor {
             return Status::Waiting;
         };
         let wanted = if let Goal::Records(read) = self.goal {
-            u64::from(read.max_bytes)
+            u64::from(read.max_bytes) * READ_AHEAD_FACTOR as u64
         } else {
             0
         };
@@ -498,7 +498,7 @@ impl Cursor {
         let block = Block {
             log: data.id(),
             segment: self.segment,
-            data: part_of(block, 0..len),
+            data: part_of(block, 0..len, 2),
             batches: batches.collect(),
             from,
             next_position: self.position + len as u64,

@@ -9,7 +9,7 @@ use crate::log::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
     parse_file_name, parse_topic_marker,
 };
-use crate::log::format::truncation;
+use crate::log::format::{recovery_snapshot, truncation};
 use crate::log::partition::segment::Segment;
 use crate::time::WallMs;
 
@@ -20,6 +20,7 @@ pub(super) struct Listing {
     /// Metadata snapshots, including incomplete ones. The quorum owns these files.
     pub(super) metadata_snapshots: Vec<Name>,
     pub(super) topic_marker: Option<Uuid>,
+    pub(super) has_recovery_snapshot: bool,
     pub(super) has_truncation_file: bool,
     /// Segments from this offset on may overlap, because a swap was interrupted.
     pub(super) swapped_from: Option<Offset>,
@@ -31,6 +32,7 @@ impl Listing {
     pub(super) fn new(entries: &[Entry], clean: bool, now: WallMs) -> Listing {
         let mut listing = Listing::default();
         let files = listing.remove_leftovers(entries);
+        listing.has_recovery_snapshot = files.contains_key(recovery_snapshot::FILE);
         listing.has_truncation_file = files.contains_key(truncation::FILE);
         for (text, entry) in &files {
             let Some((offset, suffix)) = parse_file_name(text) else {

@@ -12,6 +12,7 @@ use crate::log::format::checkpoint::{
     LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata,
 };
 use crate::log::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
+use crate::log::format::recovery_snapshot;
 use crate::log::format::truncation::{self, Target, TruncationFile};
 use crate::log::partition::contents::Contents;
 use crate::log::partition::producers::Producers;
@@ -32,6 +33,7 @@ pub(super) struct Loader {
     /// The first segment with an unusable transaction index. Producer state is replayed from there, to rebuild it.
     replay_from: Option<Offset>,
     has_corrupt_snapshot: bool,
+    tried_recovery_snapshot: bool,
     /// See [`Listing::swapped_from`].
     pub(super) swapped_from: Option<Offset>,
 }
@@ -86,6 +88,7 @@ impl Loader {
         // `partition.metadata` overrides the marker, if it is readable.
         data.identity.topic_id = listing.topic_marker.unwrap_or(data.identity.topic_id);
         data.segments = listing.segments;
+        data.has_recovery_snapshot = listing.has_recovery_snapshot;
         data.snapshots = listing.producer_snapshots;
         data.metadata_snapshots = listing.metadata_snapshots;
         self.transaction_indexes = data
@@ -179,7 +182,7 @@ impl Loader {
         }
     }
 
-    /// Reads the next transaction index, or else the latest usable producer snapshot. When there is nothing left to read, returns the
+    /// Reads the next transaction index, or else the next usable snapshot. When there is nothing left to read, returns the
     /// offset from which batches must be replayed into the producer state.
     pub(super) fn load_producers(
         &mut self,
@@ -190,6 +193,15 @@ impl Loader {
     ) -> Option<Offset> {
         if let Some(base) = self.transaction_indexes.pop_front() {
             read_file(cx, io, data, file_name(base, TRANSACTION_INDEX));
+            return None;
+        }
+        if data.has_recovery_snapshot
+            && !evidence.clean
+            && self.swapped_from.is_none()
+            && !self.tried_recovery_snapshot
+        {
+            self.tried_recovery_snapshot = true;
+            read_file(cx, io, data, name(recovery_snapshot::FILE));
             return None;
         }
         let mut limit = self.replay_from.unwrap_or(Offset(i64::MAX));

@@ -11,6 +11,7 @@ mod listing;
 mod loader;
 mod process;
 mod scanner;
+mod snapshot;
 
 pub use evidence::Evidence;
 pub use process::{Recovery, RecoveryInput};

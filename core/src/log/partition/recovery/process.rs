@@ -12,12 +12,12 @@ use crate::log::disk::{
     DiskResult, FileError, FileResult, Io, LogOp, LogPlan, Signal, Stage, Step, files,
 };
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::format::frontier;
 use crate::log::format::names::{
-    PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, parse_file_name,
+    PRODUCER_SNAPSHOT, SEGMENT_FILES, TRANSACTION_INDEX, file_name, name, parse_file_name,
 };
 use crate::log::format::transaction_index::AbortedTransactions;
 use crate::log::format::truncation::{self, Target, TruncationFile};
+use crate::log::format::{frontier, recovery_snapshot};
 use crate::log::partition::contents::Contents;
 use crate::log::partition::producers::Producers;
 use crate::log::partition::rolling;
@@ -117,6 +117,11 @@ impl Recovery {
     ) -> Result<(), String> {
         let status = match input {
             RecoveryInput::Disk(result) => self.on_disk(cx, io, data, result)?,
+            RecoveryInput::File(file, result) if file.as_str() == recovery_snapshot::FILE => {
+                self.phase = Phase::Scanning;
+                self.scanner
+                    .start_at_snapshot(cx, io, data, &self.evidence, result.ok().flatten())
+            }
             RecoveryInput::File(file, result) => {
                 self.on_file(cx, io, data, file.as_str(), result)?
             }
@@ -143,8 +148,23 @@ impl Recovery {
                 ScanStatus::Waiting
             }
         };
+        self.on_status(cx, io, data, status)
+    }
+
+    fn on_status(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        status: ScanStatus,
+    ) -> Result<(), String> {
         match status {
             ScanStatus::Waiting => {}
+            ScanStatus::SnapshotRejected => {
+                (self.phase, self.scanner) = (Phase::Loading, Scanner::default());
+                let status = self.load(cx, io, data);
+                return self.on_status(cx, io, data, status);
+            }
             ScanStatus::Complete => return self.on_scan_complete(cx, io, data),
             ScanStatus::Truncate(end, within) => self.remove_tail(cx, io, data, end, within),
             ScanStatus::Corrupt(message) => {
@@ -468,6 +488,10 @@ impl Recovery {
                 .into_iter()
                 .map(|offset| file_name(offset, PRODUCER_SNAPSHOT)),
         );
+        if data.has_recovery_snapshot && !self.evidence.clean && !found.used_recovery_snapshot {
+            data.has_recovery_snapshot = false;
+            unlink.push(folder.unlink(name(recovery_snapshot::FILE)));
+        }
         let active = data.segments.last().map(|segment| segment.base);
         for segment in &mut data.segments {
             segment.verified = found.rebuilt.contains(&segment.base);

@@ -12,6 +12,7 @@ use crate::log::config::BATCH_MAX;
 use crate::log::disk::{Io, LogOp, Step};
 use crate::log::format::index::{IndexFiles, relative};
 use crate::log::format::names::{LOG, OFFSET_INDEX, SEGMENT_FILES, TIME_INDEX, file_name};
+use crate::log::format::recovery_snapshot::RecoverySnapshot;
 use crate::log::partition::contents::Contents;
 use crate::log::types::has_producer;
 use crate::mark::Mark;
@@ -20,6 +21,7 @@ use crate::work::{Job, ScanRest, Scanned, ScannedBatch};
 
 use super::evidence::Evidence;
 use super::loader::read_file;
+use super::snapshot;
 
 const BLOCK_BYTES: u64 = 256 * 1024;
 
@@ -30,6 +32,8 @@ pub(super) struct Scanner {
     /// Segments may overlap, because a swap was interrupted.
     may_overlap: bool,
     active_index: IndexFiles,
+    /// The snapshot that the first block must confirm.
+    snapshot: Option<RecoverySnapshot>,
     tasks: VecDeque<Task>,
     scan: Option<Scan>,
     /// The scan has stopped at the first batch that a truncation removes.
@@ -43,6 +47,7 @@ pub(super) struct Findings {
     pub(super) end: Option<Offset>,
     /// The epoch and CRC of the last valid batch.
     pub(super) last_batch: Option<(LeaderEpoch, u32)>,
+    pub(super) used_recovery_snapshot: bool,
     /// Segments whose indexes were rebuilt.
     pub(super) rebuilt: BTreeSet<Offset>,
     /// The missing producer snapshots at the ends of those segments. Retention needs them before it deletes a segment.
@@ -78,6 +83,8 @@ pub(super) enum ScanStatus {
     /// The log must end at this offset. If that is inside a segment, also holds its base and its new length.
     Truncate(Offset, Option<(Offset, u64)>),
     Corrupt(String),
+    /// The recovery snapshot is unusable. Recovery must start again without it.
+    SnapshotRejected,
 }
 
 impl Scanner {
@@ -130,6 +137,29 @@ impl Scanner {
             read_file(cx, io, data, file_name(active, suffix));
         }
         ScanStatus::Waiting
+    }
+
+    /// Scans the active segment from the last batch of the recovery snapshot in `file`.
+    pub(super) fn start_at_snapshot(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        evidence: &Evidence,
+        file: Option<Bytes>,
+    ) -> ScanStatus {
+        self.snapshot = file
+            .and_then(RecoverySnapshot::decode)
+            .filter(|snapshot| snapshot::applies(snapshot, data, evidence, cx.mutants));
+        let Some(snapshot) = &self.snapshot else {
+            return ScanStatus::SnapshotRejected;
+        };
+        self.tasks.push_back(Task {
+            base: snapshot.segment,
+            from: snapshot.last_batch.position.into(),
+            indexed: snapshot.last_batch.end_position().into(),
+        });
+        self.next_segment(cx, io, data, evidence)
     }
 
     /// An index file of the active segment, after a clean shutdown.
@@ -240,7 +270,11 @@ impl Scanner {
                 if let Some(segment) = data.segment_mut(self.scan().task.base) {
                     segment.size = u32::try_from(len).unwrap_or(u32::MAX);
                 }
-                self.read_block(cx, io, data, evidence, BLOCK_BYTES)
+                let first_batch = self
+                    .snapshot
+                    .as_ref()
+                    .map_or(0, |snapshot| snapshot.last_batch.len);
+                self.read_block(cx, io, data, evidence, BLOCK_BYTES.max(first_batch.into()))
             }
             DiskDone::Read(block) => {
                 self.scan().block = block.clone();
@@ -290,6 +324,15 @@ impl Scanner {
         evidence: &Evidence,
         scanned: &Scanned,
     ) -> ScanStatus {
+        if let Some(snapshot) = self.snapshot.take() {
+            let Some(last_batch) = snapshot::restore(snapshot, scanned, data, cx.mutants) else {
+                io.ops.close(cx, self.scan().file);
+                data.active().file = None;
+                return ScanStatus::SnapshotRejected;
+            };
+            self.producers_from = last_batch.end;
+            self.found.used_recovery_snapshot = true;
+        }
         let Scan {
             task,
             position: start,

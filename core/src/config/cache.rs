@@ -1,0 +1,31 @@
+//! `trialog.cache.bytes`, the one property that Kafka does not have: the memory for cached records.
+
+use std::collections::BTreeMap;
+
+use super::table::ConfigError;
+
+/// The property's name.
+pub const NAME: &str = "trialog.cache.bytes";
+/// Its default. The page cache holds older data, so a larger value rarely helps.
+pub const DEFAULT_BYTES: u64 = 64 << 20;
+/// Its lowest value.
+pub const MIN_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 1 << 40;
+
+pub(super) fn parse(properties: &BTreeMap<String, String>) -> Result<u64, ConfigError> {
+    let Some(text) = properties.get(NAME) else {
+        return Ok(DEFAULT_BYTES);
+    };
+    let bytes = text
+        .trim()
+        .parse()
+        .ok()
+        .filter(|bytes| (MIN_BYTES..=MAX_BYTES).contains(bytes));
+    bytes.ok_or_else(|| {
+        ConfigError::invalid(
+            NAME,
+            text,
+            "Expected a number of bytes from 1048576 (1 MiB) to 1099511627776 (1 TiB)",
+        )
+    })
+}
