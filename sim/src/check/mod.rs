@@ -55,12 +55,19 @@ use topics::TopicModel;
 pub type TopicNo = u32;
 
 /// A partition of the run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tp {
     /// Which topic.
     pub topic: TopicNo,
     /// Which partition of it.
     pub index: i32,
+}
+
+/// Violation messages print lists and pending tasks that contain partitions.
+impl std::fmt::Debug for Tp {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self}")
+    }
 }
 
 impl std::fmt::Display for Tp {

@@ -181,7 +181,14 @@ impl Selection<'_> {
                 .map(|position| position > offset)
             })
         };
-        self.last(14, &|event| {
+        // After a permitted loss, other records take the same offsets.
+        let is_loss = |event: &Event| {
+            invariant == Invariant::PermittedLoss
+                && focus.includes(event)
+                && matches!(&event.kind, Kind::Replica(change) if change.before.as_ref().is_some_and(|before| (change.now.end..before.end).contains(&offsets[0])))
+        };
+        let end = events.iter().rposition(is_loss).unwrap_or(events.len());
+        self.before(end, 14, &|event| {
             focus.includes(event) && matches!(&event.kind, Kind::Replica(change) if change.before.as_ref().is_some_and(|before| side(before) != side(&change.now)))
         });
         self.last(3, &|event| covers(event) && confirms(event, "Produce"));

@@ -252,9 +252,9 @@ impl World {
             let leader = usize::try_from(state.leader.0 - 1).ok();
             let node = leader.and_then(|at| self.machines.get(at)?.node());
             let led = node.and_then(|node| node.partitions().find(topic.id, PartitionIndex(index)));
-            let committed = led.map(|led| led.high_watermark().0);
+            let committed = led.map_or("unknown".to_owned(), |led| led.high_watermark().to_string());
             format!(
-                "; {}-{index} has leader {}, high watermark {committed:?}, ISR {:?} of {:?}, ELR {:?}",
+                "; {}-{index} has leader {}, high watermark {committed}, ISR {:?} of {:?}, ELR {:?}",
                 topic.name, state.leader, state.isr, state.replicas, state.elr
             )
         });

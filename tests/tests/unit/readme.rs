@@ -117,6 +117,7 @@ fn every_block_of_the_readme_has_a_test() {
             "trialog topic create greetings --partitions 4",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
+            "trialog sim report sim/examples/acks-1.json --expect no-loss -o report.html",
             "trialog dev -n 3",
             "trialog dev kill 2",
         ]
@@ -249,6 +250,19 @@ fn seeds_pass_and_a_mutant_fails() {
     let (status, out, err) = finish(&mut shell(home.path(), &replay), TIMEOUT);
     assert_eq!(status.code(), Some(1), "{err}");
     assert!(out.contains("VIOLATED"), "{err}");
+}
+
+#[test]
+fn the_pictured_report_shows_a_lost_record() {
+    let home = installed();
+    std::os::unix::fs::symlink(
+        trialog_tests::broker::root().join("sim"),
+        home.path().join("sim"),
+    )
+    .expect("a link");
+    run(home.path(), &block(README, "trialog sim report"));
+    let page = std::fs::read_to_string(home.path().join("report.html")).expect("the report");
+    assert!(page.contains("permitted-loss") && page.contains("TRUNCATES offsets"));
 }
 
 #[test]

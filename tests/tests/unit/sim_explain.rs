@@ -1,0 +1,216 @@
+//! Explanations, replay filters and the state at a time.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+use kafka_protocol::messages::HeartbeatRequest;
+use kafka_protocol::records::Compression;
+use serde_json::Value;
+use trialog_core::mutant::Mutant;
+use trialog_sim::trace::{Kind, Rank};
+use trialog_sim::{About, Options, Plan, run_plan, trace_plan};
+use trialog_tests::broker::{self, Setup, binary, finish};
+use trialog_tests::client::{PLAIN, batch, text};
+
+/// The first plan in which a mutant fails with a violation that is `wanted`.
+pub fn failing(mutant: Mutant, nodes: usize, wanted: fn(About) -> bool) -> Plan {
+    let options = Options {
+        nodes,
+        mutant: Some(mutant),
+        duration_ms: 20_000,
+        ..Options::default()
+    };
+    let fails = |plan: &Plan| {
+        run_plan(plan)
+            .violation
+            .is_some_and(|violation| wanted(violation.about))
+    };
+    (1..100)
+        .map(|seed| options.plan(seed))
+        .find(fails)
+        .expect("a failing seed")
+}
+
+/// The exit code, stdout and stderr of `sim replay`.
+fn replay(what: &str, options: &str) -> (Option<i32>, String, String) {
+    let mut command = Command::new(binary());
+    command
+        .args(["sim", "replay", what])
+        .args(options.split_whitespace());
+    let (status, out, err) = finish(&mut command, Duration::from_secs(300));
+    (status.code(), out, err)
+}
+
+/// The objects that `sim replay --json` prints before its summary.
+fn events(what: &str, options: &str) -> Vec<Value> {
+    let (_, out, err) = replay(what, &format!("--json {options}"));
+    let mut events: Vec<Value> = out
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect();
+    assert_eq!(events.pop().expect(&err)["type"], "summary");
+    events
+}
+
+#[test]
+fn an_explanation_keeps_every_metadata_change_and_the_cause() {
+    let plan = failing(Mutant::CutToHighWatermark, 3, |about| {
+        matches!(about, About::Partition(..))
+    });
+    let (report, trace) = trace_plan(&plan, Rank::Io);
+    assert_eq!(report, run_plan(&plan), "tracing changed the run");
+    let text = trace
+        .explanation()
+        .join(" ")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    let partition = text
+        .trim_start_matches("What happened to ")
+        .split(';')
+        .next();
+    let changes = trace.events.iter().filter(|event| {
+        matches!(event.kind, Kind::Partition(_)) && event.partition.as_deref() == partition
+    });
+    let changes: Vec<String> = changes.map(ToString::to_string).collect();
+    assert!(!changes.is_empty(), "{text}");
+    for change in changes {
+        let (_, description) = change.split_once(": ").expect("an actor");
+        assert!(text.contains(description), "{change} is not in {text}");
+    }
+    assert!(
+        text.contains("TRUNCATES") && text.contains("VIOLATED"),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
+    let plan = failing(Mutant::IgnoreHeartbeat, 1, |about| {
+        matches!(about, About::Group(..))
+    });
+    let text = trace_plan(&plan, Rank::Idle).1.explanation().join("\n");
+    for expected in [
+        "What happened to group-",
+        "Heartbeat response",
+        "the group is",
+    ] {
+        assert!(text.contains(expected), "{expected} is not in {text}");
+    }
+}
+
+#[test]
+fn filters_and_the_state_agree_with_the_full_log() {
+    let run = "--nodes 3 --mutant CopyBeforeSync";
+    let select = |options: &str| events("1", &format!("{run} {options}"));
+    let all = select("");
+    let at = |event: &Value| event["at_ns"].as_u64().expect("a time");
+    assert!(all.iter().map(at).is_sorted());
+    let types: BTreeSet<&str> = all
+        .iter()
+        .filter_map(|event| event["type"].as_str())
+        .collect();
+    assert!(
+        types.is_superset(
+            &[
+                "process",
+                "replica",
+                "partition",
+                "broker",
+                "message",
+                "violation"
+            ]
+            .into()
+        ),
+        "{types:?}"
+    );
+
+    let last = all
+        .iter()
+        .rfind(|event| event["type"] == "replica")
+        .expect("a replica");
+    let (node, partition) = (&last["node"], last["partition"].as_str().expect("a name"));
+    let (from, to) = (at(last) / 2, at(last));
+    let filtered = select(&format!(
+        "--node {node} --partition {partition} --from {from}ns --to {to}ns"
+    ));
+    let is_local = |event: &&Value| {
+        (event["type"] == "replica" || event["type"] == "message") && event["topic"].is_null()
+    };
+    let expected = all.iter().filter(is_local).filter(|event| {
+        event["partition"] == partition
+            && (event["node"] == *node || event["peer"] == *node)
+            && (from..=to).contains(&at(event))
+    });
+    assert!(filtered.contains(last) && filtered.iter().filter(is_local).eq(expected));
+
+    let state = &select(&format!("--at {to}ns"))[0];
+    for field in ["role", "epoch", "end", "synced", "high_watermark"] {
+        assert_eq!(
+            state["nodes"][node.to_string()]["replicas"][partition][field],
+            last[field]
+        );
+    }
+    let (code, out, err) = replay("1", &format!("{run} --at 0s --group typo"));
+    assert_eq!(code, Some(1));
+    assert!(out.contains("node 3: starting"), "{out}");
+    assert!(err.contains("no event has the group \"typo\""), "{err}");
+}
+
+#[test]
+fn invalid_filters_are_usage_errors() {
+    for options in [
+        "--at soon",
+        "--at NaN",
+        "--at 1e99",
+        "--from 2s --to 1.5s",
+        "--at 1s --to 2s",
+        "--node one",
+    ] {
+        assert_eq!(replay("1", options).0, Some(64), "{options}");
+    }
+}
+
+#[test]
+fn a_recording_is_filtered_like_a_simulation() {
+    let home = tempfile::tempdir().expect("a directory");
+    let recordings = home.path().join("recordings");
+    let recordings = recordings.to_str().expect("text");
+    let setup = Setup::new(
+        broker::Kind::Trialog,
+        home.path(),
+        &home.path().join("data"),
+    )
+    .with_arguments(&["--record", recordings, "--record-payloads"]);
+    setup.format();
+    let mut running = setup.start();
+    let mut client = running.client();
+    for topic in ["wanted", "other"] {
+        client.create_topic(topic, 1, &[]).expect("a topic");
+        let batch = batch(&vec![b"confidential".to_vec(); 3], PLAIN, Compression::None);
+        assert_eq!(
+            client.produce(topic, 0, -1, batch).expect("a response"),
+            (0, 0)
+        );
+    }
+    let heartbeat = HeartbeatRequest::default().with_group_id(text("a\n\x1b[2J").into());
+    client.call(1, &heartbeat).expect("a response");
+    running.stop();
+
+    let wanted = events(recordings, "--partition wanted-0");
+    assert!(wanted.iter().all(|event| event["partition"] != "other-0"));
+    let ack = wanted
+        .iter()
+        .find(|event| event["api"] == "Produce" && event["result"] == "OK")
+        .expect("an acknowledgement");
+    assert_eq!(ack["offsets"], serde_json::json!([0, 2]));
+    let state = &events(recordings, &format!("--at {}ns", ack["at_ns"]))[0];
+    assert_eq!(
+        state["nodes"][ack["node"].to_string()]["replicas"]["wanted-0"]["high_watermark"],
+        3
+    );
+    let (_, log, _) = replay(recordings, "--detail io");
+    assert!(log.contains(r"[a\n\u{1b}[2J]: Heartbeat") && !log.contains('\x1b'));
+    assert!(!log.contains("confidential"));
+}

@@ -1,0 +1,105 @@
+//! The HTML report in headless Chromium. `tests/browser/report.js` operates the page.
+
+use std::process::Command;
+use std::time::Duration;
+
+use trialog_core::mutant::Mutant;
+use trialog_sim::trace::{Rank, html};
+use trialog_sim::{About, trace_plan};
+use trialog_tests::broker::{binary, run};
+
+use crate::sim_explain::failing;
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+const HOSTILE: &str =
+    "</script><!--<script><img src=x onerror=window.injected=1>\"'&amp; /* data */";
+
+/// Checks the page in a window of this width, and returns its markup up to the scripts.
+fn operate(page: &str, width: u32) -> String {
+    let home = tempfile::tempdir().expect("a directory");
+    let file = home.path().join("report.html");
+    let script = include_str!("../../browser/report.js");
+    std::fs::write(&file, format!("{page}<script>{script}</script>")).expect("a file");
+    let mut browser = Command::new(std::env::var_os("CHROMIUM").unwrap_or("chromium".into()));
+    browser
+        .args([
+            "--headless",
+            "--disable-gpu",
+            "--disable-quic",
+            "--no-first-run",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+            "--dump-dom",
+        ])
+        .args(
+            rustix::process::geteuid()
+                .is_root()
+                .then_some("--no-sandbox"),
+        )
+        .arg(format!("--window-size={width},900"))
+        .arg(format!("--user-data-dir={}/profile", home.path().display()))
+        .arg(&file);
+    let document = run(&mut browser, TIMEOUT);
+    let body = document
+        .lines()
+        .find(|line| line.contains("<body"))
+        .unwrap_or(&document);
+    assert!(body.contains("data-result=\"ok\""), "{body}");
+    let (markup, _) = document
+        .split_once("<script id=\"data\"")
+        .expect("the data");
+    markup.to_owned()
+}
+
+#[test]
+fn a_passing_run_has_a_working_report() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(binary());
+    command.current_dir(home.path()).args(
+        "sim report 1 --nodes 3 --duration 10s --faults process-crash -o new/run.html".split(' '),
+    );
+    run(&mut command, TIMEOUT);
+    let page = std::fs::read_to_string(home.path().join("new/run.html")).expect("the report");
+    assert!(operate(&page, 1400).contains("no checker found a violation"));
+}
+
+#[test]
+fn hostile_names_stay_text_in_a_narrow_window() {
+    let mut plan = failing(Mutant::IgnoreHeartbeat, 3, |about| {
+        matches!(about, About::Group(..))
+    });
+    plan.description = HOSTILE.to_owned();
+    let (mut report, mut trace) = trace_plan(&plan, Rank::Idle);
+    report.violation.as_mut().expect("a violation").message = HOSTILE.to_owned();
+    for event in &mut trace.events {
+        let names = [&mut event.client, &mut event.group, &mut event.partition]
+            .into_iter()
+            .flatten();
+        for name in names.filter(|name| !name.starts_with("__")) {
+            name.insert_str(0, HOSTILE);
+        }
+    }
+    let markup = operate(
+        &html(
+            &plan,
+            &report,
+            &trace,
+            &format!("trialog sim replay {HOSTILE}"),
+        ),
+        500,
+    );
+    let escaped = HOSTILE
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;");
+    for expected in [
+        format!("\"description\">{escaped}"),
+        format!("<p>{escaped}</p>"),
+        format!("replay {escaped}"),
+        format!(">{escaped}group-"),
+        format!(">{escaped}topic-"),
+    ] {
+        assert!(markup.contains(&expected), "{expected}");
+    }
+}
