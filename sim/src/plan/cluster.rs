@@ -133,7 +133,7 @@ impl Cluster {
 
     fn identity<'a>(&self, index: MachineId, names: &'a [String]) -> Identity<'a> {
         Identity {
-            index: index,
+            index,
             names,
             voters: names.len() - self.controllers..names.len(),
             is_broker: index < self.brokers,
