@@ -16,6 +16,7 @@ fn pages() -> Vec<PathBuf> {
     let entries = fs::read_dir(root().join("docs")).expect("the docs directory");
     entries
         .map(|entry| entry.expect("an entry").path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
         .collect()
 }
 
@@ -73,12 +74,17 @@ fn links_lead_to_existing_files_and_headings() {
         for rest in read(&page).split("](").skip(1) {
             let (link, _) = rest.split_once(')').expect("a closed link");
             let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+            if fragment.is_empty() {
+                let exists = page.with_file_name(file).is_file();
+                assert!(exists, "{}: no file for {link}", page.display());
+                continue;
+            }
             let target = match file {
                 "" => read(&page),
                 file => read(page.with_file_name(file)),
             };
             let mut anchors = target.lines().filter_map(anchor);
-            let found = fragment.is_empty() || anchors.any(|anchor| anchor == fragment);
+            let found = anchors.any(|anchor| anchor == fragment);
             assert!(found, "{}: no heading for {link}", page.display());
         }
     }
