@@ -17,7 +17,7 @@ struct Prometheus {
 }
 
 fn read(name: &str) -> String {
-    fs::read_to_string(root().join("deploy").join(name)).unwrap()
+    fs::read_to_string(root().join("bin/deploy").join(name)).unwrap()
 }
 
 impl Prometheus {

@@ -20,7 +20,7 @@ struct Compose {
 }
 
 fn read(name: &str) -> String {
-    std::fs::read_to_string(root().join("deploy").join(name)).unwrap()
+    std::fs::read_to_string(root().join("bin/deploy").join(name)).unwrap()
 }
 
 impl Compose {

@@ -1,4 +1,4 @@
-# Build from the repository's root: docker build -f deploy/Dockerfile -t trialog .
+# Build from the repository's root: docker build -f bin/deploy/Dockerfile -t trialog .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -1,11 +1,11 @@
-# Three nodes, each a broker and a controller: docker compose -f deploy/compose.yaml up --build --wait
+# Three nodes, each a broker and a controller: docker compose -f bin/deploy/compose.yaml up --build --wait
 # Clients on the host connect to 127.0.0.1:19092, and other containers to trialog-1:9092.
 name: trialog
 
 x-node: &node
   build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+    context: ../..
+    dockerfile: bin/deploy/Dockerfile
   restart: unless-stopped
   stop_grace_period: 1m
 
