@@ -208,8 +208,9 @@ fn status_tells_what_is_wrong_and_what_to_do() {
     cluster.dev("kill", &killed.to_string());
     // The cluster needs two seconds to notice, clients do not.
     cluster.status_when(1, |all| all["nodes"][killed - 1]["state"] != "up");
-    let all = cluster.status_when(1, |all| all["topics"][0]["without_leader"] == 1);
-    assert_eq!(all["nodes"][killed - 1]["state"], "down");
+    // The controller moves the leaders in one metadata batch and fences the broker in the next, so wait for the later one.
+    let all = cluster.status_when(1, |all| all["nodes"][killed - 1]["state"] == "down");
+    assert_eq!(all["topics"][0]["without_leader"], 1);
     until("people are told what to do", || {
         let (code, text, _) = cluster.trialog(&["status"]);
         let told = |what: String| text.contains(&what);
