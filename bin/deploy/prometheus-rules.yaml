@@ -115,6 +115,14 @@ groups:
           summary: "Consumer groups keep rebalancing."
           description: "The brokers log each rebalance with its group and reason."
 
+      - alert: TrialogUncleanablePartitions
+        expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions."
+          description: "They grow until a retry succeeds. The broker logs cleaning_failed with the cause."
+
       - alert: TrialogConsumerLag
         expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 100000
         for: 15m

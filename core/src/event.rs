@@ -1,9 +1,11 @@
 //! What happened, as a closed enum: it feeds logs, traces, coverage marks, reports and metrics, and decides nothing.
 
+mod cleaner;
 mod cluster;
 mod groups;
 mod requests;
 
+pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use requests::{CompletedRequest, Flow};
@@ -52,6 +54,8 @@ pub enum Event {
     },
     /// A change in the cluster.
     Cluster(ClusterEvent),
+    /// A cleaning pass has ended.
+    Cleaner(CleanerEvent),
     /// A change in the group with this id.
     Group(Str, GroupEvent),
     /// The metadata sets a property that this release does not act on.

@@ -436,6 +436,13 @@ pub enum DiskOp {
         /// Bytes.
         len: u64,
     },
+    /// Set the file's modification time. [`DiskDone::Done`], also on a disk that keeps no times.
+    SetModified {
+        /// Which file.
+        file: FileId,
+        /// The new time.
+        time: WallMs,
+    },
     /// Make what completed before durable, of these files of one log directory. [`DiskDone::Synced`]. A driver may sync more.
     Sync {
         /// The log directory that they are in: an id of [`Boot::log_dirs`].

@@ -23,6 +23,16 @@ pub enum Mark {
     SegmentRolled,
     /// Retention removed a segment.
     RetentionDeletedSegment,
+    /// A cleaning pass ended early, because its key map was full.
+    KeyMapFull,
+    /// A cleaning pass merged segments.
+    SegmentsMerged,
+    /// A cleaning pass found a batch whose tombstones or marker it may remove.
+    DeleteHorizonPassed,
+    /// Recovery found the interrupted swap of a compacted segment.
+    SwapRecovered,
+    /// A follower appended a batch after a gap that compaction had left.
+    GapReplicated,
     /// One sync round covered appends of several partitions.
     GroupCommit,
     /// A fetch waited and was answered by an append.
@@ -79,7 +89,7 @@ pub enum Mark {
 
 impl Mark {
     /// Every mark.
-    pub const ALL: [Mark; 35] = [
+    pub const ALL: [Mark; 40] = [
         Mark::TornTailCut,
         Mark::RotDetected,
         Mark::IndexRebuilt,
@@ -89,6 +99,11 @@ impl Mark {
         Mark::ProducerFenced,
         Mark::SegmentRolled,
         Mark::RetentionDeletedSegment,
+        Mark::KeyMapFull,
+        Mark::SegmentsMerged,
+        Mark::DeleteHorizonPassed,
+        Mark::SwapRecovered,
+        Mark::GapReplicated,
         Mark::GroupCommit,
         Mark::FetchWokenByAppend,
         Mark::FetchTimedOut,

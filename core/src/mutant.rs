@@ -41,7 +41,7 @@ pub struct Mutants {
 }
 
 /// Fixed, so that a new mutant changes no layout and recompiles little.
-const WORDS: usize = 4;
+const WORDS: usize = 5;
 const _: () = assert!(Mutant::ALL.len() <= WORDS * 64);
 
 impl Mutants {

@@ -62,13 +62,13 @@ use crate::controller_client::ControllerClient;
 use crate::coordinator::Coordinator;
 use crate::event::{Event, Level};
 use crate::group::Groups;
-use crate::ids::{ConnId, LogId, NodeId};
+use crate::ids::{ConnId, LogId, NodeId, Offset};
 use crate::io::{Boot, Cx, Effect, Effects, Halt, Input, Room, Wake};
 use crate::log::{LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image, OFFSETS_TOPIC};
 use crate::mutant::{Mutant, Mutants};
 use crate::partition::follower::Followers;
-use crate::partition::{Partitions, Replicas};
+use crate::partition::{Partition, Partitions, Replicas};
 use crate::peer::PeerInput;
 use crate::quorum::{Outage, Quorum, QuorumConfig};
 use crate::rng::Rng;
@@ -349,7 +349,7 @@ impl Node {
             return true;
         }
         let (groups, logs) = (&mut self.groups, &mut logs!(self));
-        groups.follow(cx, logs) || groups.go_on_loading(cx, logs) || groups.go_on_renewing(cx, logs)
+        groups.follow(cx, logs) || groups.go_on_loading(cx, logs)
     }
 
     /// Routes the events of the logs and the quorum. True if there were any.
@@ -448,6 +448,14 @@ impl Node {
                 Replicas::truncated(cx, store, partitions, log, end);
                 self.groups.note();
                 self.followers.on_truncated(cx, log);
+            }
+            LogEvent::Cleanable(log) => {
+                // A follower's high watermark may come from a smaller ISR than its outdated metadata shows.
+                let is_current = self.quorum.is_current(cx.now.mono) && !self.replicas.has_work();
+                let replica = self.partitions.of(log);
+                let replica = replica.filter(|replica| replica.leads() || is_current);
+                let replicated = replica.map_or(Offset(0), Partition::fully_replicated);
+                self.store.clean(cx, log, replicated);
             }
             LogEvent::Deleted(_) | LogEvent::FileReplaced(..) => {}
             LogEvent::DirectoryFailed(..) => {

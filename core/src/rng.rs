@@ -25,6 +25,8 @@ pub enum Purpose {
     Election = 10,
     /// How long a node waits before it connects to another again.
     PeerPause = 11,
+    /// The key of the hash function with which a cleaning pass compares record keys.
+    KeyHash = 12,
 }
 
 /// A keyed source of randomness; copying it copies the key, not a position.

@@ -2,7 +2,8 @@
 //!
 //! A hand-off to another core costs more than a small job, so each submission runs inline up to a budget and the rest goes to worker threads.
 //! Submissions grow with the load, so a busy node hands off most of its jobs. Clients' batches have their own threads: a few kilobytes of
-//! them can take a second to decompress, which must not delay replication or recovery.
+//! them can take a second to decompress, which must not delay replication or recovery. Compaction has its own threads too,
+//! and never runs inline.
 
 use std::io;
 use std::sync::Arc;
@@ -34,15 +35,15 @@ struct Workers {
     inline_budget: usize,
     /// Dropped before the pools, so that the workers skip their remaining jobs.
     results: UnboundedReceiver<Vec<JobResult>>,
-    /// For the log's jobs and for clients' batches.
-    pools: [Pool<Chunk>; 2],
+    /// For the log's jobs, for clients' batches, and for compaction.
+    pools: [Pool<Chunk>; 3],
 }
 
 #[derive(Clone)]
 struct JobWorker(UnboundedSender<Vec<JobResult>>);
 
 impl Work {
-    /// Uses up to `threads` threads for each of the two kinds of jobs.
+    /// Uses up to `threads` threads for each of the three kinds of jobs.
     ///
     /// # Errors
     /// If a thread cannot start.
@@ -58,7 +59,11 @@ impl Work {
             } else {
                 INLINE_COST_MAX
             },
-            pools: [pool("trialog-scan")?, pool("trialog-check")?],
+            pools: [
+                pool("trialog-scan")?,
+                pool("trialog-check")?,
+                pool("trialog-clean")?,
+            ],
             results,
         })))
     }
@@ -69,7 +74,7 @@ impl Work {
             return done.extend(jobs.drain(..).map(run));
         };
         let mut budget = workers.inline_budget;
-        let mut chunks: [(Chunk, usize); 2] = Default::default();
+        let mut chunks: [(Chunk, usize); 3] = Default::default();
         for (token, mut job) in jobs.drain(..) {
             let mut cost = cost(&job);
             if cost <= budget {
@@ -83,7 +88,11 @@ impl Work {
                 }
                 budget = 0;
             }
-            let kind = usize::from(matches!(job, Job::Validate { .. }));
+            let kind = match job {
+                Job::Scan { .. } | Job::FindTimestamp { .. } | Job::Unpack { .. } => 0,
+                Job::Validate { .. } => 1,
+                Job::MapKeys(_) | Job::Clean(_) => 2,
+            };
             let (chunk, chunk_cost) = &mut chunks[kind];
             chunk.push((token, job));
             *chunk_cost += cost;
@@ -146,6 +155,7 @@ fn cost(job: &Job) -> usize {
         // Only checksums. The block of a cold read fits the budget, so it crosses threads once.
         Job::Scan { block } => block.len() / 4,
         Job::FindTimestamp { block, .. } | Job::Unpack { block } => block.len() * 8,
+        Job::MapKeys(_) | Job::Clean(_) => INLINE_COST_MAX + 1,
     }
 }
 

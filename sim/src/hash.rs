@@ -201,6 +201,15 @@ impl Roll {
                 self.word(5);
                 self.shown(fault);
             }
+            Facts::Mapped(mapped) => {
+                self.word(6);
+                self.shown(mapped);
+            }
+            // The hash sees the rewritten batches when they are written.
+            Facts::Cleaned(cleaned) => {
+                self.word(7);
+                self.shown(&cleaned.as_ref().map(|cleaned| cleaned.data.len()));
+            }
         }
     }
 
@@ -355,6 +364,9 @@ impl Roll {
             }
             DiskOp::Truncate { file, len } => self.entry(14, file.0, "", *len),
             DiskOp::Allocate { file, len } => self.entry(15, file.0, "", *len),
+            DiskOp::SetModified { file, time } => {
+                self.entry(17, file.0, "", time.0.cast_unsigned())
+            }
             DiskOp::Sync { root, files } => {
                 self.entry(16, root.0, "", files.len() as u64);
                 for file in files {

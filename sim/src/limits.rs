@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 29] = [
+const LEFT_OUT: [&str; 33] = [
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken what acks=all promises, so only one topic draws them.
@@ -19,6 +19,11 @@ const LEFT_OUT: [&str; 29] = [
     "max.message.bytes",
     "message.max.bytes",
     "retention.",
+    // They are drawn with the compacted topic, and must be consistent with each other.
+    "delete.retention.ms",
+    "log.cleaner.",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
     // The clocks of clients and node are further apart.
     "log.message.timestamp.",
     "message.timestamp.",

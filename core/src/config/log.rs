@@ -68,6 +68,8 @@ pub struct LogConfig {
     pub message_timestamp_before_max_ms: i64,
     /// `message.timestamp.type`.
     pub message_timestamp_type: TimestampType,
+    /// `min.cleanable.dirty.ratio`, in millionths.
+    pub min_cleanable_ratio_ppm: u32,
     /// `min.compaction.lag.ms`.
     pub min_compaction_lag_ms: i64,
     /// `min.insync.replicas`.
@@ -298,6 +300,8 @@ impl Resolved {
         LogConfig {
             delete: self.has_policy("delete"),
             compact: self.has_policy("compact"),
+            min_cleanable_ratio_ppm: self.value("min.cleanable.dirty.ratio").scaled(1_000_000)
+                as u32,
             compression_type: match self.text("compression.type") {
                 "uncompressed" => CompressionType::Uncompressed,
                 "gzip" => CompressionType::Gzip,

@@ -115,6 +115,17 @@ pub enum Value {
     List(Vec<String>),
 }
 
+impl Value {
+    /// A double times `factor`, rounded, and limited to the range of the result. Any other value gives 0.
+    #[must_use]
+    pub fn scaled(&self, factor: u32) -> u64 {
+        match self {
+            Value::Double(bits) => (f64::from_bits(*bits) * f64::from(factor)).round() as u64,
+            _ => 0,
+        }
+    }
+}
+
 /// The value as Kafka's tools print it; empty for [`Value::Null`].
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

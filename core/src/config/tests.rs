@@ -34,7 +34,7 @@ fn what_does_nothing_yet_is_told() {
     let own = [
         ("num.replica.alter.log.dirs.threads", "8"),
         ("log.retention.ms", "5"),
-        ("log.cleaner.threads", "2"),
+        ("background.threads", "2"),
         ("max.connections.per.ip.overrides", "broker.example:5"),
         ("offsets.topic.replication.factor", "3"),
     ];
@@ -44,7 +44,7 @@ fn what_does_nothing_yet_is_told() {
     };
     assert_eq!(
         idle,
-        "set, but without effect in this release: log.cleaner.threads, num.replica.alter.log.dirs.threads"
+        "set, but without effect in this release: background.threads, num.replica.alter.log.dirs.threads"
     );
     assert!(name.contains("broker.example"), "{name}");
     assert!(

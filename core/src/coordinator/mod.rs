@@ -10,7 +10,6 @@
 mod committed;
 mod invariants;
 mod load;
-mod renewal;
 mod timers;
 mod trace;
 mod turn;
@@ -34,7 +33,6 @@ use crate::work::ValidBatch;
 
 use committed::{Committed, Write};
 use load::Load;
-use renewal::Renewal;
 pub use timers::Timers;
 pub use trace::{Cause, Trace, TraceEvent};
 pub use turn::{Record, Turn, Waiter};
@@ -91,10 +89,6 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     fn replay(&mut self, record: &Record, producer: Option<ProducerId>) -> Result<(), String>;
     /// A transaction has ended in the partition.
     fn end_transaction(&mut self, producer: ProducerId, commit: bool);
-    /// The next name that the state holds something of after `after`, and the records from which replay makes that.
-    fn records_after(&self, after: Option<&Str>) -> Option<(Str, Vec<Record>)>;
-    /// Does the state hold something of a transaction that has not ended?
-    fn has_open_transactions(&self) -> bool;
     /// The state is loaded: from now on the machine is asked.
     fn resume(&mut self, turn: &mut Turn<Self::Response>);
     /// The machine ends here: whoever waits for an answer gets `error`.
@@ -119,8 +113,6 @@ pub struct Coordinator<M: Machine> {
     jobs: Pending<LogId>,
     /// Shards that can go on loading now.
     loading: BTreeSet<PartitionIndex>,
-    /// Shards that can go on writing their state anew.
-    renewing: BTreeSet<PartitionIndex>,
     timers: Timers<PartitionIndex>,
     /// The deadline of the oldest held response of each shard.
     write_timeouts: Timers<PartitionIndex>,
@@ -151,7 +143,6 @@ struct Shard<M: Machine> {
     held: VecDeque<Held<M::Response>>,
     /// Topics that went while the state was loading.
     removed: Vec<Str>,
-    renewal: Renewal,
 }
 
 /// The responses of one turn, which wait until the high watermark reaches `end`.
@@ -174,7 +165,6 @@ impl<M: Machine> Coordinator<M> {
             reads: BTreeMap::new(),
             jobs: Pending::new(room),
             loading: BTreeSet::new(),
-            renewing: BTreeSet::new(),
             timers: Timers::default(),
             write_timeouts: Timers::default(),
             trace: Trace::default(),
@@ -322,7 +312,6 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         if !records.is_empty() {
-            shard.renewal.written += renewal::size(&records);
             let batch = Ok::<_, Never>(batch(&records, cx.now.wall.0));
             let (store, partitions) = (&mut *world.store, &*world.partitions);
             let origin = Origin::Client;
@@ -373,7 +362,6 @@ impl<M: Machine> Coordinator<M> {
         } else {
             self.answers.extend(replies);
         }
-        self.look_after(world, index);
     }
 
     fn schedule_write_timeout(&mut self, index: PartitionIndex) {
@@ -458,9 +446,6 @@ impl<M: Machine> Coordinator<M> {
             shard.load = Some(Load::Next);
             self.loading.insert(*index);
         }
-        if shard.renewal.is_durable(partition.high_watermark()) {
-            self.renewing.insert(*index);
-        }
         self.schedule_write_timeout(*index);
     }
 
@@ -495,7 +480,6 @@ impl<M: Machine> Coordinator<M> {
         if let Some(shard) = self.shards.get_mut(&index) {
             shard.machine = M::default();
             shard.load = Some(Load::First);
-            shard.renewal = Renewal::default();
             self.loading.insert(index);
         }
     }
@@ -558,7 +542,6 @@ impl<M: Machine> Coordinator<M> {
                 continue;
             }
             changed = true;
-            let size = world.store.view(log).map_or(0, |view| view.size_bytes());
             let shard = Shard {
                 log,
                 epoch,
@@ -568,7 +551,6 @@ impl<M: Machine> Coordinator<M> {
                 end: Offset(0),
                 held: VecDeque::new(),
                 removed: Vec::new(),
-                renewal: Renewal::of_log(size),
             };
             self.trace.push_image(world.image);
             self.trace.push(|| TraceEvent::Elected {

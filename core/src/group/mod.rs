@@ -430,12 +430,6 @@ impl Machine for Groups {
     fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         Groups::end_transaction(self, producer, commit);
     }
-    fn records_after(&self, after: Option<&Str>) -> Option<(Str, Vec<Record>)> {
-        Groups::records_after(self, after)
-    }
-    fn has_open_transactions(&self) -> bool {
-        self.offsets.has_open_transactions()
-    }
     fn resume(&mut self, turn: &mut Turn) {
         Groups::resume(self, turn);
     }

@@ -30,6 +30,14 @@ pub struct LogConfig {
     pub compact: bool,
     /// `cleanup.policy` contains `delete`.
     pub delete: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`.
+    pub max_compaction_lag_ms: i64,
+    /// `min.cleanable.dirty.ratio`, in millionths.
+    pub min_cleanable_ratio_ppm: u32,
     /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, one follows after so many records.
     pub flush_messages: Option<i64>,
     /// `flush.ms` if it was set: appends do not wait for a sync, one follows after so long.
@@ -62,6 +70,10 @@ impl Default for LogConfig {
             file_delete_delay_ms: 60_000,
             compact: false,
             delete: true,
+            delete_retention_ms: 24 * 3_600_000,
+            min_compaction_lag_ms: 0,
+            max_compaction_lag_ms: i64::MAX,
+            min_cleanable_ratio_ppm: 500_000,
             flush_messages: None,
             flush_ms: None,
             max_message_bytes: 1_048_588,
@@ -119,6 +131,56 @@ impl Default for Sizes {
     }
 }
 
+/// The `log.cleaner.*` properties of the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanerConfig {
+    /// The number of concurrent passes; 0 disables compaction.
+    pub threads: usize,
+    /// `log.cleaner.backoff.ms`.
+    pub backoff_ms: u64,
+    /// One pass's share of `log.cleaner.dedupe.buffer.size`.
+    pub map_bytes: u64,
+    /// `log.cleaner.io.buffer.load.factor`, in millionths.
+    pub load_factor_ppm: u32,
+    /// The size of a read: half of one pass's share of `log.cleaner.io.buffer.size`. The other half is for the rewritten batches.
+    pub block_bytes: u32,
+    /// `log.cleaner.io.max.bytes.per.second`, if it sets a limit.
+    pub bytes_per_second: Option<u64>,
+}
+
+impl From<&crate::config::Config> for CleanerConfig {
+    fn from(config: &crate::config::Config) -> CleanerConfig {
+        let unsigned = |name| u64::try_from(config.int(name)).unwrap_or(0);
+        let threads =
+            unsigned("log.cleaner.threads") * u64::from(config.flag("log.cleaner.enable"));
+        let load_factor = config.value("log.cleaner.io.buffer.load.factor");
+        let rate = config.value("log.cleaner.io.max.bytes.per.second");
+        CleanerConfig {
+            threads: threads as usize,
+            backoff_ms: unsigned("log.cleaner.backoff.ms").clamp(10, u32::MAX.into()),
+            map_bytes: unsigned("log.cleaner.dedupe.buffer.size") / threads.max(1),
+            load_factor_ppm: load_factor.scaled(1_000_000).min(1_000_000) as u32,
+            block_bytes: (unsigned("log.cleaner.io.buffer.size") / threads.max(1) / 2)
+                .clamp(128, BATCH_MAX.into()) as u32,
+            bytes_per_second: Some(rate.scaled(1)).filter(|rate| *rate < u64::MAX),
+        }
+    }
+}
+
+impl Default for CleanerConfig {
+    /// Kafka's defaults.
+    fn default() -> CleanerConfig {
+        CleanerConfig {
+            threads: 1,
+            backoff_ms: 15_000,
+            map_bytes: 128 << 20,
+            load_factor_ppm: 900_000,
+            block_bytes: 256 << 10,
+            bytes_per_second: None,
+        }
+    }
+}
+
 /// The properties of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
@@ -156,6 +218,8 @@ pub struct StoreConfig {
     pub checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
+    /// The properties of log compaction.
+    pub cleaner: CleanerConfig,
 }
 
 impl Default for StoreConfig {
@@ -178,6 +242,7 @@ impl Default for StoreConfig {
             producer_id_expiration_ms: 24 * 3_600_000,
             checkpoint_interval_ms: 60_000,
             retention_check_interval_ms: 300_000,
+            cleaner: CleanerConfig::default(),
         }
     }
 }
@@ -206,6 +271,10 @@ impl From<&crate::config::LogConfig> for LogConfig {
             file_delete_delay_ms: topic.file_delete_delay_ms,
             compact: topic.compact,
             delete: topic.delete,
+            delete_retention_ms: topic.delete_retention_ms,
+            min_compaction_lag_ms: topic.min_compaction_lag_ms,
+            max_compaction_lag_ms: topic.max_compaction_lag_ms,
+            min_cleanable_ratio_ppm: topic.min_cleanable_ratio_ppm,
             flush_messages: looser(topic.flush_messages).filter(|messages| *messages > 1),
             flush_ms: looser(topic.flush_ms),
             max_message_bytes: i32::try_from(topic.max_message_bytes).unwrap_or(i32::MAX),

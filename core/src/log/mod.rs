@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `store` | The public interface, routing of completions, and scheduling across directories |
 //! | `directory` | One of `log.dirs`: sync rounds, checkpoints, the space reserve, evidence for recovery |
-//! | `partition` | One log: append, read, recovery, truncation, retention |
+//! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
 //! | `cache` | The memory budgets that all logs share |
 //! | `format` | File names and contents, as pure functions |
@@ -27,7 +27,7 @@ mod partition;
 mod store;
 mod types;
 
-pub use config::{LogConfig, Sizes, StoreConfig};
+pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use partition::LogView;

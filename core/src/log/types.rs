@@ -344,6 +344,8 @@ pub enum LogEvent {
     Deleted(LogId),
     /// The log begins here or later now, and that is durable.
     StartMoved(LogId, Offset),
+    /// The log needs a cleaning pass. The caller must respond with `LogStore::clean`.
+    Cleanable(LogId),
     /// The contents of a requested file; `None` if it does not exist.
     FileRead(ReadId, Result<Option<bytes::Bytes>, String>),
     /// A file was replaced, and that is durable.

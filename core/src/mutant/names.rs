@@ -86,7 +86,6 @@ define! {
     AwaitProducerIdsForever,
 
     // groups
-    RenewWithoutSome,
     AnswerBeforeCommit,
     ServeWhileLoading,
     KeepRefusedState,
@@ -195,6 +194,25 @@ define! {
     OutrunJoiningFollower,
     DeleteOnIsrOnly,
     SkipFollowerWakeup,
+
+    // compaction
+    CleanAboveHighWatermark,
+    RemoveUnreplicatedTombstone,
+    IgnoreDeleteHorizon,
+    RenewDeleteHorizon,
+    IgnoreMinCompactionLag,
+    CleanBeyondFullMap,
+    DropLastBatchOfProducer,
+    DropFirstBatchOfEpoch,
+    MapAbortedRecords,
+    RemoveMarkerBeforeRecords,
+    ReplicateGapUnrecorded,
+    CleanBeforeGapsRecorded,
+    SwapUnsyncedSegment,
+    RemoveSegmentsBeforeSwap,
+    KeepSegmentsOfInterruptedSwap,
+    KeepCacheAfterSwap,
+    SwapUnderReaders,
 
     // registration
     TrustUncleanStart,

@@ -74,6 +74,8 @@ pub struct Totals {
     pub replicas: usize,
     /// Those whose log is corrupt or in a failed directory.
     pub offline_replicas: usize,
+    /// Those whose last cleaning pass failed.
+    pub uncleanable_replicas: usize,
     /// Partitions that this broker leads.
     pub leaders: usize,
     /// Those with a replica outside the ISR.
@@ -281,6 +283,7 @@ impl Gauges {
             return;
         };
         totals.offline_replicas += usize::from(log.offline.is_some());
+        totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));
         let leader = local
             .filter(|local| local.leads() && local.is_open())

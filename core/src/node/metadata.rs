@@ -130,6 +130,8 @@ impl Node {
             self.config = self.file.overlaid(self.image.dynamic(self.file.node_id()));
             self.store
                 .expire_producers_after(self.config.int("producer.id.expiration.ms"));
+            self.store
+                .configure_cleaner(cx.now.mono, (&self.config).into());
             self.conns.reconfigure(cx.now.mono, &self.config, cx.out);
         }
         if self.phase == Phase::Ready {

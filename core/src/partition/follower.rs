@@ -11,7 +11,7 @@ mod truncation_guard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use append::{Check, append, begins_within};
+use append::{Check, append, awaits_gap, begins_within};
 use fetcher_id::FetcherId;
 pub use truncation_guard::TruncationGuard;
 
@@ -647,6 +647,7 @@ impl Followers {
             log,
             epoch,
             block: block.clone(),
+            high_watermark: Offset(told.high_watermark),
         });
         let job = Job::Scan { block };
         cx.out.push(Effect::Work { token, job });
@@ -687,6 +688,9 @@ impl Followers {
         // What an earlier leader sent does not count for the new one.
         let batches = found.batches.iter().filter(|_| copy.epoch == check.epoch);
         for batch in batches {
+            if awaits_gap(cx, store, &check, batch) {
+                return self.rest(cx, log, PAUSE);
+            }
             if let Err(why) = append(cx, store, &check, batch) {
                 refused = Some(why);
                 break;

@@ -242,6 +242,16 @@ impl Partition {
         self.high_watermark
     }
 
+    /// An offset below which every assigned replica has all records: the high watermark while the ISR is complete, and otherwise 0.
+    #[must_use]
+    pub fn fully_replicated(&self) -> Offset {
+        let Assignment { isr, replicas, .. } = &self.assignment;
+        match replicas.iter().all(|id| isr.contains(id)) {
+            true => self.high_watermark,
+            false => Offset(0),
+        }
+    }
+
     /// Where the present epoch of this leader began.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {

@@ -14,11 +14,11 @@ use placement::Source;
 use super::Partitions;
 use super::leader::{Assignment, GivenUp, Partition};
 use crate::config::{Config, LogConfig};
-use crate::event::{ClusterEvent, Event, Level};
+use crate::event::{ClusterEvent, Event};
 use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::Cx;
 use crate::log::{self, LogStore, NewLog, StoreConfig};
-use crate::metadata::{Delta, Image, OFFSETS_TOPIC, Resource, Topic};
+use crate::metadata::{Delta, Image, Resource, Topic};
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::Str;
 
@@ -134,10 +134,6 @@ impl Replicas {
                 let (topic, least) = properties.of(&partition.topic, cx.mutants);
                 if partition.configure(least) {
                     released.insert(partition.log, GivenUp::default());
-                }
-                let before = store.view(partition.log).map(|view| view.config.compact);
-                if index == 0 && topic.compact && before == Some(false) {
-                    kept_whole(cx, &partition.topic);
                 }
                 store.configure(partition.log, topic);
             } else {
@@ -295,9 +291,6 @@ impl Replicas {
             }
             Source::Create(dir) => {
                 placement::warn_if_records_lost(cx, topic, index, state);
-                if index.0 == 0 && properties.compact {
-                    kept_whole(cx, &topic.name);
-                }
                 let new = NewLog {
                     topic: topic.name.to_string(),
                     topic_id: id,
@@ -421,23 +414,9 @@ pub fn store_config(config: &Config) -> StoreConfig {
         // Kafka takes 0, too: without a pause.
         checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),
         retention_check_interval_ms: positive("log.retention.check.interval.ms"),
+        cleaner: config.into(),
         ..defaults
     }
-}
-
-/// Compaction is accepted as a policy and not done yet: whoever asks for it must not find out by a full disk. Coordinators look after the
-/// topic of consumers' offsets.
-fn kept_whole(cx: &mut Cx, topic: &Str) {
-    if topic == OFFSETS_TOPIC {
-        return;
-    }
-    let message = format!(
-        "topic {topic} has cleanup.policy=compact, but this release does not compact it: every record is kept. Watch its size; with compact,delete, retention still applies"
-    );
-    cx.out.event(Event::Note {
-        level: Level::Warn,
-        message,
-    });
 }
 
 /// The properties of topics' logs: a topic's are resolved once for all its partitions in a row.

@@ -1,7 +1,10 @@
 //! A read-only summary of the quorum, for metrics.
 
+use std::time::Duration;
+
 use super::{Quorum, Role};
 use crate::ids::{LeaderEpoch, NodeId, Offset};
+use crate::time::Instant;
 
 /// This node's view of the metadata quorum.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +24,18 @@ pub struct QuorumStatus {
 }
 
 impl Quorum {
+    /// Whether this node leads, or has applied everything that its leader reported as committed within the last second.
+    #[must_use]
+    pub fn is_current(&self, now: Instant) -> bool {
+        match &self.role {
+            Role::Leader(_) => self.events.is_empty(),
+            Role::Follower(following) => {
+                self.is_caught_up() && now.since(following.heard_at) < Duration::from_secs(1)
+            }
+            Role::Unattached { .. } | Role::Candidate(_) => false,
+        }
+    }
+
     /// The current status.
     #[must_use]
     pub fn status(&self) -> QuorumStatus {

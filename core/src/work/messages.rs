@@ -10,9 +10,9 @@ use crate::wire::batch::{BatchView, Compression, LOG_OVERHEAD, NO_TIMESTAMP};
 /// One message.
 pub struct Message<'a> {
     /// As it stands there: within a compressed set of version 1 it counts from the first message.
-    offset: i64,
+    pub offset: i64,
     /// In ms; -1 is none.
-    timestamp: i64,
+    pub timestamp: i64,
     /// Null if `None`.
     pub key: Option<&'a [u8]>,
     /// Null if `None`.
@@ -129,7 +129,7 @@ fn field(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use bytes::Bytes;
 
     use super::*;
@@ -158,14 +158,21 @@ mod tests {
             .collect()
     }
 
+    /// Each set with its version and codec.
+    pub fn sets() -> impl Iterator<Item = (Bytes, u8, &'static str)> {
+        (SETS.into_iter()).map(|(hex, magic, codec)| (bytes(hex), magic, codec))
+    }
+
     #[test]
     fn sets_that_apache_kafka_wrote_are_read() {
-        for (hex, magic, codec) in SETS {
-            let set = bytes(hex);
+        for (set, magic, codec) in sets() {
             let Facts::Scanned(scanned) = run(Job::Scan { block: set.clone() }) else {
                 panic!("it was scanned");
             };
-            assert!(scanned.batches.iter().all(|batch| batch.crc_holds), "{hex}");
+            assert!(
+                scanned.batches.iter().all(|batch| batch.crc_holds),
+                "{codec}"
+            );
             let last = scanned.batches.last().expect("one").header;
             assert_eq!(last.last_offset(), Offset(7));
             let find = |target, from| {

@@ -2,6 +2,7 @@
 //!
 //! A job owns its input and returns facts; the same job gives the same facts on any thread, machine and day. Owns no state.
 
+pub mod clean;
 pub mod codec;
 mod find;
 mod messages;
@@ -48,6 +49,10 @@ pub enum Job {
         /// Whole batches.
         block: Bytes,
     },
+    /// Add the keys of some batches to the cleaner's map.
+    MapKeys(Box<clean::MapKeys>),
+    /// Rewrite batches without their obsolete records.
+    Clean(Box<clean::Clean>),
 }
 
 /// What a job found.
@@ -61,6 +66,10 @@ pub enum Facts {
     Found(Result<Option<(i64, Offset)>, RecordsFault>),
     /// Of [`Job::Unpack`].
     Unpacked(Result<Vec<UnpackedBatch>, RecordsFault>),
+    /// Of [`Job::MapKeys`].
+    Mapped(Result<clean::Mapped, clean::InvalidBatch>),
+    /// Of [`Job::Clean`].
+    Cleaned(Result<clean::Cleaned, clean::InvalidBatch>),
 }
 
 /// One batch of an internal topic.
@@ -273,21 +282,21 @@ pub enum ScanRest {
 
 /// Runs a job to its end. Cost is proportional to the job's bytes (decompressed, bounded by the job's limits).
 #[must_use]
-pub fn run(job: Job) -> Facts {
+pub fn run(mut job: Job) -> Facts {
     let mut boundless = u64::MAX;
-    carry_out(&job, &mut boundless)
+    carry_out(&mut job, &mut boundless)
 }
 
 /// Runs a job to its end if it unpacks fewer than `unpacked` bytes; else gives it back: a few kilobytes may stand for gigabytes, and
 /// only unpacking tells.
-pub fn run_within(job: Job, unpacked: u64) -> Result<Facts, Job> {
+pub fn run_within(mut job: Job, unpacked: u64) -> Result<Facts, Job> {
     let mut budget = unpacked;
-    let facts = carry_out(&job, &mut budget);
+    let facts = carry_out(&mut job, &mut budget);
     // What a job finds when its budget ends is wrong.
     if budget == 0 { Err(job) } else { Ok(facts) }
 }
 
-fn carry_out(job: &Job, budget: &mut u64) -> Facts {
+fn carry_out(job: &mut Job, budget: &mut u64) -> Facts {
     match job {
         Job::Validate { records, rules } => {
             Facts::Validated(validate::validate(records, rules, budget))
@@ -299,5 +308,8 @@ fn carry_out(job: &Job, budget: &mut u64) -> Facts {
             from,
         } => Facts::Found(find::find(block, *target, *from, budget)),
         Job::Unpack { block } => Facts::Unpacked(unpack::unpack(block, budget)),
+        // These have a limit of their own, and always run to their end.
+        Job::MapKeys(job) => Facts::Mapped(clean::map_keys(job)),
+        Job::Clean(job) => Facts::Cleaned(clean::clean(job)),
     }
 }

@@ -235,8 +235,9 @@ fn parse_buffered(bytes: &[u8]) -> Option<(RecordFacts, usize)> {
         .then_some((record, bytes.len() - rest.len()))
 }
 
+/// Removes a zigzag varint from the front of `bytes`.
 #[inline(always)]
-fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
+pub fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
     let unzigzag = |bits: i64| (bits >> 1) ^ -(bits & 1);
     let (value, rest) = match **bytes {
         [low @ ..0x80, ref rest @ ..] => (unzigzag(low.into()), rest),

@@ -364,6 +364,18 @@ fn a_bomb_costs_time_but_no_memory() {
     assert!(validate(&bomb, rules()).is_ok());
 }
 
+#[test]
+fn a_compacted_topic_rejects_a_batch_that_the_cleaner_could_not_decompress() {
+    let value = "0".repeat(128 << 20);
+    let batch = encode_batch(BatchOptions::default(), &[record(NOW, Some("k"), &value)]);
+    let rules = ValidateRules {
+        compacted: true,
+        ..rules()
+    };
+    let (_, message) = fault(&packed(&batch, Compression::Zstd), rules);
+    assert!(message.contains("more than 128 MiB"), "{message}");
+}
+
 fn scan(block: Bytes) -> Scanned {
     match run(Job::Scan { block }) {
         Facts::Scanned(scanned) => scanned,

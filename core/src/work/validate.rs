@@ -49,7 +49,7 @@ pub fn validate(
         )
     })?;
     check_header(&header)?;
-    let payload = records.slice(HEADER_LEN..);
+    let (payload, budget_before) = (records.slice(HEADER_LEN..), *budget);
     let max_timestamp = match source_codec {
         Compression::None => check_records(&header, payload.as_ref(), rules)?,
         codec => {
@@ -58,6 +58,12 @@ pub fn validate(
             check_records(&header, Window::new(decoder), rules)?
         }
     };
+    if rules.compacted && budget_before - *budget > super::clean::DECOMPRESSED_BYTES_MAX {
+        return Err(fault(
+            RecordsFaultKind::TooLarge,
+            "a compacted topic rejects a batch that decompresses to more than 128 MiB",
+        ));
+    }
 
     let original = header;
     let log_append_time = match rules.timestamp_type {

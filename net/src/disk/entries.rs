@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, FallocateFlags, Mode};
+use rustix::fs::{AtFlags, FallocateFlags, Mode, Timespec, Timestamps};
 use rustix::io::{Errno, retry_on_intr};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, Entry, Name, Token};
@@ -40,6 +40,7 @@ pub(super) enum Action {
     SyncDir,
     Truncate(u64),
     Allocate(u64),
+    SetModified(WallMs),
 }
 
 pub(super) struct EntryWorker {
@@ -121,6 +122,18 @@ fn perform(
             let result = retry_on_intr(|| rustix::fs::ftruncate(&file, len));
             handle.mark_changed();
             result?;
+        }
+        Action::SetModified(WallMs(ms)) => {
+            let time = Timespec {
+                tv_sec: ms.div_euclid(1000),
+                tv_nsec: ms.rem_euclid(1000) * 1_000_000,
+            };
+            let times = Timestamps {
+                last_access: time,
+                last_modification: time,
+            };
+            // A file system may not keep times.
+            let _ = rustix::fs::futimens(handle.descriptor()?, &times);
         }
         Action::Allocate(len) => {
             let result =

@@ -140,6 +140,7 @@ impl FileDisk {
             DiskOp::SyncDir { dir } => (self.dir(dir)?, Action::SyncDir),
             DiskOp::Truncate { file, len } => (self.file(file)?, Action::Truncate(len)),
             DiskOp::Allocate { file, len } => (self.file(file)?, Action::Allocate(len)),
+            DiskOp::SetModified { file, time } => (self.file(file)?, Action::SetModified(time)),
             DiskOp::Write { file, at, data } => {
                 let file = self.file(file)?;
                 self.threads(&file).stage_write(Write {

@@ -189,7 +189,7 @@ impl MemoryDisk {
                 let len = usize::try_from(len).map_err(|_| DiskError::Full)?;
                 nodes.content(self.file(file)?)?.resize(len, 0);
             }
-            DiskOp::Allocate { file, len: _ } => {
+            DiskOp::Allocate { file, len: _ } | DiskOp::SetModified { file, time: _ } => {
                 self.file(file)?;
             }
             DiskOp::Sync { root: _, files } => {

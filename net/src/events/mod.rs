@@ -28,7 +28,7 @@ use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
 use tokio::time::Instant;
 use tracing::{debug, error, info, trace, warn};
-use trialog_core::event::{Event, EvictionReason, GroupEvent, Level};
+use trialog_core::event::{CleanerEvent, Event, EvictionReason, GroupEvent, Level};
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseWhy;
 
@@ -166,6 +166,24 @@ impl EventLog {
                 bytes,
                 "Truncated incomplete writes after an unclean shutdown. They were never acknowledged as durable, so no action is needed."
             ),
+            Event::Cleaner(CleanerEvent::Cleaned {
+                log,
+                end,
+                bytes_before,
+                bytes_after,
+                duration,
+            }) => {
+                log!(self.limiter, CHANGES, log; Level::Info, "log_cleaned", log, end = end.0, bytes_before, bytes_after,
+                    duration_ms = duration.as_millis() as u64, "Compacted a log.");
+            }
+            Event::Cleaner(CleanerEvent::Failed {
+                log,
+                message,
+                retry,
+            }) => {
+                log!(self.limiter, CHANGES, log; Level::Error, "cleaning_failed", log, retry_ms = retry.as_millis() as u64,
+                    "Partition {log} cannot be compacted, and grows until a retry succeeds: {}", one_line(message));
+            }
             Event::PartitionOffline { log, message } => error!(
                 event = "partition_offline",
                 log,

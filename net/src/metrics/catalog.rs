@@ -43,6 +43,7 @@ impl Collector for Snapshot {
             self.traffic(out)?;
             self.replication(out)?;
             self.partitions(out)?;
+            self.cleaner(out)?;
             self.groups(out)?;
         }
         process(out)
@@ -347,6 +348,29 @@ impl Snapshot {
             "kafka_server_brokertopicmetrics_replicationbytesout_total",
             "Batch bytes to followers.",
             counters.replication_bytes_out,
+        )
+    }
+
+    fn cleaner(&self, out: &mut Encoder) -> fmt::Result {
+        out.gauge(
+            "kafka_log_logcleanermanager_uncleanable_partitions_count",
+            "Replicas whose last cleaning pass failed, at a corrupt batch or a full disk.",
+            self.gauges.totals.uncleanable_replicas,
+        )?;
+        out.counter(
+            "trialog_cleaner_passes_total",
+            "Completed cleaning passes.",
+            self.counters.cleaning_passes,
+        )?;
+        out.counter(
+            "trialog_cleaner_input_bytes_total",
+            "Size of the segments that those passes cleaned.",
+            self.counters.cleaned_bytes_before,
+        )?;
+        out.counter(
+            "trialog_cleaner_output_bytes_total",
+            "Size of the same segments afterwards.",
+            self.counters.cleaned_bytes_after,
         )
     }
 

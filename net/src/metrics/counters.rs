@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use trialog_core::event::{
-    ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent, RebalanceReason,
+    CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
+    RebalanceReason,
 };
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
@@ -33,6 +34,9 @@ pub struct Counters {
     pub replication_bytes_in: u64,
     pub replication_bytes_out: u64,
     pub syncs: Histogram,
+    pub cleaning_passes: u64,
+    pub cleaned_bytes_before: u64,
+    pub cleaned_bytes_after: u64,
     pub isr_shrinks: u64,
     pub isr_expands: u64,
     pub leader_changes: u64,
@@ -129,6 +133,16 @@ impl Observer for SharedCounters {
                     ..Traffic::default()
                 },
             ),
+            Event::Cleaner(CleanerEvent::Cleaned {
+                bytes_before,
+                bytes_after,
+                ..
+            }) => {
+                let mut counters = self.lock();
+                counters.cleaning_passes += 1;
+                counters.cleaned_bytes_before += bytes_before;
+                counters.cleaned_bytes_after += bytes_after;
+            }
             Event::Cluster(event) => self.lock().count_cluster_event(event),
             Event::Group(_, GroupEvent::RebalanceStarted { reason, .. }) => {
                 *self.lock().rebalances.entry(*reason).or_default() += 1

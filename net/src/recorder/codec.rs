@@ -13,6 +13,7 @@ use trialog_core::io::{
 };
 use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
+use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
 use trialog_core::work::{
     EndMarker, Facts, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
     UnpackedBatch, UnpackedRecord, ValidBatch,
@@ -333,6 +334,14 @@ impl Item for Bytes {
     }
 }
 
+/// The hashes of keys would reveal them. Only jobs read the map, and a replay runs no job.
+impl Item for KeyMap {
+    fn put(&self, _: &mut Writer) {}
+    fn take(_: &mut Reader<'_>) -> Result<KeyMap, Torn> {
+        Ok(KeyMap::default())
+    }
+}
+
 /// Newtypes over one number.
 macro_rules! newtypes {
     ($($type:ident)*) => { $(impl Item for $type {
@@ -400,6 +409,9 @@ structures! {
     ScannedBatch { at, header, crc_holds, marker }
     UnpackedBatch { last, producer, marker, records }
     UnpackedRecord { key, value }
+    Mapped { keys, full_at }
+    Cleaned { data, headers, is_changed }
+    InvalidBatch { offset, reason }
     BatchHeader {
         base_offset, length, leader_epoch, crc, attributes, last_offset_delta, base_timestamp,
         max_timestamp, producer_id, producer_epoch, base_sequence, count,
@@ -463,6 +475,8 @@ enums! {
         1 => Scanned { 0: scanned }
         2 => Found { 0: result }
         3 => Unpacked { 0: result }
+        4 => Mapped { 0: result }
+        5 => Cleaned { 0: result }
     }
     RecordsFaultKind {
         0 => Corrupt {}

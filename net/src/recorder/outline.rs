@@ -82,6 +82,9 @@ outlines! {
     24 => Allocate { token, file, len }
     25 => Sync { token, root, files, files_digest }
     26 => Unpack { token, len }
+    27 => MapKeys { token, len, batches_digest }
+    28 => Clean { token, len, rules_digest }
+    29 => SetModified { token, file, time }
 }
 
 impl Outline {
@@ -140,6 +143,16 @@ fn of_job(token: u64, job: &Job) -> Kind {
         Job::Unpack { block } => Kind::Unpack {
             token,
             len: block.len() as u64,
+        },
+        Job::MapKeys(job) => Kind::MapKeys {
+            token,
+            len: job.block.len() as u64,
+            batches_digest: debug_digest(&job.batches),
+        },
+        Job::Clean(job) => Kind::Clean {
+            token,
+            len: job.block.len() as u64,
+            rules_digest: debug_digest(&(&job.rules, job.end)),
         },
         Job::FindTimestamp {
             block,
@@ -231,6 +244,11 @@ fn of_disk(token: u64, op: &DiskOp, redactor: &Redactor) -> Kind {
             token,
             file: file.0,
             len: *len,
+        },
+        DiskOp::SetModified { file, time } => Kind::SetModified {
+            token,
+            file: file.0,
+            time: time.0.cast_unsigned(),
         },
         DiskOp::Sync { root, files } => Kind::Sync {
             token,

@@ -25,6 +25,7 @@ pub fn agrees(
     (root, dir): (usize, &str),
     stopped: bool,
     expired: i64,
+    compacted: bool,
 ) -> Result<(), (Option<i64>, String)> {
     let trusted = match stopped {
         true => i64::MAX,
@@ -34,13 +35,38 @@ pub fn agrees(
     };
     let files = disk.lasting(root, dir);
     let trusted = trusted.min(cut_at(&files));
+    let is_clean = stopped && disk.lasting_file(root, ".kafka_cleanshutdown").is_some();
+    let is_temporary = |name: &&&str| name.ends_with(".swap") || name.ends_with(".cleaned");
+    match files.keys().find(is_temporary) {
+        Some(name) if is_clean => {
+            return Err((None, format!("a clean shutdown left {dir}/{name}")));
+        }
+        // Recovery rebuilds the indexes of a swap that is in progress, and removes the segments that it replaces.
+        Some(_) if files.keys().any(|name| name.ends_with(".swap")) => return Ok(()),
+        Some(_) | None => {}
+    }
     let segments = medium::segments(&files);
     let mut all: Vec<BatchHeader> = Vec::new();
     let mut next = segments.keys().skip(1);
     for (base, content) in &segments {
         // A start makes the indexes of the segment anew that ends at the recovery point.
         let is_rolled = next.next().is_some_and(|next| *next < trusted);
-        let batches = batches(content, *base);
+        let batches = batches(
+            content,
+            *base,
+            if compacted { gaps_limit(&files) } else { 0 },
+        );
+        if is_rolled
+            && batches
+                .last()
+                .is_none_or(|(at, last)| at + last.size() < content.len())
+            && !content.is_empty()
+        {
+            let message = format!(
+                "the disk has {dir}/{base:020}.log, which is incomplete or has a gap that trialog-gaps does not permit"
+            );
+            return Err((Some(*base), message));
+        }
         if is_rolled {
             let file = |suffix: &str| files.get(format!("{base:020}{suffix}").as_str()).copied();
             offsets_agree(*base, &batches, file(".index").unwrap_or_default())
@@ -52,14 +78,14 @@ pub fn agrees(
         }
         all.extend(batches.into_iter().map(|(_, header)| header));
     }
-    if stopped && disk.lasting_file(root, ".kafka_cleanshutdown").is_some() {
+    if is_clean {
         is_whole(disk, (root, dir), &all)
             .map_err(|what| (None, format!("the shutdown is marked clean, but {what}")))?;
     }
-    all.retain(|header| header.last_offset().0 < trusted);
     if let Some(epochs) = files.get("leader-epoch-checkpoint") {
         let start = medium::start(disk, (root, dir));
-        epochs_agree(&all, epochs, start)
+        let count = all.partition_point(|header| header.last_offset().0 < trusted);
+        epochs_agree(&all[..count], epochs, start)
             .map_err(|what| (None, format!("the disk has {dir}, {what}")))?;
     }
     for (name, content) in &files {
@@ -67,7 +93,7 @@ pub fn agrees(
             .strip_suffix(".snapshot")
             .and_then(|end| end.parse().ok());
         if let Some(end) = end.filter(|end| *end <= trusted) {
-            producers_agree(&all, content, end, expired)
+            producers_agree(&all, content, end, expired, compacted)
                 .map_err(|what| (Some(end), format!("{dir}/{name}: {what}")))?;
         }
     }
@@ -83,6 +109,12 @@ fn cut_at(files: &BTreeMap<&str, &[u8]>) -> i64 {
         Some(2) => 0,
         _ => i64::MAX,
     }
+}
+
+/// The offset up to which recovery accepts gaps.
+fn gaps_limit(files: &BTreeMap<&str, &[u8]>) -> i64 {
+    let file = files.get("trialog-gaps").copied().unwrap_or_default();
+    i64::from_be_bytes(number(file, 2))
 }
 
 /// What the next start reads nothing for: the recovery point is the end of the log, and the producers of that place are known.
@@ -105,14 +137,16 @@ fn is_whole(disk: &Disk, (root, dir): (usize, &str), all: &[BatchHeader]) -> Res
 }
 
 /// The whole batches at the front of a segment.
-fn batches(content: &[u8], base: i64) -> Vec<Batch> {
+fn batches(content: &[u8], base: i64, gaps_limit: i64) -> Vec<Batch> {
     let mut batches = Vec::new();
     let (mut at, mut next) = (0, base);
     while let Some(header) = content
         .get(at..)
         .and_then(|rest| BatchHeader::decode(rest).ok())
     {
-        if header.base_offset.0 != next || at + header.size() > content.len() {
+        if !(next..=next.max(gaps_limit)).contains(&header.base_offset.0)
+            || at + header.size() > content.len()
+        {
             break;
         }
         next = header.next_offset().0;
@@ -195,10 +229,24 @@ fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Resul
         let told = told.map(|(_, epoch)| *epoch);
         (told != Some(header.leader_epoch.0)).then_some((header, told))
     });
-    wrong.map_or(Ok(()), |(header, told)| {
-        Err(format!(
+    if let Some((header, told)) = wrong {
+        return Err(format!(
             "but leader-epoch-checkpoint puts offset {} in epoch {told:?}; expected {}",
             header.base_offset, header.leader_epoch
+        ));
+    }
+    // A replica that copies this log learns the start of each epoch from its first batch.
+    let after_gap = batches.windows(2).find(|pair| {
+        pair[0].leader_epoch != pair[1].leader_epoch
+            && entries
+                .range(pair[0].next_offset().0.max(first + 1)..)
+                .next()
+                .is_some_and(|(start, _)| *start < pair[1].base_offset.0)
+    });
+    after_gap.map_or(Ok(()), |pair| {
+        Err(format!(
+            "but the first batch of a leader epoch before offset {} is missing",
+            pair[1].base_offset
         ))
     })
 }
@@ -209,6 +257,7 @@ fn producers_agree(
     snapshot: &[u8],
     end: i64,
     expired: i64,
+    compacted: bool,
 ) -> Result<(), String> {
     const HEADER: usize = 10;
     const ENTRY: usize = 46;
@@ -237,6 +286,12 @@ fn producers_agree(
     let wrong = last
         .iter()
         .find(|(producer, (last, time))| match told.get(producer) {
+            // Compaction keeps the header of a producer's last batch, but the producer may have written more since the snapshot.
+            Some(told) if compacted && told > last => {
+                batches.iter().all(|header| {
+                    header.producer_id.0 != **producer || header.last_offset().0 < end
+                }) && *time > expired
+            }
             Some(told) => told != last,
             None => *time > expired,
         });
@@ -273,7 +328,7 @@ mod tests {
             batch[..8].copy_from_slice(&i64::from(nth).to_be_bytes());
             log.extend(batch);
         }
-        batches(&log, 0)
+        batches(&log, 0, 0)
     }
 
     #[test]
@@ -326,8 +381,14 @@ mod tests {
             file.extend(body);
             file
         };
-        assert_eq!(producers_agree(&headers, &snapshot(1, 1), 2, 0), Ok(()));
-        assert_eq!(producers_agree(&headers, &snapshot(0, 0), 1, 0), Ok(()));
-        assert!(producers_agree(&headers, &snapshot(0, 0), 2, 0).is_err());
+        assert_eq!(
+            producers_agree(&headers, &snapshot(1, 1), 2, 0, false),
+            Ok(())
+        );
+        assert_eq!(
+            producers_agree(&headers, &snapshot(0, 0), 1, 0, false),
+            Ok(())
+        );
+        assert!(producers_agree(&headers, &snapshot(0, 0), 2, 0, false).is_err());
     }
 }

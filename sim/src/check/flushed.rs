@@ -40,7 +40,10 @@ impl Checker {
             let due = end.min(now.1) - i64::from(records);
             if let Some(view) = node.store().view(replica.log).filter(|_| is_calm)
                 && !self.is_worn(&dir)
-                && let Err(why) = Place::default().reach(sight.disk, (view.dir, &dir), due)
+                && let Err(why) = match view.config.compact || self.was_compacted(&dir) {
+                    true => Place::default().reach_compacted(sight.disk, (view.dir, &dir), due),
+                    false => Place::default().reach(sight.disk, (view.dir, &dir), due),
+                }
             {
                 let ago = (self.now - since) / MILLISECOND;
                 self.violate_of(

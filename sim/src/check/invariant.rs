@@ -20,6 +20,7 @@ pub enum Invariant {
     Unsynced,
     Derived,
     Retained,
+    Compaction,
     Configured,
     Oversized,
     Late,
@@ -63,6 +64,7 @@ impl Invariant {
             Invariant::Unsynced => "unsynced",
             Invariant::Derived => "derived",
             Invariant::Retained => "retained",
+            Invariant::Compaction => "compaction",
             Invariant::Configured => "configured",
             Invariant::Oversized => "oversized",
             Invariant::Late => "late",
@@ -97,7 +99,9 @@ impl Invariant {
             Invariant::Lost => {
                 "An acknowledged or consumed record survives. Every replica that can be elected has synced all committed records."
             }
-            Invariant::Undeleted => "Data stays deleted once its deletion is acknowledged.",
+            Invariant::Undeleted => {
+                "Data stays deleted once its deletion is acknowledged. No replica keeps a value whose tombstone is gone."
+            }
             Invariant::InconsistentOffset => "An offset always holds the same record.",
             Invariant::Duplicate => {
                 "An idempotent producer causes no duplicates, and a plain one none without a retry."
@@ -105,7 +109,7 @@ impl Invariant {
             Invariant::Order => {
                 "A producer's records keep their order, and an idempotent producer leaves no gap."
             }
-            Invariant::PollSkip => "A fetch skips no offset.",
+            Invariant::PollSkip => "A fetch skips no offset, unless the topic is compacted.",
             Invariant::AboveHighWatermark => "No consumer reads above the high watermark.",
             Invariant::HighWatermarkRegressed => {
                 "No replica truncates below its high watermark, and the one that a consumer sees never decreases within a leader epoch."
@@ -120,6 +124,9 @@ impl Invariant {
             }
             Invariant::Derived => "Indexes, snapshots and checkpoints agree with their log.",
             Invariant::Retained => "Records past their retention are deleted.",
+            Invariant::Compaction => {
+                "A cleaning pass leaves one record per key, and keeps records for min.compaction.lag.ms and tombstones for delete.retention.ms."
+            }
             Invariant::Configured => "Partitions follow their topic's configuration.",
             Invariant::Oversized => "A response respects the requested size limits.",
             Invariant::Late => {

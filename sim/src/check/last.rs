@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Invariant, Lookup, PartitionModel, RecordId, SendState, Tp};
+use super::{Checker, Invariant, Lookup, PartitionModel, RecordId, SendState, Target, Tp};
 
 impl Checker {
     /// Judges everything that is known, at any moment.
@@ -56,8 +56,15 @@ impl Checker {
             .partitions
             .get(&lookup.tp)
             .filter(|_| !self.is_mistimed(lookup.tp))?;
+        // An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then finds no record either.
+        if (lookup.target, lookup.answer) == (Target::Greatest, None)
+            && (partition.known()).any(|(offset, id)| self.may_be_compacted(lookup.tp, offset, id))
+        {
+            return None;
+        }
         let known = partition
             .known()
+            .filter(|(offset, id)| !self.may_be_compacted(lookup.tp, *offset, *id))
             .filter_map(|(offset, id)| Some((offset, self.timestamp(lookup.tp, id)?)));
         lookup.fault(known)
     }

@@ -78,6 +78,43 @@ impl Place {
         }
         Ok(())
     }
+
+    /// As [`Place::reach`] for a compacted log, whose batches have gaps and move. Only the segment with the last offset is read.
+    ///
+    /// # Errors
+    /// How far the medium has the log, if that is less.
+    pub fn reach_compacted(
+        &mut self,
+        disk: &Disk,
+        (root, dir): (usize, &str),
+        end: i64,
+    ) -> Result<(), String> {
+        let files = disk.lasting(root, dir);
+        let segments = segments(&files);
+        let Some((&segment, content)) = segments.range(..end).next_back() else {
+            return segments
+                .keys()
+                .next()
+                .map(|_| ())
+                .ok_or_else(|| format!("{dir} has no synced segment"));
+        };
+        *self = Place {
+            segment,
+            at: 0,
+            next: segment,
+        };
+        while self.next < end {
+            let rest = &content[self.at..];
+            let header = BatchHeader::decode(rest).ok();
+            let Some(header) =
+                header.filter(|h| h.base_offset.0 >= self.next && h.size() <= rest.len())
+            else {
+                return Err(format!("{dir} is synced only up to {}", self.next));
+            };
+            (self.at, self.next) = (self.at + header.size(), header.next_offset().0);
+        }
+        Ok(())
+    }
 }
 
 /// The log's segments by their first offset.

@@ -8,6 +8,7 @@
 
 mod about;
 pub(crate) mod cluster;
+pub(crate) mod compaction;
 mod configured;
 pub mod coordinator;
 pub mod derived;
@@ -61,6 +62,14 @@ pub struct Tp {
     pub topic: TopicNo,
     /// Which partition of it.
     pub index: i32,
+}
+
+impl Tp {
+    /// The name of its log's directory.
+    #[must_use]
+    pub fn directory(self) -> String {
+        format!("{}-{}", crate::client::topic_name(self.topic), self.index)
+    }
 }
 
 /// Violation messages print lists and pending tasks that contain partitions.
@@ -128,6 +137,8 @@ enum SendState {
 #[derive(Clone, Copy, Debug)]
 struct Send {
     to: Tp,
+    /// The simulated time at which the producer created it.
+    at: u64,
     timestamp: i64,
     /// The append time that the broker gave it, where topics have it so.
     stamped: Option<i64>,
@@ -155,6 +166,7 @@ pub struct Checker {
     now: u64,
     topics: BTreeMap<TopicNo, TopicModel>,
     partitions: BTreeMap<Tp, PartitionModel>,
+    compacted: BTreeMap<Tp, compaction::History>,
     producers: Vec<ProducerModel>,
     producer_ids: BTreeSet<i64>,
     groups: BTreeMap<GroupNo, groups::GroupModel>,
@@ -277,6 +289,7 @@ impl Checker {
         let sends = &mut self.producers[producer as usize].sends;
         sends.push(Send {
             to,
+            at: self.now,
             timestamp,
             stamped: None,
             bytes: OVERHEAD_MAX + len as u64,

@@ -71,6 +71,10 @@ fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>,
             return Err("the offsets log could not be decoded".to_owned());
         };
         for batch in unpacked.map_err(|fault| fault.message)? {
+            // A swap may not have removed the old segments yet.
+            if batch.last < reached {
+                continue;
+            }
             reached = batch.last.next();
             if reached <= start {
                 continue;

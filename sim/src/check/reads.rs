@@ -70,18 +70,19 @@ impl Checker {
         }
         let mut expected = poll.from;
         for record in &poll.records {
-            if record.offset != expected {
-                self.violate_of(
+            if record.offset < expected {
+                let message = format!(
+                    "{consumer} fetched {tp} at offset {expected} and got offset {}",
+                    record.offset
+                );
+                return self.violate_of(
                     tp.at_both(expected, record.offset),
                     Invariant::PollSkip,
-                    format!(
-                        "{consumer} fetched {tp} at offset {expected} and got offset {}",
-                        record.offset
-                    ),
+                    message,
                 );
-                return;
             }
-            expected += 1;
+            self.skipped(consumer, tp, expected..record.offset);
+            expected = record.offset + 1;
             if record.offset >= poll.high_watermark {
                 self.violate_of(
                     tp.at(record.offset),
@@ -102,6 +103,16 @@ impl Checker {
             .promised_end
             .max(expected)
             .max(poll.high_watermark);
+    }
+
+    /// As [`Checker::polled`], for a consumer that continues at `next`.
+    pub fn polled_up_to(&mut self, consumer: &str, poll: &Poll, next: i64) {
+        self.polled(consumer, poll);
+        let end = poll
+            .records
+            .last()
+            .map_or(poll.from, |last| last.offset + 1);
+        self.skipped(consumer, poll.tp, end..next);
     }
 
     fn saw(&mut self, consumer: &str, tp: Tp, record: &Polled) -> bool {
@@ -312,6 +323,7 @@ impl Checker {
         let young = partition
             .known()
             .filter(|(offset, id)| (from..to).contains(offset) && !old(*id))
+            .filter(|(offset, id)| !self.may_be_compacted(tp, *offset, *id))
             .last();
         let (offset, id) = young?;
         let behind = self.bytes_behind(tp, offset);

@@ -522,7 +522,8 @@ impl Checker {
         if known.ends.last() >= end {
             return;
         }
-        if self.rules_in(sight.image, log.topic).loose {
+        let rules = self.rules_in(sight.image, log.topic);
+        if rules.loose {
             return;
         }
         let known = self.door.logs.entry(log).or_default();
@@ -530,9 +531,13 @@ impl Checker {
         let Some((root, dir)) = sight.place(log) else {
             return;
         };
+        let was_compacted = rules.compact || self.was_compacted(&dir);
+        let known = self.door.logs.entry(log).or_default();
         let place = known.places.entry(sight.machine).or_default();
         let mut reached = place.reach(sight.disk, (root, &dir), end);
-        if reached.is_err() && place.is_on_the_way() {
+        if reached.is_err() && was_compacted {
+            reached = place.reach_compacted(sight.disk, (root, &dir), end);
+        } else if reached.is_err() && place.is_on_the_way() {
             // A log that was cut, or made anew, has other batches there by now.
             *place = medium::Place::default();
             reached = place.reach(sight.disk, (root, &dir), end);
@@ -546,6 +551,11 @@ impl Checker {
                 format!("{what} implies that {dir} is committed up to {end}, but {why}"),
             );
         }
+    }
+
+    /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
+    pub(super) fn was_compacted(&self, dir: &str) -> bool {
+        matches!(self.about_dir(dir, None), About::Partition(tp, _) if self.rules(tp.topic).compact)
     }
 
     /// Did something of the log in this directory rot?

@@ -84,7 +84,9 @@ impl Checker {
         let properties = self.topic_properties(sight.image.topics.id(name)?)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (age, size) = (value("retention.ms"), value("retention.bytes"));
-        if age.is_none() && size.is_none() {
+        let deletes =
+            (properties.get("cleanup.policy")).is_none_or(|policy| policy.contains("delete"));
+        if !deletes || (age.is_none() && size.is_none()) {
             return None;
         }
         let files = sight.disk.lasting(root, dir);

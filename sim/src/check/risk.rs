@@ -200,6 +200,7 @@ impl Checker {
         // Retention may delete records during the final read.
         if ack.offset < start.max(self.kept_from(tp))
             || self.ledger.survivors.contains_key(&ack.record)
+            || self.may_be_compacted(tp, ack.offset, ack.record)
         {
             return None;
         }

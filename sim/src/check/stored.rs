@@ -10,7 +10,7 @@ use trialog_core::wire::batch;
 use crate::disk::Disk;
 
 /// Are the batches of the log in `dir` whole and dense up to `promised_end`? It may begin anywhere up to `deletable`: segments go from
-/// the front, and the last one stays.
+/// the front, and the last one stays. A `compacted` log has gaps within its segments, but none between them.
 ///
 /// # Errors
 /// The first one that is not.
@@ -20,9 +20,12 @@ pub fn is_whole(
     dir: &str,
     deletable: i64,
     promised_end: i64,
+    compacted: bool,
 ) -> Result<(), String> {
     let mut end = None;
-    for name in disk.list(root, &[dir]).unwrap_or_default() {
+    let names = disk.list(root, &[dir]).unwrap_or_default();
+    let is_swapping = compacted && names.iter().any(|name| name.ends_with(".swap"));
+    for name in names {
         let base = name.strip_suffix(".log");
         let base = base.and_then(|base| base.parse::<i64>().ok());
         let (Some(base), Some(content)) = (base, disk.content(root, &[dir], &name)) else {
@@ -32,12 +35,15 @@ pub fn is_whole(
         if expected >= promised_end {
             return Ok(());
         }
+        if base < expected && is_swapping {
+            continue;
+        }
         if base != expected {
             return Err(format!(
                 "found {dir}/{name} where offset {expected} was expected; everything below {promised_end} was committed and must be retained"
             ));
         }
-        let segment_end = segment_end(content, base, promised_end);
+        let segment_end = segment_end(content, base, promised_end, compacted);
         end = Some(segment_end.map_err(|(offset, what)| {
             format!(
                 "{dir}/{name} has no intact batch at offset {offset}: {what}; everything below {promised_end} was committed"
@@ -53,7 +59,12 @@ pub fn is_whole(
 }
 
 /// Where the whole batches of a segment end, or one beyond what was promised.
-fn segment_end(content: &[u8], base: i64, promised_end: i64) -> Result<i64, (i64, String)> {
+fn segment_end(
+    content: &[u8],
+    base: i64,
+    promised_end: i64,
+    compacted: bool,
+) -> Result<i64, (i64, String)> {
     let mut expected = base;
     for view in batch::batches(&Bytes::copy_from_slice(content)) {
         // What nobody was promised may be in the making, or torn.
@@ -65,7 +76,7 @@ fn segment_end(content: &[u8], base: i64, promised_end: i64) -> Result<i64, (i64
         if header.crc != batch::checksum(&view.bytes) {
             return Err((expected, "CRC mismatch".to_owned()));
         }
-        if header.base_offset.0 != expected {
+        if header.base_offset.0 < expected || (header.base_offset.0 > expected && !compacted) {
             let next = header.base_offset.0;
             return Err((expected, format!("the next one is at {next}")));
         }
@@ -107,7 +118,7 @@ mod tests {
             let segment = name(&format!("{base:020}.log"));
             disk.install(0, Some(&name("t-0")), &segment, &batches.concat());
         }
-        is_whole(&disk, 0, "t-0", deletable, promised_end)
+        is_whole(&disk, 0, "t-0", deletable, promised_end, false)
     }
 
     fn judged(batches: &[Vec<u8>], promised_end: i64) -> Result<(), String> {

@@ -45,6 +45,12 @@ pub struct TopicRules {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`, if it is set.
     pub retention_bytes: Option<u64>,
+    /// `cleanup.policy` had `compact` when the topic was created.
+    pub compact: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
     /// Its partitions have several replicas: who leads may change at any time.
     pub copied: bool,
     /// `flush.ms` or `flush.messages` is set: a power cut may take committed records.
@@ -72,7 +78,12 @@ impl TopicRules {
                 .ok()
                 .filter(|number| *number < i64::MAX)
         };
+        let policy = value("cleanup.policy").unwrap_or("delete");
+        let deletes = policy.contains("delete");
         TopicRules {
+            compact: policy.contains("compact"),
+            delete_retention_ms: number("delete.retention.ms").unwrap_or(86_400_000),
+            min_compaction_lag_ms: number("min.compaction.lag.ms").unwrap_or(0),
             compression: value("compression.type").and_then(|name| match name {
                 "uncompressed" => Some(Compression::None),
                 "gzip" => Some(Compression::Gzip),
@@ -83,8 +94,11 @@ impl TopicRules {
             }),
             log_append_time: value("message.timestamp.type") == Some("LogAppendTime"),
             max_message_bytes: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
-            retention_ms: number("retention.ms").filter(|ms| (0..RETENTION_MS_MAX).contains(ms)),
-            retention_bytes: value("retention.bytes").and_then(|bytes| bytes.parse().ok()),
+            retention_ms: number("retention.ms")
+                .filter(|ms| deletes && (0..RETENTION_MS_MAX).contains(ms)),
+            retention_bytes: value("retention.bytes")
+                .filter(|_| deletes)
+                .and_then(|bytes| bytes.parse().ok()),
             copied: false,
             loose: number("flush.ms").is_some()
                 || number("flush.messages").is_some_and(|count| count > 1),

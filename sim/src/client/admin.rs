@@ -437,6 +437,16 @@ impl Admin {
             let least = ["1", "2", "3"][cx.below(3, 22) as usize];
             return Task::Configure(topic, "min.insync.replicas", Some(least));
         }
+        // Compaction stops and resumes. Records keep their keys, and retention applies throughout.
+        let policy = self
+            .topics
+            .iter()
+            .find(|new| new.id == topic)
+            .and_then(|new| new.configs.get("cleanup.policy"));
+        if policy.is_some_and(|policy| policy == "compact,delete") && cx.below(2, 23) == 0 {
+            let policy = ["delete", "compact,delete"][cx.below(2, 24) as usize];
+            return Task::Configure(topic, "cleanup.policy", Some(policy));
+        }
         // One whose effect the checker sees in every partition.
         if cx.below(2, 14) == 0 {
             let bytes = (cx.below(4, 15) > 0).then_some("5000");

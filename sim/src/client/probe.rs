@@ -239,7 +239,12 @@ impl Probe {
                         let record = Outgoing { id, timestamp, len };
                         partition_data.push(PartitionProduceData {
                             index: tp.index,
-                            records: Some(records::batch(&[record], None, Compression::None)),
+                            records: Some(records::batch_for(
+                                (cx.checker, tp),
+                                &[record],
+                                None,
+                                Compression::None,
+                            )),
                             ..Default::default()
                         });
                     }

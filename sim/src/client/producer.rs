@@ -546,7 +546,8 @@ impl Producer {
             batch.attempts += 1;
             batch.state = State::InFlight;
             cx.checker.attempts(&batch.ids(), by_name);
-            let records = records::batch(&batch.records, batch.writer, codec);
+            let records =
+                records::batch_for((cx.checker, *tp), &batch.records, batch.writer, codec);
             batch.size = records.len();
             let data = PartitionProduceData {
                 index: tp.index,
@@ -613,7 +614,12 @@ impl Producer {
         cx.checker.attempts(&ids, self.names_topics());
         let data = PartitionProduceData {
             index: tp.index,
-            records: Some(records::batch(&records, Some(writer), self.settings.codec)),
+            records: Some(records::batch_for(
+                (cx.checker, tp),
+                &records,
+                Some(writer),
+                self.settings.codec,
+            )),
             ..Default::default()
         };
         let body = self.produce(BTreeMap::from([(tp.topic, vec![data])]));

@@ -13,7 +13,7 @@ use trialog_core::wire::batch::{
 };
 use trialog_core::work::codec;
 
-use crate::check::{Polled, RecordId};
+use crate::check::{Checker, Polled, RecordId, Tp};
 
 /// Begins every value of a run.
 const MARK: u32 = 0x7472_6c67;
@@ -68,6 +68,38 @@ pub fn identify(value: &[u8]) -> Option<RecordId> {
         .then_some(id)
 }
 
+/// The key of a record in a compacted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key(u32);
+
+impl Key {
+    /// A few keys are written throughout a run. The others are used for a while, and then keep their last value or tombstone.
+    #[must_use]
+    pub fn of(id: RecordId) -> Key {
+        let bits = bits_of(id);
+        match bits % 4 {
+            0 => Key(bits / 4 % 3),
+            _ => Key(3 + id.nth / 48 * 3 + bits / 4 % 3),
+        }
+    }
+}
+
+impl std::fmt::Display for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "key-{}", self.0)
+    }
+}
+
+/// Whether the record has no value in a compacted topic. A header then identifies it.
+#[must_use]
+pub fn is_tombstone(id: RecordId) -> bool {
+    bits_of(id) >> 16 & 3 == 0
+}
+
+fn bits_of(id: RecordId) -> u32 {
+    trialog_core::rng::keyed(0, 0, [id.producer.into(), id.nth.into()]) as u32
+}
+
 /// Who writes a batch: an idempotent producer says its id, epoch and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Writer {
@@ -102,6 +134,33 @@ pub fn batch(records: &[Outgoing], writer: Option<Writer>, codec: Compression) -
             headers: Vec::new(),
         })
         .collect();
+    encode(&records, writer, codec)
+}
+
+/// One batch of these records, with keys and tombstones if `tp` is compacted.
+#[must_use]
+pub fn batch_for(
+    (checker, tp): (&Checker, Tp),
+    records: &[Outgoing],
+    writer: Option<Writer>,
+    codec: Compression,
+) -> Bytes {
+    if !checker.rules(tp.topic).compact {
+        return batch(records, writer, codec);
+    }
+    let keyed = records.iter().map(|record| {
+        let (value, is_tombstone) = (value(record.id, record.len), is_tombstone(record.id));
+        RecordToWrite {
+            timestamp: record.timestamp,
+            key: Some(Key::of(record.id).to_string().into()),
+            headers: Vec::from_iter(is_tombstone.then(|| ("id".to_owned(), Some(value.clone())))),
+            value: (!is_tombstone).then_some(value),
+        }
+    });
+    encode(&keyed.collect::<Vec<_>>(), writer, codec)
+}
+
+fn encode(records: &[RecordToWrite], writer: Option<Writer>, codec: Compression) -> Bytes {
     let options = match writer {
         None => BatchOptions::default(),
         Some(writer) => BatchOptions {
@@ -111,7 +170,7 @@ pub fn batch(records: &[Outgoing], writer: Option<Writer>, codec: Compression) -
             ..BatchOptions::default()
         },
     };
-    compressed(encode_batch(options, &records), codec)
+    compressed(encode_batch(options, records), codec)
 }
 
 /// The same batch with its records compressed.
@@ -178,7 +237,7 @@ pub fn read(block: &Bytes, from: i64) -> Result<Vec<Polled>, String> {
             .ok_or_else(|| format!("the records of the batch at {at} cannot be read"))?;
         polled.extend(parsed.iter().map(|record| Polled {
             offset: record.offset,
-            id: record.value.and_then(identify),
+            id: record.id(),
             timestamp: record.timestamp,
             codec: header.compression().unwrap_or(Compression::None),
             log_append_time: header.is_log_append_time(),
@@ -187,6 +246,13 @@ pub fn read(block: &Bytes, from: i64) -> Result<Vec<Polled>, String> {
     }
     polled.retain(|record| record.offset >= from);
     Ok(polled)
+}
+
+/// The offset at which a consumer continues. Compaction may have removed the last records of a batch, or all of them.
+#[must_use]
+pub fn next_offset(block: &Bytes, from: i64) -> i64 {
+    let last = batch::batches(block).map_while(Result::ok).last();
+    last.map_or(from, |last| from.max(last.header.next_offset().0))
 }
 
 /// Offset and value of each record of a batch; `None` if they cannot be read.
@@ -204,7 +270,21 @@ pub fn values(view: &batch::BatchView) -> Option<Vec<(i64, Bytes)>> {
 struct Record<'a> {
     offset: i64,
     timestamp: i64,
+    key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
+    /// The value of the first header.
+    header: Option<&'a [u8]>,
+}
+
+impl Record<'_> {
+    fn id(&self) -> Option<RecordId> {
+        let id = identify(self.value.or(self.header)?)?;
+        let Some(key) = self.key.and_then(|key| key.strip_prefix(b"key-")) else {
+            return self.value.map(|_| id);
+        };
+        let key = str::from_utf8(key).ok()?.parse().ok()?;
+        (Key(key) == Key::of(id) && self.value.is_none() == is_tombstone(id)).then_some(id)
+    }
 }
 
 fn records<'a>(header: &BatchHeader, mut rest: &'a [u8]) -> Option<Vec<Record<'a>>> {
@@ -217,11 +297,17 @@ fn records<'a>(header: &BatchHeader, mut rest: &'a [u8]) -> Option<Vec<Record<'a
         record = &record[1..];
         let timestamp_delta = number(&mut record)?;
         let offset_delta = number(&mut record)?;
-        let _key = field(&mut record)?;
+        let key = field(&mut record)?;
         let value = field(&mut record)?;
+        let first_header = match number(&mut record)? {
+            0 => None,
+            _ => field(&mut record).and_then(|_name| field(&mut record))?,
+        };
         out.push(Record {
             offset: header.base_offset.0 + offset_delta,
+            key,
             value,
+            header: first_header,
             timestamp: match header.is_log_append_time() {
                 true => header.max_timestamp,
                 false => header.base_timestamp + timestamp_delta,

@@ -49,6 +49,7 @@ impl Disk {
             | DiskOp::Write { file, .. }
             | DiskOp::Read { file, .. }
             | DiskOp::Truncate { file, .. }
+            | DiskOp::SetModified { file, .. }
             | DiskOp::Allocate { file, .. } => self.files.get(file),
         };
         inode.map(|inode| self.home(*inode))
@@ -102,6 +103,7 @@ impl Disk {
             | DiskOp::Write { file, .. }
             | DiskOp::Read { file, .. }
             | DiskOp::Truncate { file, .. }
+            | DiskOp::SetModified { file, .. }
             | DiskOp::Allocate { file, .. } => need_file(file),
             DiskOp::Sync { root, files } => {
                 need_dir(root)?;
@@ -129,6 +131,7 @@ fn changes(op: &DiskOp) -> bool {
         | DiskOp::Write { .. }
         | DiskOp::Truncate { .. }
         | DiskOp::Allocate { .. }
+        | DiskOp::SetModified { .. }
         | DiskOp::SyncDir { .. }
         | DiskOp::Sync { .. } => true,
         DiskOp::OpenDir { .. }

@@ -42,7 +42,15 @@ pub const KINDS: [&str; 6] = ["sync", "write", "sync-dir", "create", "read", "re
 pub fn is_change(kind: &str) -> bool {
     !matches!(
         kind,
-        "open-dir" | "close-dir" | "list" | "open" | "close" | "read" | "allocate" | "none"
+        "open-dir"
+            | "close-dir"
+            | "list"
+            | "open"
+            | "close"
+            | "read"
+            | "allocate"
+            | "set-modified"
+            | "none"
     )
 }
 
@@ -479,7 +487,8 @@ impl Disk {
             | DiskOp::Write { .. }
             | DiskOp::Read { .. }
             | DiskOp::Truncate { .. }
-            | DiskOp::Allocate { .. } => {}
+            | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. } => {}
         }
         self.flight.insert(
             id,
@@ -514,6 +523,7 @@ impl Disk {
             | DiskOp::Read { .. }
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. }
             | DiskOp::Sync { .. } => format!("{op:?}"),
         }
     }
@@ -550,6 +560,7 @@ impl Disk {
             DiskOp::Read { file, len, .. } => ("read", of_file(file), u64::from(*len)),
             DiskOp::Truncate { file, .. } => ("truncate", of_file(file), 0),
             DiskOp::Allocate { file, .. } => ("allocate", of_file(file), 0),
+            DiskOp::SetModified { file, .. } => ("set-modified", of_file(file), 0),
             DiskOp::Sync { files, .. } => (
                 "sync",
                 files.first().map_or(String::new(), of_file),
@@ -788,6 +799,7 @@ impl Disk {
                 target.change(Change::Truncate { len: *len });
                 Ok(DiskDone::Done)
             }
+            DiskOp::SetModified { .. } => Ok(DiskDone::Done),
             DiskOp::Allocate { file, len } => {
                 let target = self.open_file(*file)?;
                 let has = target.allocated.max(target.cache.len() as u64);

@@ -1,10 +1,6 @@
 //! Known bugs of the group coordinator.
 
 bank! {
-    /// When a coordinator writes its state anew, it leaves a record out. The old one is deleted, and a committed offset or a group is
-    /// gone after a restart.
-    RenewWithoutSome: on 1 [GroupModel, Replay, CommittedOffset],
-
     /// A coordinator answers when its records are appended, not when they are committed. What it said is gone after a power cut.
     AnswerBeforeCommit: on 1 [GroupModel, CommittedOffset, GroupOwner, GroupFenced, GroupSkip, Replay, Protocol],
 

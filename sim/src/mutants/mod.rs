@@ -43,6 +43,7 @@ macro_rules! bank {
     };
 }
 
+mod compaction;
 mod controller;
 mod failover;
 mod groups;
@@ -54,6 +55,7 @@ mod requests;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
+        compaction::ENTRIES,
         controller::ENTRIES,
         failover::ENTRIES,
         groups::ENTRIES,

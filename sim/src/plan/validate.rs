@@ -150,12 +150,6 @@ pub(super) fn topics(topics: &[NewTopic], cluster: &Cluster, config: &Config) ->
         )?;
         log::check_topic(config, &topic.configs)
             .map_err(|error| field.get("configs").error(error.message))?;
-        let is_compacted = log::LogConfig::resolve(config, &topic.configs).compact;
-        field.require(
-            "configs",
-            !is_compacted,
-            "simulated producers send no keys, expected cleanup.policy=delete",
-        )?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Describes the raw inputs, effects and events of a node, without payload bytes.
 
-use trialog_core::event::{Event as NodeEvent, GroupEvent, Level};
+use trialog_core::event::{CleanerEvent, Event as NodeEvent, GroupEvent, Level};
 use trialog_core::io::{DiskDone, Effect, Input, Token};
 
 use super::event::{Event, Kind, Status};
@@ -58,6 +58,12 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
         } => log_line(format!("recovers the log: start {start}, end {end}")).in_partition(log),
         NodeEvent::TailCut { log, end, bytes } => {
             log_line(format!("truncates {bytes} damaged bytes: end {end}")).in_partition(log)
+        }
+        NodeEvent::Cleaner(CleanerEvent::Cleaned { log, end, .. }) => {
+            log_line(format!("has compacted the log below {end}")).in_partition(log)
+        }
+        NodeEvent::Cleaner(CleanerEvent::Failed { log, message, .. }) => {
+            log_line(format!("cannot compact the log: {message}")).in_partition(log)
         }
         NodeEvent::PartitionOffline { log, message } => log_line(message.clone()).in_partition(log),
         NodeEvent::DirectoryFailed { message, .. } => log_line(message.clone()),

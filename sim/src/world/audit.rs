@@ -23,6 +23,7 @@ impl World {
     fn audit_machine(&mut self, machine: MachineId) {
         self.audit_disk(machine);
         self.audit_derived(machine, false);
+        self.audit_compacted(machine);
         let Some(node) = self.machines[machine].node().filter(|node| node.is_ready()) else {
             return;
         };
@@ -57,7 +58,15 @@ impl World {
                 true => 0,
                 false => checker.promised_end(tp),
             };
-            let damage = stored::is_whole(disk, root, &dir, deletable, promised).err();
+            let damage = stored::is_whole(
+                disk,
+                root,
+                &dir,
+                deletable,
+                promised,
+                checker.rules(tp.topic).compact,
+            )
+            .err();
             Some((tp, damage?))
         });
         if let Some((tp, damage)) = damage {
@@ -86,7 +95,14 @@ impl World {
                 && !self.checker.is_mistimed(*tp)
         });
         let mut differences = healthy.filter_map(|(root, dir, tp)| {
-            let difference = derived::agrees(disk, (root, &dir), stopped, expired).err();
+            let difference = derived::agrees(
+                disk,
+                (root, &dir),
+                stopped,
+                expired,
+                self.checker.rules(tp.topic).compact,
+            )
+            .err();
             let (offset, difference) = difference?;
             Some((offset.map_or(tp.into(), |offset| tp.at(offset)), difference))
         });

@@ -6,6 +6,7 @@
 mod api_probes;
 mod audit;
 mod clients;
+mod compaction;
 mod ending;
 mod handover;
 mod inject;

@@ -81,6 +81,9 @@ impl World {
         if let NodeEvent::Mark(mark) = event {
             *self.marks.entry(*mark).or_default() += 1;
         }
+        if let NodeEvent::Cleaner(event) = event {
+            self.on_cleaner_event(machine, event);
+        }
         if let NodeEvent::Ready { .. } = event {
             self.machines[machine].ready_at = self.now;
             self.signal(machine, Signal::Ready);
@@ -176,7 +179,10 @@ impl World {
                 self.net.node_closes(now, conn, choices, &mut out);
             }
             Effect::FrameLimit { conn, limit } => self.net.node_limits(conn, limit),
-            Effect::Disk { token, op } => self.submit_disk_op(machine, token, op),
+            Effect::Disk { token, op } => {
+                self.before_disk_op(machine, &op);
+                self.submit_disk_op(machine, token, op);
+            }
             Effect::Work { token, job } => {
                 let worker = &mut self.machines[machine];
                 let (incarnation, choices) = (worker.incarnation, &mut worker.choices);

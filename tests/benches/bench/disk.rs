@@ -188,7 +188,10 @@ impl Disk {
                 self.entries.remove(&place).ok_or(DiskError::NotFound)?;
             }
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => return Ok(DiskDone::Synced),
-            DiskOp::CloseDir { .. } | DiskOp::Close { .. } | DiskOp::Allocate { .. } => {}
+            DiskOp::CloseDir { .. }
+            | DiskOp::Close { .. }
+            | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. } => {}
         }
         Ok(DiskDone::Done)
     }

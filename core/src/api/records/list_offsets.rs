@@ -87,6 +87,10 @@ struct Fallback {
     from: Offset,
 }
 
+fn epoch_of(partition: &ListOffsetsPartition) -> Option<LeaderEpoch> {
+    Some(LeaderEpoch(partition.current_leader_epoch)).filter(|epoch| *epoch != LeaderEpoch::NONE)
+}
+
 enum Found {
     Ready(ListOffsetsPartitionResponse),
     Later(ReadId, Fallback),
@@ -113,9 +117,12 @@ impl OffsetLookups {
         {
             for partition in &topic.partitions {
                 if matches!(partition.timestamp, LATEST | MAX_TIMESTAMP | 0..) {
-                    targets.extend(
-                        logs.log_of(&topic.name, PartitionIndex(partition.partition_index)),
-                    );
+                    let log = logs.log_of(&topic.name, PartitionIndex(partition.partition_index));
+                    // A request with the wrong epoch is rejected without waiting for the disk.
+                    targets.extend(log.ok().filter(|log| {
+                        let replica = logs.partitions.of(*log);
+                        replica.is_some_and(|replica| replica.usable(epoch_of(partition)).is_ok())
+                    }));
                 }
             }
         }
@@ -345,8 +352,7 @@ fn list_offset(
     let Some(partition) = logs.partitions.of(log) else {
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
-    let epoch = LeaderEpoch(wanted.current_leader_epoch);
-    let epoch = (epoch != LeaderEpoch::NONE).then_some(epoch);
+    let epoch = epoch_of(wanted);
     match replica_id {
         DEBUGGING_CONSUMER => partition.readable(epoch)?,
         _ => partition.usable(epoch)?,

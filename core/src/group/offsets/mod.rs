@@ -186,12 +186,6 @@ impl Offsets {
         self.pending.get(group, topic, partition).is_some()
     }
 
-    /// Is any transaction open that brings offsets?
-    #[must_use]
-    pub fn has_open_transactions(&self) -> bool {
-        !self.transactions.is_empty()
-    }
-
     /// The topics and partitions in which `group` has an offset, or one in an open transaction.
     fn places(&self, group: &str) -> Vec<(Str, i32)> {
         let committed = self.committed.partitions(group);

@@ -352,8 +352,11 @@ impl Directory {
     }
 
     pub fn write_all_checkpoints(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
-        if self.is_ready() {
-            for kind in CheckpointKind::ALL {
+        for kind in CheckpointKind::ALL {
+            // Each cleaning pass writes its own checkpoint, so that file only needs to lose the entries of deleted logs.
+            let is_due = kind != CheckpointKind::CleanerOffsets
+                || self.checkpoints.orphans(kind).next().is_some();
+            if is_due && self.is_ready() {
                 self.write_checkpoint(cx, io, logs, kind, None);
             }
         }

@@ -10,7 +10,7 @@ use crate::event::Level;
 use crate::ids::{FileId, LogId, Offset};
 use crate::io::{Cx, DiskError, DiskOp};
 use crate::log::disk::{
-    DirectoryOp, DirectoryPlan, Folder, Io, LogPlan, PlanId, Purpose, Step, Timer, Waiter,
+    DirectoryOp, DirectoryPlan, Folder, Io, LogPlan, PlanId, Purpose, Step, Task, Timer, Waiter,
 };
 use crate::log::format::names::name;
 use crate::log::partition::{Log, Logs};
@@ -208,6 +208,7 @@ impl Reserve {
                     ),
                 };
                 cx.out.mark(Mark::DiskFull);
+                io.schedule.resume(Task::Clean);
                 io.report(cx, Level::Error, self.rejection.insert(message).clone());
                 io.schedule
                     .after(cx, RETRY_INTERVAL_MS, Timer::DiskSpace(dir));
@@ -294,8 +295,8 @@ impl Reserve {
             Purpose::Directory(DirectoryPlan::ReserveCreated | DirectoryPlan::ReserveAllocated) => {
                 return false;
             }
-            // It is optional, and must not use up the reserve.
-            Purpose::Log(_, LogPlan::RecoverySnapshot) => return false,
+            // These are optional, and must not use up the reserve.
+            Purpose::Log(_, LogPlan::RecoverySnapshot | LogPlan::Cleaned) => return false,
             // Producers get an error instead of waiting.
             Purpose::Log(_, LogPlan::SegmentCreated(_)) => {
                 log.is_some_and(|log| log.is_serving() && !log.identity().is_metadata())

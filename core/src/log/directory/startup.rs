@@ -170,6 +170,7 @@ fn warn_of_corruption(cx: &mut Cx<'_>, io: &Io, dir: usize, kind: CheckpointKind
             "each log starts at its first segment, so deleted records in that segment can be read again"
         }
         CheckpointKind::HighWatermarks => "the broker recomputes the high watermarks",
+        CheckpointKind::CleanerOffsets => "compacted logs are cleaned again from their start",
     };
     io.report(
         cx,

@@ -14,6 +14,7 @@ use super::operations::Operations;
 use super::plan::Plan;
 use super::schedule::Schedule;
 use super::step::{Folder, Stage};
+use super::throttle::Throttle;
 use super::volume::Volume;
 use super::waiter::{DirectoryPlan, DiskResult, FileUse, PlanId, Purpose, Signal};
 
@@ -26,6 +27,7 @@ pub struct Io {
     pub schedule: Schedule,
     pub tails: TailBudget,
     pub blocks: BlockCache,
+    pub throttle: Throttle,
     /// Shutdown has begun.
     pub stopping: bool,
     plans: BTreeMap<PlanId, Plan>,
@@ -47,6 +49,7 @@ impl Io {
             schedule: Schedule::default(),
             tails: TailBudget::default(),
             blocks: BlockCache::default(),
+            throttle: Throttle::default(),
             stopping: false,
             plans: BTreeMap::new(),
             file_reads: FileReads::default(),

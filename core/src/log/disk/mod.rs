@@ -7,6 +7,7 @@ mod operations;
 mod plan;
 mod schedule;
 mod step;
+mod throttle;
 mod volume;
 mod waiter;
 

@@ -13,6 +13,10 @@ pub enum Timer {
     Flush(LogId),
     Retention,
     Checkpoint,
+    /// `log.cleaner.backoff.ms` has passed.
+    Cleaner,
+    /// A throttled cleaning pass may continue.
+    Throttle(LogId),
     /// `file.delete.delay.ms` has passed for a deleted log.
     Removal(u64),
     /// `file.delete.delay.ms` has passed for a deleted segment.
@@ -34,6 +38,7 @@ pub enum Task {
     OpenLogs,
     TruncateLogs,
     CloseLogs,
+    Clean,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -69,9 +74,12 @@ impl Schedule {
         let wake = match timer {
             Timer::Flush(_) => Wake::SyncRound,
             Timer::Checkpoint => Wake::Checkpoint,
-            Timer::Retention | Timer::Removal(_) | Timer::Unlink(..) | Timer::DiskSpace(_) => {
-                Wake::LogMaintenance
-            }
+            Timer::Retention
+            | Timer::Cleaner
+            | Timer::Throttle(_)
+            | Timer::Removal(_)
+            | Timer::Unlink(..)
+            | Timer::DiskSpace(_) => Wake::LogMaintenance,
         };
         Some((*deadline, wake))
     }

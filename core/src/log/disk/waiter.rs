@@ -36,6 +36,7 @@ pub enum LogOp {
     Recovery,
     OpenSegment(ReadId, FileId),
     Read(ReadId),
+    Cleaning,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +76,8 @@ impl fmt::Display for Purpose {
             Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
-            Log(_, LeftoversRemoved) => "recovering a log",
+            Log(_, Cleaned | Swapped | GapsRecorded(_)) => "compacting a log",
+            Log(_, LeftoversRemoved | SwapRecovered) => "recovering a log",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
             Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
             Log(_, Closed) => "closing a log",
@@ -115,6 +117,14 @@ pub enum LogPlan {
     EpochsSynced(u64),
     /// Recovery has removed the leftovers of interrupted operations.
     LeftoversRemoved,
+    /// Recovery has completed or undone an interrupted swap.
+    SwapRecovered,
+    /// A temporary file of a cleaning pass is created, written or synced.
+    Cleaned,
+    /// A cleaned segment has replaced the old ones.
+    Swapped,
+    /// `trialog-gaps` durably has this limit.
+    GapsRecorded(Offset),
     /// The files of the oldest segment are renamed to `.deleted`.
     SegmentRemoved,
     SegmentUnlinked,
@@ -218,6 +228,11 @@ pub enum Signal {
     OpeningEnded,
     /// A truncation is complete or abandoned.
     TruncationEnded,
+    /// A cleaning pass has ended. If it has progressed, the directory needs a new cleaner checkpoint.
+    CleaningEnded {
+        dir: usize,
+        progressed: bool,
+    },
     /// A timestamp that retention waited for is known.
     TimestampLoaded,
     /// It could not be read.

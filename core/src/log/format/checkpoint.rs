@@ -1,7 +1,7 @@
 //! The small text files of a log directory and of a partition, in Kafka's formats.
 //!
-//! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So those of start offsets and
-//! high watermarks end with the line `#crc32c 0 N`, where N covers the other entries. Kafka takes it for a partition that it does not have,
+//! Kafka's offset checkpoints have no checksum, and a wrong digit in a log start offset would delete records. So all but the recovery points
+//! end with the line `#crc32c 0 N`, where N covers the other entries. Kafka takes it for a partition that it does not have,
 //! and leaves it out when it writes the file. A file without the line is trusted.
 
 use std::fmt::Write;
@@ -18,13 +18,16 @@ pub enum CheckpointKind {
     /// Only the log start offsets that are above the first segment's base.
     StartOffsets,
     HighWatermarks,
+    /// The first dirty offsets of the logs that compaction has cleaned.
+    CleanerOffsets,
 }
 
 impl CheckpointKind {
-    pub const ALL: [CheckpointKind; 3] = [
+    pub const ALL: [CheckpointKind; 4] = [
         CheckpointKind::RecoveryPoints,
         CheckpointKind::StartOffsets,
         CheckpointKind::HighWatermarks,
+        CheckpointKind::CleanerOffsets,
     ];
 
     pub fn file(self) -> &'static str {
@@ -32,6 +35,7 @@ impl CheckpointKind {
             CheckpointKind::RecoveryPoints => "recovery-point-offset-checkpoint",
             CheckpointKind::StartOffsets => "log-start-offset-checkpoint",
             CheckpointKind::HighWatermarks => "replication-offset-checkpoint",
+            CheckpointKind::CleanerOffsets => "cleaner-offset-checkpoint",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod checkpoint;
 pub mod frontier;
+pub mod gaps;
 pub mod incarnations;
 pub mod index;
 pub mod index_intervals;

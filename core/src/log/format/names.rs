@@ -14,6 +14,11 @@ pub const PRODUCER_SNAPSHOT: &str = ".snapshot";
 /// The suffixes of all files that a segment can have.
 pub const SEGMENT_FILES: [&str; 4] = [LOG, OFFSET_INDEX, TIME_INDEX, TRANSACTION_INDEX];
 
+/// Follows the suffix of a file that compaction is writing.
+pub const CLEANED: &str = ".cleaned";
+/// Follows the suffix of a file whose segment compaction is replacing.
+pub const SWAP: &str = ".swap";
+
 /// Ends the name of a deleted log's directory.
 pub const DELETE_SUFFIX: &str = "-delete";
 /// Ends the name of a directory whose topic is not in the metadata. Only the operator removes it.
@@ -29,6 +34,11 @@ pub fn name(text: impl Into<String>) -> Name {
 /// The offset in 20 digits, then `suffix`.
 pub fn file_name(offset: Offset, suffix: &str) -> Name {
     name(format!("{:020}{suffix}", offset.0.max(0)))
+}
+
+/// A [`file_name`] followed by [`CLEANED`] or [`SWAP`].
+pub fn staged_name(offset: Offset, suffix: &str, stage: &str) -> Name {
+    file_name(offset, &format!("{suffix}{stage}"))
 }
 
 /// The inverse of [`file_name`].

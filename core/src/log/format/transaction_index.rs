@@ -39,6 +39,18 @@ impl AbortedTransactions {
         }
     }
 
+    /// Forgets the transaction whose marker is at `marker`, because compaction has removed all its batches.
+    pub fn remove(&mut self, marker: Offset) {
+        let index = self.index_of(marker);
+        if self
+            .entries
+            .get(index)
+            .is_some_and(|entry| entry.last == marker)
+        {
+            self.entries.remove(index);
+        }
+    }
+
     /// The first entry whose marker is at `offset` or above.
     fn index_of(&self, offset: Offset) -> usize {
         self.entries.partition_point(|entry| entry.last < offset)

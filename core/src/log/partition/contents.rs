@@ -11,6 +11,7 @@ use crate::log::config::LogConfig;
 use crate::log::disk::{Folder, Io, LogPlan, Purpose, Stage, files};
 use crate::log::format::checkpoint::LEADER_EPOCHS;
 use crate::log::format::frontier::LogKey;
+use crate::log::format::gaps;
 use crate::log::format::names::METADATA_TOPIC;
 use crate::log::format::transaction_index::AbortedTransactions;
 use crate::log::types::ReadError;
@@ -19,6 +20,7 @@ use crate::wire::batch::BatchHeader;
 
 use super::checkpointed::Checkpointed;
 use super::epoch_cache::EpochCache;
+use super::gaps::Gaps;
 use super::offsets::Offsets;
 use super::producers::Producers;
 use super::segment::Segment;
@@ -72,6 +74,7 @@ pub struct Contents {
     /// The file `trialog-recovery` may exist.
     pub has_recovery_snapshot: bool,
     pub checkpointed: Checkpointed,
+    pub gaps: Gaps,
 }
 
 impl Contents {
@@ -89,6 +92,7 @@ impl Contents {
             metadata_snapshots: Vec::new(),
             has_recovery_snapshot: false,
             checkpointed: Checkpointed::default(),
+            gaps: Gaps::default(),
         }
     }
 
@@ -117,6 +121,14 @@ impl Contents {
             let mut stages = files::replace(cx, io, self.folder(), LEADER_EPOCHS, content);
             files::omit_sync_for(Mutant::RenameEpochsBeforeSync, cx, &mut stages);
             self.run(cx, io, stages, LogPlan::EpochsSynced(version));
+        }
+    }
+
+    /// Starts to raise the limit in `trialog-gaps`, unless that file is being written.
+    pub fn permit_gaps(&mut self, cx: &mut Cx<'_>, io: &mut Io, limit: Offset) {
+        if self.gaps.start_write() {
+            let stages = files::replace(cx, io, self.folder(), gaps::FILE, gaps::encode(limit));
+            self.run(cx, io, stages, LogPlan::GapsRecorded(limit));
         }
     }
 

@@ -1,13 +1,15 @@
 //! The log of one partition. Kafka's `UnifiedLog`.
 //!
-//! [`Log`] owns the lifecycle, and decides which component may work on its `Contents`: the writer, reads, recovery or retention. The
-//! components know neither the log nor each other.
+//! [`Log`] owns the lifecycle, and decides which component may work on its `Contents`: the writer, reads, recovery, retention or
+//! cleaning. The components know neither the log nor each other.
 
 mod checkpointed;
+mod cleaning;
 mod contents;
 mod creation;
 mod epoch_cache;
 mod epochs;
+mod gaps;
 mod log;
 mod offsets;
 mod producers;
@@ -17,6 +19,7 @@ mod rejected;
 mod retention;
 mod rolling;
 mod segment;
+mod segment_reader;
 mod snapshotter;
 mod sync;
 mod table;
@@ -25,6 +28,7 @@ mod view;
 mod writer;
 
 pub use checkpointed::Checkpointed;
+pub use cleaning::CleaningInput;
 pub use contents::Identity;
 pub use log::{Closing, Disposal, Log};
 pub use read::ReadInput;

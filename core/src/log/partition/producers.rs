@@ -376,6 +376,14 @@ impl Producers {
             ended: BTreeMap::new(),
         })
     }
+
+    /// The last offsets of the producer's batches whose retries are recognized.
+    pub fn recent_offsets(&self, id: ProducerId) -> impl Iterator<Item = Offset> {
+        let producer = self.producers.get(&id).into_iter();
+        producer
+            .flat_map(|producer| producer.batches.iter().chain(&producer.inherited))
+            .map(|batch| batch.last_offset)
+    }
 }
 
 fn check_sequence(header: &BatchHeader, known: &Producer) -> Result<(), AppendError> {

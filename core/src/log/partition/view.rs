@@ -42,6 +42,8 @@ pub struct LogView<'a> {
     pub producers: usize,
     /// Whether the log serves reads and, unless it is being truncated, appends.
     pub online: bool,
+    /// Whether the last cleaning pass failed.
+    pub is_uncleanable: bool,
     /// The message for the operator, if the log is offline.
     pub offline: Option<&'a str>,
 }

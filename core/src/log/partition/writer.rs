@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::ids::{FileId, LogId, Offset};
+use crate::ids::{FileId, LogId, Offset, ProducerId};
 use crate::io::{Cx, DiskOp};
 use crate::log::config::BATCH_MAX;
 use crate::log::disk::{Io, LogOp, LogPlan, Purpose, Stage, Step};
@@ -14,7 +14,10 @@ use crate::log::types::{Append, AppendError, Appended, LogEvent, Origin, has_pro
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::wire::Parts;
-use crate::wire::batch::{BatchHeader, NO_SEQUENCE, PREFIX_LEN, prefix};
+use crate::wire::batch::{
+    BatchHeader, NO_SEQUENCE, NO_TIMESTAMP, PREFIX_LEN, header_and_body, prefix,
+};
+use crate::work::ValidBatch;
 
 use super::contents::Contents;
 use super::producers::Undo;
@@ -36,6 +39,7 @@ pub struct Writer {
 
 #[derive(Clone, Debug)]
 struct InFlight {
+    /// The log end before the batch. A replicated batch may start above it.
     base: Offset,
     segment: Offset,
     position: u32,
@@ -143,6 +147,12 @@ impl Writer {
             epoch,
             origin,
         } = append;
+        let mut starts_epoch = false;
+        while origin == Origin::Leader
+            && let Some(filler) = gap_filler(data, &batch.header)
+        {
+            starts_epoch |= self.append(cx, io, data, filler).1;
+        }
         let end = data.offsets.end;
         let base = if origin == Origin::Leader {
             batch.header.base_offset.max(end)
@@ -170,7 +180,7 @@ impl Writer {
             self.roll(cx, io, data);
         }
 
-        let starts_epoch = data.epochs.assign(epoch, base);
+        starts_epoch |= data.epochs.assign(epoch, base);
         if let Some((_, epoch_start)) = data.epochs.entries().last() {
             data.producers
                 .inherit(header.producer_id, *epoch_start, cx.mutants);
@@ -201,7 +211,7 @@ impl Writer {
         let segment = data.active();
         let position = segment.push(&header, interval, now, cx.mutants);
         self.in_flight.push_back(InFlight {
-            base,
+            base: end,
             segment: segment.base,
             position,
             state: WriteState::Pending,
@@ -352,6 +362,34 @@ impl Writer {
             [LogPlan::RolledBack, LogPlan::RollCancelled].map(|plan| Purpose::Log(id, plan));
         !io.plans().any(|plan| rollback.contains(&plan.purpose)) && self.disk_full.take().is_some()
     }
+}
+
+/// An empty batch to append first, if `next` ends too far beyond the log end.
+///
+/// A new segment starts at the log end, and its indexes hold offsets of 31 bits. Kafka's cleaner leaves larger gaps (KAFKA-5413).
+fn gap_filler(data: &Contents, next: &BatchHeader) -> Option<Append> {
+    let limit = data.offsets.end.0.saturating_add(i32::MAX.into());
+    if next.last_offset().0 <= limit {
+        return None;
+    }
+    let last_epoch = data.epochs.entries().last();
+    let mut header = BatchHeader {
+        base_offset: Offset(limit.min(next.base_offset.0 - 1)),
+        attributes: 0,
+        last_offset_delta: 0,
+        base_timestamp: NO_TIMESTAMP,
+        max_timestamp: NO_TIMESTAMP,
+        producer_id: ProducerId(-1),
+        producer_epoch: -1,
+        base_sequence: NO_SEQUENCE,
+        count: 0,
+        ..*next
+    };
+    Some(Append {
+        batch: ValidBatch::trusted(&header_and_body(&mut header, &[]))?,
+        epoch: last_epoch.map_or(next.leader_epoch, |(epoch, _)| *epoch),
+        origin: Origin::Leader,
+    })
 }
 
 pub fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write: QueuedWrite) {

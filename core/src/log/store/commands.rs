@@ -5,8 +5,8 @@ use bytes::Bytes;
 use crate::event::Level;
 use crate::ids::{LeaderEpoch, LogId, Offset, Uuid};
 use crate::io::{Cx, Name, Room};
-use crate::log::config::LogConfig;
-use crate::log::disk::{FileUse, Folder, LogPlan, Purpose, files};
+use crate::log::config::{CleanerConfig, LogConfig};
+use crate::log::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
 use crate::log::format::truncation::Target;
 use crate::log::partition::{Disposal, ReadInput};
 use crate::log::types::{
@@ -14,6 +14,7 @@ use crate::log::types::{
     ReadId, ReadOutcome, TimestampQuery,
 };
 use crate::mutant::Mutant;
+use crate::time::Instant;
 use crate::wire::batch::BatchHeader;
 
 use super::state::LogStore;
@@ -54,6 +55,33 @@ impl LogStore {
     /// Sets `producer.id.expiration.ms`.
     pub fn expire_producers_after(&mut self, ms: i64) {
         self.io.config.producer_id_expiration_ms = ms;
+    }
+
+    /// Sets the `log.cleaner.*` properties. A pass in progress keeps its key map.
+    pub fn configure_cleaner(&mut self, now: Instant, config: CleanerConfig) {
+        if std::mem::replace(&mut self.io.config.cleaner, config) == config {
+            return;
+        }
+        // The old backoff or rate may have set a timer that is hours away.
+        self.io.throttle.resumes_at = now;
+        let timers = &mut self.io.schedule.timers;
+        let is_outdated =
+            |(_, timer): &(_, _)| matches!(timer, Timer::Cleaner | Timer::Throttle(_));
+        let outdated: Vec<_> = timers.extract_if(.., is_outdated).collect();
+        timers.extend(outdated.into_iter().map(|(_, timer)| (now, timer)));
+    }
+
+    /// Responds to [`LogEvent::Cleanable`]. Every replica of the partition has the records below `replicated`, so the pass may remove
+    /// expired tombstones and markers among them.
+    pub fn clean(&mut self, cx: &mut Cx<'_>, id: LogId, replicated: Offset) {
+        self.with_log(cx, id, |log, cx, io| log.start_cleaning(cx, io, replicated));
+        self.cleaner.on_started(&mut self.io, id);
+    }
+
+    /// Whether a replicated batch may start at `base`, above the log end. If not, the log starts to record that it has gaps up to `limit`,
+    /// and a later call succeeds.
+    pub fn permit_gap(&mut self, cx: &mut Cx<'_>, id: LogId, base: Offset, limit: Offset) -> bool {
+        self.with_log(cx, id, |log, cx, io| log.permit_gap(cx, io, base, limit)) == Some(true)
     }
 
     /// Adds `incarnation` to every directory's list, and drops the entries before `since`, or all of them.
@@ -292,7 +320,7 @@ impl LogStore {
     }
 
     fn request_truncation(&mut self, cx: &mut Cx<'_>, id: LogId, target: Target) {
-        self.with_log(cx, id, |log, _, _| log.request_truncation(target));
+        self.with_log(cx, id, |log, cx, io| log.request_truncation(cx, io, target));
         self.advance_maintenance(cx, id);
     }
 

@@ -1,5 +1,6 @@
 //! The top layer: the public interface, the routing of completions, and the schedulers of work that spans logs.
 
+mod cleaner;
 mod commands;
 mod opener;
 mod plans;

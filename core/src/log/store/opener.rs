@@ -73,6 +73,8 @@ impl Opener {
             .after(cx, io.config.checkpoint_interval_ms, Timer::Checkpoint);
         io.schedule
             .after(cx, io.config.retention_check_interval_ms, Timer::Retention);
+        io.schedule
+            .after(cx, io.config.cleaner.backoff_ms, Timer::Cleaner);
         self.resume(cx, io, logs, dirs);
     }
 

@@ -5,7 +5,7 @@ use crate::event::Level;
 use crate::ids::LogId;
 use crate::io::{Cx, DiskError};
 use crate::log::disk::{DirectoryPlan, DiskResult, LogPlan, PlanId, Purpose};
-use crate::log::partition::{Log, RecoveryInput};
+use crate::log::partition::{CleaningInput, Log, RecoveryInput};
 use crate::log::types::LogEvent;
 use crate::mutant::Mutant;
 
@@ -58,6 +58,15 @@ impl LogStore {
             }
             (Purpose::Directory(_), Err(error)) => self.fail_with_plan(cx, dir, purpose, error),
         }
+        if let Purpose::Log(id, LogPlan::Cleaned | LogPlan::Swapped) = purpose {
+            // The plan of a failed directory skips its remaining stages, and may then look successful.
+            let result = match result {
+                _ if self.io.has_failed(dir) => Err("the log directory has failed".to_owned()),
+                Err(DiskError::Full) => Err(self.dirs[dir].reserve.describe_shortage(&self.io)),
+                result => result.map_err(|error| error.to_string()),
+            };
+            self.advance_cleaning(cx, id, CleaningInput::Plan(result));
+        }
         if let (Some(id), Err(_)) = (purpose.log(), result) {
             self.drop_if_deleted(cx, id);
         }
@@ -84,6 +93,8 @@ impl LogStore {
             LogPlan::Sealed(base) => log.on_sealed(cx, io, base),
             LogPlan::EpochsSynced(version) => log.on_epochs_synced(cx, io, version),
             LogPlan::LeftoversRemoved => log.recover(cx, io, RecoveryInput::LeftoversRemoved),
+            LogPlan::SwapRecovered => log.recover(cx, io, RecoveryInput::SwapRecovered),
+            LogPlan::GapsRecorded(limit) => log.on_gaps_recorded(cx, io, Some(limit)),
             LogPlan::TailRemoved => log.recover(cx, io, RecoveryInput::TailRemoved),
             LogPlan::TruncationEnded => log.finish_recovery(cx, io),
             LogPlan::SegmentRemoved => log.on_segment_deleted(cx, io),
@@ -95,7 +106,11 @@ impl LogStore {
                 }
             }
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
-            LogPlan::Closed | LogPlan::SegmentUnlinked | LogPlan::IndexRebuilt(_) => {}
+            LogPlan::Closed
+            | LogPlan::Cleaned
+            | LogPlan::Swapped
+            | LogPlan::SegmentUnlinked
+            | LogPlan::IndexRebuilt(_) => {}
         }
     }
 
@@ -136,6 +151,8 @@ impl LogStore {
             (LogPlan::RecoverySnapshot, DiskError::Full) => {
                 log.on_snapshot_plan_ended(cx, io, false)
             }
+            (LogPlan::Cleaned | LogPlan::Swapped, DiskError::Full) => {}
+            (LogPlan::GapsRecorded(_), DiskError::Full) => log.on_gaps_recorded(cx, io, None),
             (LogPlan::RolledBack, DiskError::Full) => log.on_rollback_failed(),
             (LogPlan::EpochsSynced(_), DiskError::Full) => log.on_epochs_not_written(),
             (LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base), DiskError::Full) => {
@@ -147,7 +164,10 @@ impl LogStore {
             }
             // The next startup recovers the log, and completes a recorded truncation.
             (
-                LogPlan::TailRemoved | LogPlan::TruncationEnded | LogPlan::Closed,
+                LogPlan::TailRemoved
+                | LogPlan::TruncationEnded
+                | LogPlan::SwapRecovered
+                | LogPlan::Closed,
                 DiskError::Full,
             ) => {}
             // A later rebuild of the same segment has taken over the temporary files.

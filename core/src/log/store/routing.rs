@@ -6,7 +6,8 @@ use crate::log::disk::{
     DirectoryOp, DiskResult, FileError, FileResult, FileUse, Io, LogOp, Signal, StartFile, Task,
     Timer, Waiter,
 };
-use crate::log::partition::{Disposal, Log, ReadInput, RecoveryInput};
+use crate::log::format::checkpoint::CheckpointKind;
+use crate::log::partition::{CleaningInput, Disposal, Log, ReadInput, RecoveryInput};
 use crate::log::types::{LogEvent, ReadId};
 use crate::work::Facts;
 
@@ -64,6 +65,7 @@ impl LogStore {
                 self.advance_read(cx, read, ReadInput::Job(result));
                 self.advance_maintenance(cx, id);
             }
+            (LogOp::Cleaning, result) => self.advance_cleaning(cx, id, CleaningInput::Job(result)),
             _ => {}
         }
     }
@@ -130,6 +132,12 @@ impl LogStore {
             Signal::MetadataLogOpened => self.opener.on_metadata_log_opened(cx, io, logs, dirs),
             Signal::OpeningEnded => self.opener.on_opening_ended(io),
             Signal::TruncationEnded => self.truncations.on_ended(io),
+            Signal::CleaningEnded { dir, progressed } => {
+                self.cleaner.on_pass_ended(io, progressed);
+                if progressed {
+                    dirs[dir].write_checkpoint(cx, io, logs, CheckpointKind::CleanerOffsets, None);
+                }
+            }
             Signal::IndexRebuilt(read) => self.advance_read(cx, read, ReadInput::IndexRebuilt),
             Signal::TimestampLoaded => self.retention.resume(cx, io, logs),
             Signal::TimestampUnavailable(id) => self.retention.skip(io, id),
@@ -151,6 +159,7 @@ impl LogStore {
                     self.advance_maintenance(cx, id);
                 }
             }
+            Task::Clean => self.cleaner.resume(cx, io, logs, dirs),
             Task::CloseLogs => self.advance_shutdown(cx),
         }
     }
@@ -162,6 +171,8 @@ impl LogStore {
                 self.with_log(cx, id, Log::on_flush_timer);
             }
             Timer::Retention => self.retention.on_timer(cx, io, logs),
+            Timer::Cleaner => self.cleaner.on_timer(cx, io),
+            Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),
             Timer::Checkpoint => {
                 for directory in dirs {
                     directory.write_all_checkpoints(cx, io, logs);
@@ -242,6 +253,7 @@ impl LogStore {
         match op {
             LogOp::Append(last) => self.on_batch_written(cx, id, last, &result),
             LogOp::Recovery => self.recover(cx, id, RecoveryInput::Disk(result)),
+            LogOp::Cleaning => self.advance_cleaning(cx, id, CleaningInput::Disk(result)),
             LogOp::OpenSegment(read, file) if result.is_ok() => {
                 match logs
                     .get_mut(id)
@@ -307,6 +319,10 @@ impl LogStore {
         self.with_log(cx, id, |log, cx, io| log.recover(cx, io, input));
     }
 
+    pub(super) fn advance_cleaning(&mut self, cx: &mut Cx<'_>, id: LogId, input: CleaningInput) {
+        self.with_log(cx, id, |log, cx, io| log.advance_cleaning(cx, io, input));
+    }
+
     pub(super) fn advance_read(&mut self, cx: &mut Cx<'_>, read: ReadId, input: ReadInput) {
         let Some(id) = read.log.filter(|_| self.logs.has_read(read)) else {
             return;
@@ -322,6 +338,7 @@ impl LogStore {
     /// Starts the maintenance that waits until nothing uses the log's files.
     pub(super) fn advance_maintenance(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some(log) = self.logs.get_mut(id) {
+            log.poll_swap(cx, &mut self.io);
             let checkpoints = &self.dirs[log.dir()].checkpoints;
             self.truncations.advance(cx, &mut self.io, log, checkpoints);
             self.dispatch_signals(cx);

@@ -6,6 +6,7 @@ use crate::log::directory::{Directory, Removals};
 use crate::log::disk::Io;
 use crate::log::partition::Logs;
 
+use super::cleaner::Cleaner;
 use super::opener::Opener;
 use super::retention_check::RetentionCheck;
 use super::shutdown::Shutdown;
@@ -21,6 +22,7 @@ pub struct LogStore {
     pub(in crate::log) truncations: Truncations,
     pub(super) opener: Opener,
     pub(super) retention: RetentionCheck,
+    pub(super) cleaner: Cleaner,
     pub(super) shutdown: Shutdown,
 }
 
@@ -41,6 +43,7 @@ impl LogStore {
             truncations: Truncations::default(),
             opener: Opener::default(),
             retention: RetentionCheck::default(),
+            cleaner: Cleaner::default(),
             shutdown: Shutdown::default(),
         }
     }

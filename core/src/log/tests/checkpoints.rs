@@ -139,9 +139,9 @@ fn a_deleted_log_is_forgotten_with_the_next_checkpoints() {
     let knows = |world: &World| {
         CheckpointKind::ALL.map(|kind| world.store.dirs[0].checkpoints.has_stale_entry(kind, &key))
     };
-    assert_eq!(knows(&world), [true; 3]);
+    assert_eq!(knows(&world), [true, true, true, false]);
     world.sleep(world.config.checkpoint_interval_ms + 1);
-    assert_eq!(knows(&world), [false; 3]);
+    assert_eq!(knows(&world), [false; 4]);
     world.sleep(world.config.checkpoint_interval_ms + 1);
     for kind in CheckpointKind::ALL {
         assert_eq!(world.store.dirs[0].checkpoints.orphans(kind).next(), None);

@@ -485,6 +485,7 @@ impl Disk {
                 self.change(inode, Change::Truncate(*len as usize));
                 Ok(DiskDone::Done)
             }
+            DiskOp::SetModified { .. } => Ok(DiskDone::Done),
             DiskOp::Allocate { file, len } => {
                 let inode = self.open_files[file];
                 if let Some(room) = &mut self.room {
@@ -602,6 +603,7 @@ fn touched(op: &DiskOp) -> Vec<DirId> {
         | DiskOp::Read { .. }
         | DiskOp::Truncate { .. }
         | DiskOp::Allocate { .. }
+        | DiskOp::SetModified { .. }
         | DiskOp::Sync { .. } => Vec::new(),
     }
 }

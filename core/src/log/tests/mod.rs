@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod cold;
+mod compaction;
 mod damage;
 mod deletion;
 mod disk;

@@ -45,7 +45,7 @@ fn part(producer: i64, values: &[String]) -> Bytes {
     encode_batch(options, &records.collect::<Vec<_>>())
 }
 
-fn marker(producer: i64, epoch: i16, coordinator_epoch: i32, commit: bool) -> Bytes {
+pub(super) fn marker(producer: i64, epoch: i16, coordinator_epoch: i32, commit: bool) -> Bytes {
     let value = [&[0, 0][..], &coordinator_epoch.to_be_bytes()].concat();
     let record = RecordToWrite {
         timestamp: 1_000_000,

@@ -173,7 +173,7 @@ impl Disk {
                 self.content(file).resize(usize::try_from(len).unwrap(), 0);
                 Ok(DiskDone::Done)
             }
-            DiskOp::Allocate { .. } => Ok(DiskDone::Done),
+            DiskOp::Allocate { .. } | DiskOp::SetModified { .. } => Ok(DiskDone::Done),
         }
     }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::io::Cx;
 use crate::log::{Append, LogStore, Origin};
+use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::wire::batch::PREFIX_LEN;
 use crate::work::{Scanned, ScannedBatch, ValidBatch};
@@ -15,6 +16,8 @@ pub(super) struct Check {
     pub(super) log: LogId,
     pub(super) epoch: LeaderEpoch,
     pub(super) block: Bytes,
+    /// The leader's high watermark. Compaction has left no gap above it.
+    pub(super) high_watermark: Offset,
 }
 
 /// The base offset of the first batch, if the replica is empty and starts inside it, as after DeleteRecords.
@@ -22,6 +25,22 @@ pub(super) fn begins_within(store: &LogStore, log: LogId, found: &Scanned) -> Op
     let (view, first) = (store.view(log)?, found.batches.first()?.header);
     let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
     (view.start == view.end && is_within).then_some(first.base_offset)
+}
+
+/// Whether the batch follows a gap that the log must first record. The replica fetches it again after that.
+pub(super) fn awaits_gap(
+    cx: &mut Cx,
+    store: &mut LogStore,
+    check: &Check,
+    batch: &ScannedBatch,
+) -> bool {
+    let base = batch.header.base_offset;
+    if !batch.crc_holds || store.view(check.log).is_none_or(|view| base <= view.end) {
+        return false;
+    }
+    cx.out.mark(Mark::GapReplicated);
+    !cx.mutants.has(Mutant::ReplicateGapUnrecorded)
+        && !store.permit_gap(cx, check.log, base, check.high_watermark)
 }
 
 /// Appends a batch of the leader as it is. One that is there already is passed over.
@@ -47,6 +66,13 @@ pub(super) fn append(
         return Err(format!(
             "received a batch at offset {} in epoch {}, expected offset {end} in epoch {}",
             header.base_offset, header.leader_epoch, check.epoch
+        ));
+    }
+    // The log needs a segment for every 2^31 offsets of a gap.
+    if header.last_offset().0 - end.0 > 1 << 39 {
+        return Err(format!(
+            "the batch at offset {} is more than 2^39 offsets beyond the log end {end}",
+            header.base_offset
         ));
     }
     let at = batch.at as usize;

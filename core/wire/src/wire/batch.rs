@@ -211,6 +211,12 @@ impl BatchHeader {
         self.attributes & ATTRIBUTE_CONTROL != 0
     }
 
+    /// The time in ms from which compaction may remove the batch's tombstones or marker, once it is set. KIP-534.
+    #[must_use]
+    pub fn delete_horizon(&self) -> Option<i64> {
+        (self.attributes & ATTRIBUTE_DELETE_HORIZON != 0).then_some(self.base_timestamp)
+    }
+
     /// Sequence of the last record, wrapping after the greatest; -1 without sequences.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
@@ -388,6 +394,8 @@ impl Default for BatchOptions {
 pub const ATTRIBUTE_TRANSACTIONAL: i16 = 0x10;
 /// The attribute bit of control batches.
 pub const ATTRIBUTE_CONTROL: i16 = 0x20;
+/// The attribute bit of batches whose base timestamp is a delete horizon.
+pub const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
 
 /// Encodes an uncompressed batch at base offset 0 with its CRC. `records` must not be empty.
 #[must_use]

@@ -72,6 +72,7 @@ impl Files {
             | DiskOp::Write { .. }
             | DiskOp::Truncate { .. }
             | DiskOp::Allocate { .. }
+            | DiskOp::SetModified { .. }
             | DiskOp::Sync { .. } => {}
         }
     }

@@ -20,6 +20,7 @@ use trialog_core::io::{DiskDone, DiskOp, Input, Parts, Room, Token};
 use trialog_core::log::frontier_without_batch_checksums;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::Facts;
+use trialog_core::work::clean::KeyMap;
 
 use files::Files;
 use frames::Connections;
@@ -141,6 +142,16 @@ impl Redactor {
                     }
                 }
             }
+            Facts::Mapped(Ok(mapped)) => mapped.keys = KeyMap::default(),
+            Facts::Cleaned(Ok(cleaned)) => {
+                for header in &mut cleaned.headers {
+                    header.crc = 0;
+                }
+                if !self.keep_payloads {
+                    cleaned.data = zeros(cleaned.data.len());
+                }
+            }
+            Facts::Mapped(Err(_)) | Facts::Cleaned(Err(_)) => {}
             // Only `__consumer_offsets` is unpacked, and the group coordinator needs its records.
             Facts::Unpacked(_) | Facts::Validated(Err(_)) | Facts::Found(_) => {}
         }

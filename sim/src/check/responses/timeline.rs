@@ -60,6 +60,11 @@ impl Checker {
             topic: replica.topic_id,
             index: replica.index.0,
         };
+        if let Some(tp) = self.leaders.partition(log.topic, log.index)
+            && replica.written().0 == 0
+        {
+            self.replica_is_empty(machine, tp);
+        }
         let terms = &mut self.door.terms;
         if !replica.leads() {
             terms.remove(&(machine, log));

@@ -325,7 +325,7 @@ impl Consumer {
         if told.log_start_offset >= 0 {
             cx.checker.begins(&name, tp, told.log_start_offset, bounds);
         }
-        let next = records.last().map_or(from, |record| record.offset + 1);
+        let next = records::next_offset(&block, from);
         position.place = Place::At(next);
         let poll = Poll {
             tp,
@@ -334,15 +334,15 @@ impl Consumer {
             high_watermark: told.high_watermark,
             records,
         };
-        cx.checker.polled(&name, &poll);
+        cx.checker.polled_up_to(&name, &poll, next);
         // What was promised while the answer travelled is read too, and what acks=1 answered before its sync is over.
         let caught_up = self.settings.verifies
-            && poll.records.is_empty()
+            && next == from
             && next >= told.high_watermark.max(cx.checker.standing_end(tp));
         if caught_up {
             position.done = true;
             cx.checker.read_to_end(tp, position.start, next);
         }
-        !poll.records.is_empty()
+        next > from
     }
 }

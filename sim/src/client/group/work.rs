@@ -498,7 +498,8 @@ impl GroupConsumer {
                     }
                 }
                 let block = told.records.as_ref().map(|records| records.to_bytes());
-                match records::read(&block.unwrap_or_default(), *from) {
+                let block = block.unwrap_or_default();
+                match records::read(&block, *from) {
                     Ok(records) => {
                         let poll = Poll {
                             tp: *tp,
@@ -507,8 +508,9 @@ impl GroupConsumer {
                             high_watermark: told.high_watermark,
                             records,
                         };
-                        brought |= !poll.records.is_empty();
-                        self.polled(cx, &poll);
+                        let next = records::next_offset(&block, *from);
+                        brought |= next > *from;
+                        self.polled(cx, &poll, next);
                     }
                     Err(why) => {
                         let message = format!("{} fetched {tp} from {from}: {why}", self.name());
@@ -524,17 +526,16 @@ impl GroupConsumer {
         }
     }
 
-    fn polled(&mut self, cx: &mut Cx<'_>, poll: &Poll) {
+    fn polled(&mut self, cx: &mut Cx<'_>, poll: &Poll, next: i64) {
         let name = self.name();
-        cx.checker.polled(&name, poll);
+        cx.checker.polled_up_to(&name, poll, next);
         // What it had asked for before the partition was given to somebody else, and back, is no news.
         let position = self.owned.get_mut(&poll.tp);
         let Some(position) = position.filter(|own| own.place == Place::At(poll.from)) else {
             return;
         };
         position.heard = true;
-        if let Some(last) = poll.records.last() {
-            let next = last.offset + 1;
+        if next > poll.from {
             position.place = Place::At(next);
             cx.checker
                 .count_redeliveries(self.settings.group, poll.tp, poll.from..next);

@@ -98,6 +98,17 @@ pub(in crate::plan) fn clients(
             config,
         )?);
     }
+    // DeleteRecords is rejected unless the policy has `delete`.
+    let is_compact_only = |id: &TopicNo| {
+        let policy = topics
+            .iter()
+            .find(|topic| topic.id == *id)
+            .and_then(|topic| topic.configs.get("cleanup.policy"));
+        policy.is_some_and(|policy| policy == "compact")
+    };
+    for producer in &mut producers {
+        producer.trimmed_topics.retain(|id| !is_compact_only(id));
+    }
     let mut group_ids = Ids::new(&groups)?;
     Ok(Clients {
         producers,
@@ -147,7 +158,7 @@ fn draw_admin(cx: &Context<'_>, config: &Config) -> admin::Settings {
         (TaskKind::InvalidRequests, true),
         (TaskKind::AlterConfigs, !cx.is_custom()),
         (TaskKind::Reassign, !cx.is_custom()),
-        (TaskKind::RollOffsets, draws.one_in(4) && !cx.is_custom()),
+        (TaskKind::RollOffsets, draws.one_in(2) && !cx.is_custom()),
     ];
     admin::Settings {
         interval: draws.pick(&[200, 800, 3000]) * MILLISECOND,

@@ -40,6 +40,7 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
     if !cx.has_config {
         drawn.limits(cluster);
         drawn.coordinator();
+        drawn.cleaner();
         if cx.nodes > 1 {
             drawn.replication();
         }
@@ -112,6 +113,22 @@ impl Drawn<'_> {
             "log.retention.check.interval.ms",
             &[500, 2000, 2000, 10_000, 300_000],
         );
+    }
+
+    /// Passes run often, and many have small buffers. The smallest key map holds 7 keys.
+    fn cleaner(&mut self) {
+        self.set("log.cleaner.backoff.ms", &[200, 700, 2000]);
+        self.set("log.cleaner.dedupe.buffer.size", &[3_000_000]);
+        self.set(
+            "log.cleaner.io.buffer.load.factor",
+            &["0.0001", "0.001", "0.9"],
+        );
+        self.set("log.cleaner.io.buffer.size", &[2000, 20_000, 1 << 19]);
+        self.set("log.cleaner.threads", &[1, 1, 2]);
+        self.set("log.cleaner.delete.retention.ms", &[5000, 86_400_000]);
+        if self.one_in(5, "cleaner rate") {
+            self.set("log.cleaner.io.max.bytes.per.second", &[500_000]);
+        }
     }
 
     fn replication(&mut self) {

@@ -12,6 +12,8 @@ use crate::plan::{Cluster, PlanError, Properties};
 const PLAIN: TopicNo = 0;
 /// The admin deletes records of the first, and producers of both.
 pub(super) const TRIMMED: [TopicNo; 2] = [1, 2];
+/// Is compacted in most seeds.
+const COMPACTED: TopicNo = TRIMMED[1];
 /// The admin deletes and recreates it.
 pub(super) const DELETED: TopicNo = 3;
 /// Sets `flush.ms` or `flush.messages` in some seeds. It has one producer of its own and no consumer.
@@ -77,6 +79,18 @@ fn configure(cx: &Context<'_>, topic: &mut NewTopic) {
     }
     if topic.replication_factor > 1 {
         set(75, "min.insync.replicas", &["1", "2", "2"]);
+    }
+    if id == COMPACTED
+        && !is_set_in(&cx.fixed, "cleanup.policy")
+        && !cx.draws("compacted topic", 0).one_in(5)
+    {
+        set(100, "cleanup.policy", &["compact", "compact,delete"]);
+        set(100, "segment.ms", &["300", "1000", "3000"]);
+        set(30, "internal.segment.bytes", &["5000"]);
+        set(90, "delete.retention.ms", &["0", "2000", "2000", "6000"]);
+        set(80, "min.cleanable.dirty.ratio", &["0.0", "0.05", "0.2"]);
+        set(25, "min.compaction.lag.ms", &["2000", "6000"]);
+        set(25, "max.compaction.lag.ms", &["8000"]);
     }
     if id == LOOSE {
         topic.partitions = 1;

@@ -8,6 +8,7 @@ use crate::log::disk::{Io, LogOp, LogPlan, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::names::{DELETE_SUFFIX, STRAY_SUFFIX, name, retired_log_name};
 use crate::log::partition::checkpointed::Checkpointed;
+use crate::log::partition::cleaning::CleaningInput;
 use crate::log::partition::contents::{Contents, Identity};
 use crate::log::partition::recovery::{Evidence, Recovery, RecoveryInput};
 use crate::log::partition::segment::Segment;
@@ -174,6 +175,7 @@ impl Log {
                 Some(offsets.checkpointable_start()).filter(|start| *start > named)
             }
             (_, CheckpointKind::HighWatermarks) => Some(offsets.high_watermark),
+            (_, CheckpointKind::CleanerOffsets) => previous,
         };
         self.data.checkpointed.set(kind, entry);
         (entry, lags)
@@ -231,6 +233,7 @@ impl Log {
             message: message.clone(),
             has_handles: self.has_handles(),
         };
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
         cx.out.event(Event::PartitionOffline {
             log: self.data.identity.name(),
             message: message.clone(),
@@ -279,12 +282,16 @@ impl Log {
         if !self.is_serving() {
             return Closing::Impossible;
         }
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
         let data = &self.data;
         let is_quiet = self.writer.is_idle()
             && !io.ops.is_busy(data.id())
             && data.offsets.synced == data.offsets.end
             && !data.epochs.is_writing()
-            && !matches!(self.maintenance, Maintenance::DeletingSegment)
+            && !matches!(
+                self.maintenance,
+                Maintenance::DeletingSegment | Maintenance::Cleaning(_)
+            )
             && data
                 .segments
                 .iter()
@@ -321,6 +328,7 @@ impl Log {
             disposal,
             has_handles: self.has_handles(),
         };
+        self.advance_cleaning(cx, io, CleaningInput::Cancel);
         if !io.has_failed(self.dir())
             && let Some(from) = Name::new(self.data.identity.name())
         {

@@ -6,7 +6,8 @@ use crate::io::Cx;
 use crate::log::disk::{Io, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::truncation::Target;
-use crate::log::partition::read::{Goal, ReadInput};
+use crate::log::partition::cleaning::CleaningInput;
+use crate::log::partition::read::Goal;
 use crate::log::partition::recovery::{Recovery, RecoveryInput};
 use crate::log::partition::retention::{self, Decision};
 use crate::log::types::{LogEvent, ReadError};
@@ -71,9 +72,10 @@ impl Log {
         }
     }
 
-    pub fn request_truncation(&mut self, target: Target) {
+    pub fn request_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io, target: Target) {
         if self.state == State::Online {
             self.truncations.push_back(target);
+            self.advance_cleaning(cx, io, CleaningInput::Cancel);
         }
     }
 
@@ -85,8 +87,10 @@ impl Log {
             }
             target => target,
         };
-        let is_idle =
-            self.writer.is_idle() && !io.ops.is_busy(self.data.id()) && self.reads.are_all_parked();
+        let is_idle = self.writer.is_idle()
+            && !self.is_cleaning()
+            && !io.ops.is_busy(self.data.id())
+            && self.reads.are_all_parked();
         (self.is_serving() && is_idle && !io.stopping).then_some(target)
     }
 
@@ -119,11 +123,7 @@ impl Log {
     pub fn finish_truncation(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         io.notify(LogEvent::Truncated(self.data.id(), self.data.offsets.end));
         self.truncations.pop_front();
-        if self.truncations.is_empty() {
-            for id in self.reads.ids() {
-                self.advance_read(cx, io, id, ReadInput::Unpark);
-            }
-        }
+        self.unpark_reads(cx, io);
     }
 
     /// The periodic check, which expires producers and segments. Returns false if it waits for a read from disk.

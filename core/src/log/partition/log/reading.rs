@@ -106,9 +106,8 @@ impl Log {
         goal: Goal,
         segment: Offset,
     ) -> ReadId {
-        let id = self
-            .reads
-            .add(io, &self.data, goal, segment, !self.truncations.is_empty());
+        let parked = self.parks_reads();
+        let id = self.reads.add(io, &self.data, goal, segment, parked);
         self.advance_read(cx, io, id, ReadInput::Start);
         id
     }
@@ -137,6 +136,16 @@ impl Log {
         self.release_durable_segments(cx, io);
         if matches!(self.maintenance, Maintenance::AwaitingReaders) {
             self.apply_retention(cx, io);
+        }
+        self.poll_swap(cx, io);
+    }
+
+    /// Starts the parked reads, unless they must still wait.
+    pub(super) fn unpark_reads(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if !self.parks_reads() {
+            for id in self.reads.ids() {
+                self.advance_read(cx, io, id, ReadInput::Unpark);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::io::Name;
 use crate::log::config::LogConfig;
 use crate::log::format::truncation::Target;
+use crate::log::partition::cleaning::Pass;
 use crate::log::partition::contents::{Contents, Identity};
 use crate::log::partition::epochs::Epochs;
 use crate::log::partition::offsets::Offsets;
@@ -16,6 +17,7 @@ use crate::log::partition::sync::SyncState;
 use crate::log::partition::view::LogView;
 use crate::log::partition::writer::Writer;
 use crate::log::types::ProducerState;
+use crate::time::Instant;
 
 /// The log of one partition.
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ pub struct Log {
     /// Requested truncations. The first is in progress, or starts when nothing uses the files.
     pub(super) truncations: VecDeque<Target>,
     pub(super) cleanup: Cleanup,
+    /// After a failed cleaning pass, the time of the next attempt.
+    pub(super) cleaning_retry: Option<Instant>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +81,8 @@ pub(super) enum Maintenance {
     /// The oldest segment is deleted once no read uses it.
     AwaitingReaders,
     DeletingSegment,
+    /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
+    Cleaning(Box<Pass>),
 }
 
 /// What may be deleted.
@@ -102,6 +108,7 @@ impl Log {
             reads: Reads::default(),
             truncations: VecDeque::new(),
             cleanup,
+            cleaning_retry: None,
         }
     }
 
@@ -151,6 +158,12 @@ impl Log {
 
     pub(super) fn is_recovering(&self) -> bool {
         matches!(self.maintenance, Maintenance::Recovering(_))
+    }
+
+    /// Whether new reads from disk must wait, because the files are about to change.
+    pub(super) fn parks_reads(&self) -> bool {
+        !self.truncations.is_empty()
+            || matches!(&self.maintenance, Maintenance::Cleaning(pass) if pass.blocks_reads())
     }
 
     /// Whether the log is online and its contents are loaded.
@@ -210,6 +223,7 @@ impl Log {
             all_segments: segments,
             segments: segments.len(),
             producers: self.data.producers.len(),
+            is_uncleanable: config.compact && self.cleaning_retry.is_some(),
             online: matches!(self.state, State::Online),
             offline: if let State::Offline { message, .. } = &self.state {
                 Some(message)

@@ -369,7 +369,14 @@ impl Cursor {
                 // The CRC is valid, so the batch arrived like this, and no other replica is better.
                 Err(fault) => Status::Failed(ReadError::Damaged(fault.message)),
             },
-            (Facts::Found(_) | Facts::Validated(_) | Facts::Unpacked(_), _) => Status::Waiting,
+            (
+                Facts::Found(_)
+                | Facts::Validated(_)
+                | Facts::Unpacked(_)
+                | Facts::Mapped(_)
+                | Facts::Cleaned(_),
+                _,
+            ) => Status::Waiting,
         }
     }
 

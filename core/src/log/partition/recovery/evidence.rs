@@ -9,7 +9,7 @@ use crate::mutant::{Mutant, Mutants};
 pub struct Evidence {
     /// The log directory was shut down cleanly.
     pub(super) clean: bool,
-    /// Trialog wrote this log last, so it has no gaps above `synced`. Apache Kafka may have compacted it there.
+    /// Trialog wrote this log last, so it has no unrecorded gaps above `synced`. Apache Kafka may have compacted it there.
     pub(super) has_frontier: bool,
     /// Records below are intact on disk, with their indexes.
     pub(super) recovery_point: Offset,
@@ -103,7 +103,7 @@ impl Evidence {
         found > expected && expected >= self.synced && self.has_frontier && !self.clean
     }
 
-    /// Whether the gap spans the synced offset. Compaction leaves no such gap, so `found`, which no CRC covers, is corrupt.
+    /// Whether the gap spans the synced offset. Only `trialog-gaps` can permit such a gap; otherwise `found`, which no CRC covers, is corrupt.
     pub(super) fn is_corrupt_gap(&self, expected: Offset, found: Offset) -> bool {
         expected < self.synced && found >= self.synced && (self.has_frontier || self.clean)
     }

@@ -9,7 +9,7 @@ use crate::log::format::names::{
     LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
     parse_file_name, parse_topic_marker,
 };
-use crate::log::format::{recovery_snapshot, truncation};
+use crate::log::format::{gaps, recovery_snapshot, truncation};
 use crate::log::partition::segment::Segment;
 use crate::time::WallMs;
 
@@ -22,10 +22,8 @@ pub(super) struct Listing {
     pub(super) topic_marker: Option<Uuid>,
     pub(super) has_recovery_snapshot: bool,
     pub(super) has_truncation_file: bool,
-    /// Segments from this offset on may overlap, because a swap was interrupted.
-    pub(super) swapped_from: Option<Offset>,
+    pub(super) has_gaps_file: bool,
     pub(super) unlink: Vec<Name>,
-    pub(super) rename: Vec<(Name, Name)>,
 }
 
 impl Listing {
@@ -33,6 +31,7 @@ impl Listing {
         let mut listing = Listing::default();
         let files = listing.remove_leftovers(entries);
         listing.has_recovery_snapshot = files.contains_key(recovery_snapshot::FILE);
+        listing.has_gaps_file = files.contains_key(gaps::FILE);
         listing.has_truncation_file = files.contains_key(truncation::FILE);
         for (text, entry) in &files {
             let Some((offset, suffix)) = parse_file_name(text) else {
@@ -76,37 +75,21 @@ impl Listing {
         listing
     }
 
-    /// Returns the files that remain, by their final names.
+    /// Returns the files that remain. Interrupted swaps have already been recovered.
     fn remove_leftovers<'a>(&mut self, entries: &'a [Entry]) -> BTreeMap<&'a str, &'a Entry> {
-        let parsed = entries
-            .iter()
-            .filter_map(|entry| parse_file_name(entry.name.as_str()));
-        let cleaned_from = parsed
-            .filter_map(|(offset, suffix)| suffix.ends_with(".cleaned").then_some(offset))
-            .min();
         let mut files = BTreeMap::new();
         for entry in entries.iter().filter(|entry| !entry.dir) {
             let text = entry.name.as_str();
             self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
             if text.contains(".checkpoint") {
                 self.metadata_snapshots.push(entry.name.clone());
-            } else if let Some(plain) = text.strip_suffix(".swap")
-                && let Some((offset, suffix)) = parse_file_name(plain)
-                // KAFKA-6264: a `.swap` file at or above a `.cleaned` one belongs to an incomplete operation.
-                && cleaned_from.is_none_or(|from| offset < from)
-            {
-                if suffix == LOG {
-                    self.swapped_from.get_or_insert(offset);
-                }
-                files.insert(plain, entry);
-                self.rename.push((entry.name.clone(), name(plain)));
             } else if [".swap", ".deleted", ".cleaned", ".tmp"]
                 .iter()
                 .any(|suffix| text.ends_with(suffix))
             {
                 self.unlink.push(entry.name.clone());
             } else {
-                files.entry(text).or_insert(entry);
+                files.insert(text, entry);
             }
         }
         files

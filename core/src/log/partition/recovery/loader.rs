@@ -12,14 +12,15 @@ use crate::log::format::checkpoint::{
     LEADER_EPOCHS, PARTITION_METADATA, decode_partition_metadata,
 };
 use crate::log::format::names::{PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name, name};
-use crate::log::format::recovery_snapshot;
 use crate::log::format::truncation::{self, Target, TruncationFile};
+use crate::log::format::{gaps, recovery_snapshot};
 use crate::log::partition::contents::Contents;
 use crate::log::partition::producers::Producers;
 use crate::mutant::Mutant;
 
 use super::evidence::{Evidence, Truncation};
 use super::listing::Listing;
+use super::swap::InterruptedSwap;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loader {
@@ -34,8 +35,8 @@ pub(super) struct Loader {
     replay_from: Option<Offset>,
     has_corrupt_snapshot: bool,
     tried_recovery_snapshot: bool,
-    /// See [`Listing::swapped_from`].
-    pub(super) swapped_from: Option<Offset>,
+    /// While this is in progress, it gets all results. The directory is then listed again.
+    pub(super) swap: Option<InterruptedSwap>,
 }
 
 /// Reads a file of the log for recovery.
@@ -66,12 +67,13 @@ impl Loader {
                 .map(|entry| entry.name.clone());
             self.entries.extend(entries);
             if after.is_none() {
-                let listing = Listing::new(
-                    &std::mem::take(&mut self.entries),
-                    evidence.clean,
-                    cx.now.wall,
-                );
-                return self.apply_listing(cx, io, data, listing);
+                let entries = std::mem::take(&mut self.entries);
+                self.swap = InterruptedSwap::start(cx, io, data, &entries);
+                if self.swap.is_none() {
+                    let listing = Listing::new(&entries, evidence.clean, cx.now.wall);
+                    self.apply_listing(cx, io, data, listing);
+                }
+                return;
             }
         }
         io.ops
@@ -97,21 +99,13 @@ impl Loader {
             .filter(|segment| segment.has_aborted)
             .map(|segment| segment.base)
             .collect();
-        self.swapped_from = listing.swapped_from;
         self.small_files = vec![PARTITION_METADATA, LEADER_EPOCHS];
         self.small_files
             .extend(listing.has_truncation_file.then_some(truncation::FILE));
-        let folder = data.folder();
-        let rename = listing
-            .rename
-            .into_iter()
-            .map(|(from, to)| folder.rename(from, to));
-        data.run(
-            cx,
-            io,
-            [folder.unlink_all(listing.unlink), rename.collect()],
-            LogPlan::LeftoversRemoved,
-        );
+        self.small_files
+            .extend(listing.has_gaps_file.then_some(gaps::FILE));
+        let unlink = data.folder().unlink_all(listing.unlink);
+        data.run(cx, io, [unlink], LogPlan::LeftoversRemoved);
     }
 
     pub(super) fn read_small_files(&self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
@@ -133,6 +127,10 @@ impl Loader {
                 self.topic_id = decode_partition_metadata(&content)
             }
             (LEADER_EPOCHS, Some(content)) => data.epochs.load(&content),
+            // Without the limit, any gap may come from compaction. That loses no record.
+            (gaps::FILE, Some(content)) => {
+                data.gaps.limit = gaps::decode(content).unwrap_or(Offset(i64::MAX))
+            }
             (truncation::FILE, Some(content)) => {
                 let recorded = TruncationFile::decode(content).ok_or_else(|| format!(
                     "{}/{file} is damaged, so a pending truncation cannot be completed. Restore the directory from a backup, or move it away and restart",
@@ -195,11 +193,7 @@ impl Loader {
             read_file(cx, io, data, file_name(base, TRANSACTION_INDEX));
             return None;
         }
-        if data.has_recovery_snapshot
-            && !evidence.clean
-            && self.swapped_from.is_none()
-            && !self.tried_recovery_snapshot
-        {
+        if data.has_recovery_snapshot && !evidence.clean && !self.tried_recovery_snapshot {
             self.tried_recovery_snapshot = true;
             read_file(cx, io, data, name(recovery_snapshot::FILE));
             return None;
@@ -251,7 +245,7 @@ impl Loader {
         io.report(
             cx,
             Level::Warn,
-            format!("{path}/{file} is damaged or too large, and is rebuilt from the log"),
+            format!("{path}/{file} does not match its segment or is too large, and is rebuilt from the log"),
         );
     }
 

@@ -12,6 +12,7 @@ mod loader;
 mod process;
 mod scanner;
 mod snapshot;
+mod swap;
 
 pub use evidence::Evidence;
 pub use process::{Recovery, RecoveryInput};

@@ -60,6 +60,7 @@ pub enum RecoveryInput {
     Disk(DiskResult),
     File(Name, FileResult),
     Scanned(Scanned),
+    SwapRecovered,
     LeftoversRemoved,
     /// The log's last durable frontier entry.
     Frontier(Option<frontier::Mark>),
@@ -116,6 +117,20 @@ impl Recovery {
         input: RecoveryInput,
     ) -> Result<(), String> {
         let status = match input {
+            RecoveryInput::Disk(result) if let Some(swap) = &mut self.loader.swap => {
+                let result = swap.on_disk(cx, io, data, result);
+                return result.map_err(|defect| corrupt_swap(cx, io, data, &defect));
+            }
+            RecoveryInput::Scanned(scanned) if let Some(swap) = &mut self.loader.swap => {
+                let result = swap.on_scanned(cx, io, data, scanned);
+                return result.map_err(|defect| corrupt_swap(cx, io, data, &defect));
+            }
+            RecoveryInput::SwapRecovered => {
+                self.loader.swap = None;
+                let list = data.folder().list(None);
+                io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, list);
+                ScanStatus::Waiting
+            }
             RecoveryInput::Disk(result) => self.on_disk(cx, io, data, result)?,
             RecoveryInput::File(file, result) if file.as_str() == recovery_snapshot::FILE => {
                 self.phase = Phase::Scanning;
@@ -280,14 +295,8 @@ impl Recovery {
     ) -> ScanStatus {
         self.phase = Phase::Scanning;
         if !data.segments.is_empty() {
-            self.scanner.start(
-                cx,
-                io,
-                data,
-                &self.evidence,
-                producers_from,
-                self.loader.swapped_from,
-            )
+            self.scanner
+                .start(cx, io, data, &self.evidence, producers_from)
         } else if self.evidence.synced > data.offsets.start.max(Offset(0)) {
             ScanStatus::Corrupt(self.records_missing(io, data, Offset(0)))
         } else {
@@ -438,6 +447,16 @@ impl Recovery {
         if evidence.truncation.is_some() {
             data.offsets.limit_start(end);
             self.stale_checkpoints = data.checkpointed.limit(data.offsets.start, end);
+        }
+        // A release without a cleaner may have truncated or recreated the log. As in Kafka, all of it is then dirty.
+        let cleaner = CheckpointKind::CleanerOffsets;
+        if data.checkpointed.or_zero(cleaner) > end {
+            data.checkpointed.set(cleaner, None);
+            io.signal(Signal::WriteCheckpoint(
+                data.folder().dir,
+                cleaner,
+                data.id(),
+            ));
         }
         let (start, oldest) = (data.offsets.start, data.oldest_base());
         if start > end {
@@ -591,6 +610,11 @@ impl Recovery {
             recovered: !self.evidence.clean,
         });
     }
+}
+
+fn corrupt_swap(cx: &mut Cx<'_>, io: &Io, data: &Contents, defect: &str) -> String {
+    cx.out.mark(Mark::RotDetected);
+    format!("{}/{defect}. {REMEDY}", data.identity.path(io))
 }
 
 fn write_truncation_file(

@@ -11,7 +11,7 @@ use crate::io::{Cx, DiskDone, DiskOp};
 use crate::log::config::BATCH_MAX;
 use crate::log::disk::{Io, LogOp, Step};
 use crate::log::format::index::{IndexFiles, relative};
-use crate::log::format::names::{LOG, OFFSET_INDEX, SEGMENT_FILES, TIME_INDEX, file_name};
+use crate::log::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
 use crate::log::format::recovery_snapshot::RecoverySnapshot;
 use crate::log::partition::contents::Contents;
 use crate::log::types::has_producer;
@@ -29,8 +29,6 @@ const BLOCK_BYTES: u64 = 256 * 1024;
 pub(super) struct Scanner {
     /// Batches from this offset on are replayed into the producer state.
     producers_from: Offset,
-    /// Segments may overlap, because a swap was interrupted.
-    may_overlap: bool,
     active_index: IndexFiles,
     /// The snapshot that the first block must confirm.
     snapshot: Option<RecoverySnapshot>,
@@ -96,9 +94,8 @@ impl Scanner {
         data: &mut Contents,
         evidence: &Evidence,
         producers_from: Offset,
-        swapped_from: Option<Offset>,
     ) -> ScanStatus {
-        (self.producers_from, self.may_overlap) = (producers_from, swapped_from.is_some());
+        self.producers_from = producers_from;
         let count = data.segments.len();
         let recover_from = if evidence.clean {
             count
@@ -111,9 +108,7 @@ impl Scanner {
             data.aborted.truncate_end(first.base);
         }
         for (index, segment) in data.segments.iter_mut().enumerate() {
-            let rebuild = index >= recover_from
-                || !segment.sealed
-                || swapped_from.is_some_and(|from| segment.base >= from);
+            let rebuild = index >= recover_from || !segment.sealed;
             if !segment.sealed && evidence.clean {
                 cx.out.mark(Mark::IndexRebuilt);
             }
@@ -207,18 +202,10 @@ impl Scanner {
             return ScanStatus::Complete;
         };
         let base = task.base;
-        if let Some(end) = self.found.end {
-            if base < end && self.may_overlap {
-                data.segments.retain(|segment| segment.base != base);
-                for suffix in SEGMENT_FILES {
-                    io.ops
-                        .detach(cx, data.folder().unlink(file_name(base, suffix)).op);
-                }
-                return self.next_segment(cx, io, data, evidence);
-            }
-            if evidence.is_torn_gap(end, base) || evidence.truncates(base) {
-                return ScanStatus::Truncate(end, None);
-            }
+        if let Some(end) = self.found.end
+            && (evidence.is_torn_gap(end, base) || evidence.truncates(base))
+        {
+            return ScanStatus::Truncate(end, None);
         }
         self.found.end = self.found.end.max(Some(base)).filter(|_| task.from == 0);
         let previous = data
@@ -407,13 +394,16 @@ impl Scanner {
         {
             return false;
         }
+        let may_follow_gap = base <= data.gaps.limit;
         if evidence.truncates(header.next_offset()) {
-            // Only compaction leaves a gap here. Otherwise the offset is corrupt, and truncating would drop synced records.
+            // Only compaction leaves a gap here, and Apache Kafka's is not recorded. Otherwise the offset is corrupt, and truncating would
+            // drop synced records.
             let skips_synced = base > expected && expected < evidence.synced;
-            self.reached_truncation = !skips_synced || data.config.compact;
+            self.reached_truncation = !skips_synced || may_follow_gap || data.config.compact;
             return false;
         }
-        !evidence.is_torn_gap(expected, base) && !evidence.is_corrupt_gap(expected, base)
+        may_follow_gap
+            || !(evidence.is_torn_gap(expected, base) || evidence.is_corrupt_gap(expected, base))
     }
 
     /// Adds a batch to the indexes, the epochs and the producer state.

@@ -1,0 +1,416 @@
+//! Sequences one pass. It waits for one thing at a time, so it can be cancelled whenever no disk operation is in flight.
+
+use crate::event::{CleanerEvent, Event};
+use crate::ids::Offset;
+use crate::io::{Cx, Token};
+use crate::log::disk::{DiskResult, Io, LogOp, Timer};
+use crate::log::format::names::{LOG, file_name};
+use crate::log::partition::contents::Contents;
+use crate::log::partition::segment_reader::{Block, SegmentReader};
+use crate::mutant::Mutant;
+use crate::rng::Purpose;
+use crate::time::Instant;
+use crate::work::clean::{Clean, InvalidBatch, KeyMap};
+use crate::work::{Facts, Job};
+
+use super::dirty::DirtySection;
+use super::mapper::Mapper;
+use super::output::Output;
+use super::rules::Rules;
+use super::swap;
+
+#[derive(Clone, Debug)]
+pub struct Pass {
+    mapper: Mapper,
+    /// Set when the keys are mapped.
+    rules: Option<Rules>,
+    /// See [`Pass::start`].
+    replicated: Offset,
+    /// The base of the segment that is read now or next.
+    source: Offset,
+    reader: Option<SegmentReader>,
+    output: Option<Output>,
+    waiting: Waiting,
+    is_cancelled: bool,
+    /// The pass was cancelled because the disk is full, which counts as a failure.
+    is_disk_full: bool,
+    started: Instant,
+    /// The sizes of the replaced segments, and of the new ones.
+    bytes: (u64, u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Waiting {
+    /// The reader's operation, or a plan that creates or appends to the new segment.
+    Disk,
+    Job(Token),
+    /// The throttle's timer.
+    Timer(Instant),
+    /// `trialog-gaps` must permit the gaps that this pass makes.
+    Gaps,
+    /// A plan that completes the new segment or writes one of its indexes.
+    Finishing,
+    /// The reads in progress must end before the swap.
+    Readers,
+    Swap,
+}
+
+/// What advances a pass.
+pub enum CleaningInput {
+    Disk(DiskResult),
+    Job(Facts),
+    /// A plan of the pass has ended. The error is a message for the operator.
+    Plan(Result<(), String>),
+    Timer,
+    GapsRecorded,
+    /// No read uses the log's files.
+    ReadersDone,
+    Cancel,
+    /// The pass must end, and leave the remaining space to producers and retention.
+    DiskFull,
+}
+
+/// How a pass has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The records below this offset are clean.
+    Cleaned(Offset),
+    /// It was cancelled, or the first dirty record was too young.
+    Skipped,
+    /// The log is intact. Holds the cause, for the operator.
+    Failed(String),
+    /// The files no longer match the segments in memory. Holds the cause.
+    SwapFailed(String),
+}
+
+/// `Err` ends the pass.
+type Step = Result<(), Outcome>;
+
+impl Pass {
+    /// Every replica of the partition has the records below `replicated`.
+    pub fn start(
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        section: DirtySection,
+        replicated: Offset,
+    ) -> Box<Pass> {
+        let config = io.config.cleaner;
+        let hash_key = cx.rng.bits(Purpose::KeyHash, 0, io.ops.new_id());
+        let keys = KeyMap::new(
+            section.start,
+            config.map_bytes,
+            config.load_factor_ppm,
+            hash_key,
+        );
+        let source = data.segments[data.segment_at(section.start).unwrap_or(0)].base;
+        Box::new(Pass {
+            mapper: Mapper::new(section, keys),
+            rules: None,
+            replicated,
+            source,
+            reader: Some(open(cx, io, data, source)),
+            output: None,
+            waiting: Waiting::Disk,
+            is_cancelled: false,
+            is_disk_full: false,
+            started: cx.now.mono,
+            bytes: (0, 0),
+        })
+    }
+
+    pub fn awaits_readers(&self) -> bool {
+        self.waiting == Waiting::Readers
+    }
+
+    /// Whether new reads from disk must wait for a swap.
+    pub fn blocks_reads(&self) -> bool {
+        matches!(self.waiting, Waiting::Readers | Waiting::Swap)
+    }
+
+    /// Returns the outcome when the pass has ended. It has then released its files.
+    pub fn advance(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        input: CleaningInput,
+    ) -> Option<Outcome> {
+        self.is_cancelled |= io.stopping || io.has_failed(data.folder().dir);
+        let outcome = self.on_input(cx, io, data, input).err()?;
+        if let Some(reader) = self.reader.take() {
+            reader.close(cx, io);
+        }
+        if let Some(output) = self.output.take() {
+            output.discard(cx, io, data);
+        }
+        Some(match outcome {
+            Outcome::Skipped if self.is_disk_full => Outcome::Failed("the disk is full".to_owned()),
+            Outcome::Skipped
+            | Outcome::Cleaned(_)
+            | Outcome::Failed(_)
+            | Outcome::SwapFailed(_) => outcome,
+        })
+    }
+
+    fn on_input(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        input: CleaningInput,
+    ) -> Step {
+        match (input, self.waiting) {
+            (CleaningInput::Cancel, _) => self.cancel(io, data),
+            (CleaningInput::DiskFull, _) => {
+                self.is_disk_full = true;
+                self.cancel(io, data)
+            }
+            (CleaningInput::Disk(result), _) => self.on_disk(cx, io, data, result),
+            (CleaningInput::Plan(result), _) => self.on_plan(cx, io, data, result),
+            (CleaningInput::Job(_), Waiting::Job(_))
+            | (CleaningInput::Timer, Waiting::Timer(_))
+            | (CleaningInput::GapsRecorded, Waiting::Gaps)
+            | (CleaningInput::ReadersDone, Waiting::Readers)
+                if self.is_cancelled =>
+            {
+                Err(Outcome::Skipped)
+            }
+            (CleaningInput::Job(result), Waiting::Job(_)) => self.on_job(cx, io, data, result),
+            (CleaningInput::Timer, Waiting::Timer(_)) => self.read(cx, io, data),
+            (CleaningInput::GapsRecorded, Waiting::Gaps) => self.start_group(cx, io, data),
+            (CleaningInput::ReadersDone, Waiting::Readers) => {
+                if let (Some(output), Some(rules)) = (&self.output, &mut self.rules) {
+                    let removed_marker = std::mem::take(&mut rules.removed_marker);
+                    swap::start(cx, io, data, output, removed_marker);
+                }
+                self.waiting = Waiting::Swap;
+                Ok(())
+            }
+            (
+                CleaningInput::Job(_)
+                | CleaningInput::Timer
+                | CleaningInput::GapsRecorded
+                | CleaningInput::ReadersDone,
+                _,
+            ) => Ok(()),
+        }
+    }
+
+    fn cancel(&mut self, io: &mut Io, data: &Contents) -> Step {
+        self.is_cancelled = true;
+        match self.waiting {
+            Waiting::Disk | Waiting::Finishing | Waiting::Swap => return Ok(()),
+            Waiting::Job(token) => io.ops.cancel_job(token),
+            Waiting::Timer(at) => _ = io.schedule.timers.remove(&(at, Timer::Throttle(data.id()))),
+            Waiting::Gaps | Waiting::Readers => {}
+        }
+        Err(Outcome::Skipped)
+    }
+
+    fn reader(&mut self) -> &mut SegmentReader {
+        self.reader.as_mut().expect("a segment is being read")
+    }
+
+    fn on_disk(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        result: DiskResult,
+    ) -> Step {
+        if self.is_cancelled {
+            self.reader().note_opened(&result);
+            return Err(Outcome::Skipped);
+        }
+        match (self.reader().on_disk(cx, io, data, result)).map_err(Outcome::Failed)? {
+            Some(job) => self.waiting = Waiting::Job(job),
+            None => return self.resume(cx, io, data),
+        }
+        Ok(())
+    }
+
+    fn on_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, result: Facts) -> Step {
+        let invalid = |InvalidBatch { offset, reason }| {
+            Outcome::Failed(format!("the batch at offset {offset} is invalid: {reason}"))
+        };
+        match result {
+            Facts::Scanned(scanned) => {
+                let block = self.reader().on_scanned(scanned).map_err(Outcome::Failed)?;
+                if let Some(job) = self.job_for(cx, data, block)? {
+                    let token = io.ops.start_job(cx, data.id(), LogOp::Cleaning, job);
+                    self.waiting = Waiting::Job(token);
+                    return Ok(());
+                }
+            }
+            Facts::Mapped(mapped) => self.mapper.on_mapped(cx, mapped.map_err(invalid)?),
+            Facts::Cleaned(cleaned) => {
+                let cleaned = cleaned.map_err(invalid)?;
+                let output = self.output.as_mut().expect("a segment is being written");
+                output.is_changed |= cleaned.is_changed;
+                if !cleaned.data.is_empty() {
+                    let rate = io.config.cleaner.bytes_per_second;
+                    io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
+                    self.waiting = Waiting::Disk;
+                    return output
+                        .append(cx, io, data, cleaned)
+                        .map_err(Outcome::Failed);
+                }
+            }
+            Facts::Validated(_) | Facts::Found(_) | Facts::Unpacked(_) => {}
+        }
+        self.resume(cx, io, data)
+    }
+
+    fn job_for(
+        &mut self,
+        cx: &mut Cx<'_>,
+        data: &mut Contents,
+        block: Block,
+    ) -> Result<Option<Job>, Outcome> {
+        let offsets = self.source..data.end_of(self.source);
+        let mut headers = block.batches.iter().map(|batch| &batch.header);
+        if !headers.all(|header| data.is_plausible(header, &offsets)) {
+            let defect = self
+                .reader()
+                .defect("a batch has an invalid offset or epoch");
+            return Err(Outcome::Failed(defect));
+        }
+        let is_at_end = self.reader().is_at_end();
+        let (Some(rules), Some(output)) = (&mut self.rules, &self.output) else {
+            let job = self.mapper.on_block(cx, data, self.source, block);
+            return Ok(job.map(|job| Job::MapKeys(Box::new(job))));
+        };
+        let ends_segment = is_at_end && {
+            let later = data.segments.iter();
+            let mut later = later.filter(|s| (offsets.end..output.offsets.end).contains(&s.base));
+            later.all(|segment| segment.size == 0)
+        };
+        Ok((!block.batches.is_empty()).then(|| {
+            Job::Clean(Box::new(Clean {
+                rules: rules.for_block(cx, data, &block, ends_segment),
+                block: block.data,
+                keys: self.mapper.keys.clone(),
+                end: rules.end(),
+            }))
+        }))
+    }
+
+    fn on_plan(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &mut Contents,
+        result: Result<(), String>,
+    ) -> Step {
+        if self.waiting == Waiting::Swap {
+            // Recovery needs the temporary files of a failed swap.
+            let output = self.output.take().expect("a segment is being swapped");
+            result.map_err(Outcome::SwapFailed)?;
+            self.bytes.1 += u64::from(output.segment.size);
+            self.bytes.0 += swap::finish(cx, io, data, output);
+            return self.start_group(cx, io, data);
+        }
+        let output = self.output.as_mut().expect("a segment is being written");
+        let index = result.is_ok().then(|| output.on_plan_done()).flatten();
+        if self.is_cancelled {
+            return Err(Outcome::Skipped);
+        }
+        result.map_err(Outcome::Failed)?;
+        if let Some(content) = index {
+            output.write_index(cx, io, data, content);
+        } else if self.waiting != Waiting::Finishing {
+            return self.resume(cx, io, data);
+        } else if !output.create_index(cx, io, data) {
+            self.waiting = Waiting::Readers;
+        }
+        Ok(())
+    }
+
+    /// Reads the next block or opens the next segment, or else ends the mapping or the group.
+    fn resume(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
+        let is_mapped = self.rules.is_none() && self.mapper.is_complete();
+        if let Some(reader) = &self.reader {
+            if !reader.is_at_end() && !is_mapped {
+                return self.read(cx, io, data);
+            }
+            reader.close(cx, io);
+            (self.reader, self.source) = (None, data.end_of(self.source));
+        }
+        match &mut self.output {
+            None if is_mapped || self.source >= self.mapper.end => self.end_mapping(cx, io, data),
+            Some(output) if self.source >= output.offsets.end => {
+                if output.is_changed {
+                    output.finish_segment(cx, io, data);
+                    self.waiting = Waiting::Finishing;
+                    return Ok(());
+                }
+                if let Some(unchanged) = self.output.take() {
+                    let size = u64::from(unchanged.segment.size);
+                    self.bytes = (self.bytes.0 + size, self.bytes.1 + size);
+                    unchanged.discard(cx, io, data);
+                }
+                self.start_group(cx, io, data)
+            }
+            None | Some(_) => {
+                self.reader = Some(open(cx, io, data, self.source));
+                self.waiting = Waiting::Disk;
+                Ok(())
+            }
+        }
+    }
+
+    fn read(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Step {
+        let (config, now, resumes_at) = (io.config.cleaner, cx.now.mono, io.throttle.resumes_at);
+        if resumes_at > now && config.bytes_per_second.is_some() {
+            let timer = (resumes_at, Timer::Throttle(data.id()));
+            io.schedule.timers.insert(timer);
+            self.waiting = Waiting::Timer(resumes_at);
+        } else {
+            let bytes = self.reader().read(cx, io, data, config.block_bytes);
+            io.throttle.charge(now, bytes, config.bytes_per_second);
+            self.waiting = Waiting::Disk;
+        }
+        Ok(())
+    }
+
+    fn end_mapping(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
+        let mapped = self.mapper.start..self.mapper.end;
+        if mapped.is_empty() {
+            return Err(Outcome::Skipped);
+        }
+        let last_batches = std::mem::take(&mut self.mapper.last_batches);
+        self.rules = Some(Rules::new(mapped, self.replicated, last_batches));
+        self.source = data.oldest_base();
+        self.start_group(cx, io, data)
+    }
+
+    fn start_group(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
+        let end = self.mapper.end;
+        if self.source >= end {
+            cx.out.event(Event::Cleaner(CleanerEvent::Cleaned {
+                log: data.identity.name(),
+                end,
+                bytes_before: self.bytes.0,
+                bytes_after: self.bytes.1,
+                duration: cx.now.mono.since(self.started),
+            }));
+            return Err(Outcome::Cleaned(end));
+        }
+        if self.is_cancelled {
+            return Err(Outcome::Skipped);
+        }
+        if data.gaps.limit < end && !cx.mutants.has(Mutant::CleanBeforeGapsRecorded) {
+            data.permit_gaps(cx, io, end);
+            self.waiting = Waiting::Gaps;
+        } else {
+            self.output = Some(Output::create(cx, io, data, self.source, end));
+            self.waiting = Waiting::Disk;
+        }
+        Ok(())
+    }
+}
+
+fn open(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) -> SegmentReader {
+    SegmentReader::open(cx, io, data, (file_name(base, LOG), base), LogOp::Cleaning)
+}

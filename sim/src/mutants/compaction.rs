@@ -1,0 +1,54 @@
+//! Known bugs of log compaction.
+
+bank! {
+    /// A pass maps records above the high watermark. One replaces a committed record, and is then truncated. (KAFKA-13194.)
+    CleanAboveHighWatermark: on 3 [Lost],
+
+    /// A tombstone is removed while a replica that lacks it is away. When that replica returns, it keeps the deleted key.
+    RemoveUnreplicatedTombstone: on 3 [Undeleted],
+
+    /// A tombstone is removed by the second pass that sees it, before `delete.retention.ms` has passed.
+    IgnoreDeleteHorizon: on 1 [Compaction],
+
+    /// Every pass sets a new delete horizon, so tombstones never expire.
+    RenewDeleteHorizon: on 1 [Compaction],
+
+    /// Records are compacted before `min.compaction.lag.ms` has passed.
+    IgnoreMinCompactionLag: on 1 [Compaction],
+
+    /// The records that did not fit into the key map count as clean, so their older values stay for ever.
+    CleanBeyondFullMap: on 1 [Compaction],
+
+    /// The last batch of an active producer is removed with its header. A new replica then rejects the producer's next sequence.
+    DropLastBatchOfProducer: on 1 [Derived, Order, Duplicate, Protocol],
+
+    /// The first batch of a leader epoch is removed with its header, so a new replica has a wrong start for that epoch.
+    DropFirstBatchOfEpoch: on 1 [Derived, InconsistentOffset],
+
+    /// An aborted record enters the key map, and replaces a committed value.
+    MapAbortedRecords: on 1 [Lost] missed "no simulated transaction writes to a compacted topic; the log's unit tests catch it",
+
+    /// A transaction marker and its index entry are removed while its records stay. (KAFKA-13727, KAFKA-14055.)
+    RemoveMarkerBeforeRecords: on 1 [Lost] missed "no simulated transaction writes to a compacted topic; the log's unit tests catch it",
+
+    /// A follower appends across a gap without recording it. After a crash, recovery truncates synced records at the gap.
+    ReplicateGapUnrecorded: on 3 [Derived, Lost, Progress],
+
+    /// A pass leaves gaps without recording them. After a crash, recovery may take one for damage.
+    CleanBeforeGapsRecorded: on 1 [Derived, Lost, Progress],
+
+    /// The new segment replaces the old ones before its contents are synced.
+    SwapUnsyncedSegment: on 1 [Derived, Damaged, Lost, Unsynced, Progress],
+
+    /// The merged segments are removed before the rename of the new one is durable.
+    RemoveSegmentsBeforeSwap: on 1 [Damaged, Lost] missed "it needs a power loss within one directory sync; the log's unit tests try each step",
+
+    /// Recovery keeps the segments that an interrupted swap had already replaced.
+    KeepSegmentsOfInterruptedSwap: on 1 [Damaged, Lost, Progress],
+
+    /// Reads use the cached index and positions of the old segment in the new file.
+    KeepCacheAfterSwap: on 1 [Lost, Progress, Late, Protocol, TimestampLookup],
+
+    /// A swap does not wait for the reads in progress, which continue at their old positions.
+    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary],
+}
