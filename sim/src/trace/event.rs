@@ -56,10 +56,12 @@ pub enum Kind {
     Broker {
         status: &'static str,
         broker_epoch: i64,
+        /// Whether the broker epoch is new.
+        is_registration: bool,
     },
-    /// The timeouts and limits of the first node when it starts.
+    /// The timeouts and election settings of the first node when it starts.
     Settings {
-        properties: BTreeMap<&'static str, i64>,
+        properties: BTreeMap<&'static str, Value>,
     },
     /// The dynamic properties of a topic, group or broker have changed.
     Config {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::client::MILLISECOND;
+use crate::faults::Fault;
 use crate::net::MachineId;
 
 /// The node id of a machine.
@@ -166,7 +167,10 @@ impl fmt::Display for Injection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Armed { fault, trigger } => write!(f, "{fault} is armed for {trigger}"),
-            Self::Begin { fault } => write!(f, "{fault} begins"),
+            Self::Begin { fault } => match fault.parse::<Fault>() {
+                Ok(kind) => write!(f, "{fault} begins ({})", kind.spec().effect),
+                Err(_) => write!(f, "{fault} begins"),
+            },
             Self::End => f.write_str("the lasting fault ends"),
             Self::Kill => f.write_str("the process is killed"),
             Self::ShutdownRequest => f.write_str("shutdown is requested"),
@@ -241,10 +245,22 @@ impl fmt::Display for Injection {
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Heal => f.write_str("HEAL: the random faults are over"),
-            Self::Liveness { goal, situation } => write!(f, "LIVENESS {goal} {situation}"),
+            Self::Heal => {
+                f.write_str("the timed faults are over, and links and disks are repaired")
+            }
+            Self::Liveness { goal, situation } => {
+                let expectation = match goal.as_str() {
+                    "Converge" => "the controller, leaders and ISRs must settle",
+                    "Serve" => "every partition must serve a write and a read",
+                    other => other,
+                };
+                write!(f, "liveness check {situation}: {expectation}")
+            }
             Self::Undecided { unmet } => {
-                write!(f, "LIVENESS is undecided under this load: {unmet}")
+                write!(
+                    f,
+                    "the liveness check is undecided under this load: {unmet}"
+                )
             }
             Self::Drain => f.write_str("clients finish their pending requests"),
             Self::FinalRead => f.write_str("a fresh consumer reads everything"),

@@ -51,8 +51,19 @@ impl Metadata {
             .chain(image.brokers.keys())
             .collect::<BTreeSet<_>>()
         {
-            if broker(image, id) != broker(&old, id) {
-                out.push(Event::new(at, Some(id), broker(image, id)));
+            let (now, before) = (broker(image, id), broker(&old, id));
+            if now != before {
+                let (status, broker_epoch) = now;
+                let is_registration = broker_epoch > before.1;
+                out.push(Event::new(
+                    at,
+                    Some(id),
+                    Kind::Broker {
+                        status,
+                        broker_epoch,
+                        is_registration,
+                    },
+                ));
             }
         }
         for resource in old
@@ -98,17 +109,19 @@ impl Metadata {
     }
 }
 
-fn broker(image: &Image, id: i32) -> Kind {
+/// The status and epoch of a broker.
+fn broker(image: &Image, id: i32) -> (&'static str, i64) {
     let registration = image.brokers.get(&id);
-    Kind::Broker {
-        status: match registration {
-            None => "unregistered",
-            Some(_) if image.is_active(id) => "active",
-            Some(_) if image.is_unfenced(id) => "shutting down",
-            Some(_) => "fenced",
-        },
-        broker_epoch: registration.map_or(-1, |broker| broker.broker_epoch),
-    }
+    let status = match registration {
+        None => "unregistered",
+        Some(_) if image.is_active(id) => "active",
+        Some(_) if image.is_unfenced(id) => "shutting down",
+        Some(_) => "fenced",
+    };
+    (
+        status,
+        registration.map_or(-1, |broker| broker.broker_epoch),
+    )
 }
 
 fn partition(state: &metadata::Partition) -> Partition {

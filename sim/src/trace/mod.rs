@@ -26,4 +26,5 @@ pub use filter::Filter;
 pub use html::html;
 pub use injection::{Direction, Injection, Phase, node_id};
 pub use snapshot::Snapshot;
+pub use text::printable;
 pub use tracer::Tracer;

@@ -85,9 +85,15 @@ impl Event {
             Kind::Broker {
                 status,
                 broker_epoch,
+                is_registration,
             } => {
+                let verb = if *is_registration {
+                    "registers and is"
+                } else {
+                    "is"
+                };
                 format!(
-                    "broker {} is {status}, broker epoch {broker_epoch}",
+                    "broker {} {verb} {status}, broker epoch {broker_epoch}",
                     or_none(self.node)
                 )
             }
@@ -214,6 +220,7 @@ impl fmt::Display for Member {
 }
 
 /// Escapes control characters, so that a name can neither forge a line nor command a terminal.
+#[must_use]
 pub fn printable(text: String) -> String {
     if !text.contains(char::is_control) {
         return text;

@@ -28,6 +28,7 @@ const SETTINGS: [&str; 7] = [
     "group.consumer.session.timeout.ms",
     "offsets.commit.timeout.ms",
 ];
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The observer of a simulated cluster or of one recorded node.
 #[derive(Debug, Default)]
@@ -169,7 +170,10 @@ impl Tracer {
     pub(crate) fn stepped(&mut self, at: u64, node: &Node, out: &Effects) {
         let id = node.config().node_id();
         if !std::mem::replace(&mut self.has_settings, true) {
-            let properties = SETTINGS.map(|name| (name, node.config().int(name))).into();
+            let config = node.config();
+            let mut properties =
+                BTreeMap::from(SETTINGS.map(|name| (name, config.int(name).into())));
+            properties.insert(UNCLEAN_ELECTION, config.flag(UNCLEAN_ELECTION).into());
             self.push(Event::new(at, Some(id), Kind::Settings { properties }));
         }
         self.metadata.observe(at, node.image(), &mut self.events);

@@ -9,7 +9,7 @@ use kafka_protocol::records::Compression;
 use serde_json::Value;
 use trialog_core::mutant::Mutant;
 use trialog_sim::trace::{Kind, Rank};
-use trialog_sim::{About, Options, Plan, run_plan, trace_plan};
+use trialog_sim::{About, Options, Plan, Template, run_plan, trace_plan};
 use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch, text};
 
@@ -97,6 +97,29 @@ fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
         "the group is",
     ] {
         assert!(text.contains(expected), "{expected} is not in {text}");
+    }
+}
+
+#[test]
+fn a_failover_is_described_in_words() {
+    let document = r#"{"nodes": 3, "duration": "3s", "topics": 1, "clients": {}, "faults": [{"kind": "lasting-crash", "node": 2}]}"#;
+    let template = Template {
+        document: document.parse().expect("JSON"),
+        ..Template::default()
+    };
+    let (_, trace) = trace_plan(&template.draw(1).expect("a plan"), Rank::Idle);
+    let text = Vec::from_iter(trace.events.iter().map(ToString::to_string)).join("\n");
+    for (expected, count) in [
+        ("unclean.leader.election.enable=false", 1),
+        ("lasting-crash begins (The process is killed", 1),
+        (
+            "liveness check with lasting-crash on nodes [2]: every partition must serve",
+            1,
+        ),
+        ("broker 2 is fenced", 1),
+        ("broker 2 registers and is", 2),
+    ] {
+        assert_eq!(text.matches(expected).count(), count, "{expected}");
     }
 }
 

@@ -117,6 +117,7 @@ pub fn consumer_heartbeat(exchange: &Exchange) -> Parts {
         };
         let part = part
             .with("epoch", request.member_epoch)
+            .flag("leave", request.member_epoch < 0)
             .with("instance", request.instance_id.as_deref())
             .with("topics", topics)
             .with("regex", request.subscribed_topic_regex.as_deref())
