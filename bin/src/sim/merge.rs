@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use super::print;
 use super::record::{Batch, Record};
 use super::source::read_text;
 use super::summary::Summary;
@@ -47,7 +48,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         true => records
             .values()
             .try_for_each(|record| exit::print(record.json()))?,
-        false => exit::print(summary.text())?,
+        false => print(summary.text())?,
     }
     for gap in batches
         .iter()

@@ -1,4 +1,4 @@
-//! `trialog sim`: chaos runs, their replay, scripted stories, and the bank of known bugs.
+//! `trialog sim`: chaos runs, their replay, scripted scenarios, and the bank of known bugs.
 //!
 //! Owns threads, progress and wall time of the runs; a run itself is data from `trialog_sim`. stdout carries results only.
 
@@ -17,12 +17,15 @@ mod shrink;
 mod source;
 mod summary;
 
+use std::fmt::Display;
 use std::str::FromStr;
 
 use clap::Subcommand;
-use trialog_sim::NODES_MAX;
+use trialog_sim::client::MILLISECOND;
+use trialog_sim::trace::printable;
+use trialog_sim::{NODES_MAX, Nanos};
 
-use crate::exit::Failure;
+use crate::exit::{self, Failure};
 
 /// The verbs below `sim`.
 #[derive(Subcommand)]
@@ -47,7 +50,7 @@ pub enum Command {
 
 /// Runs one of them.
 pub fn run(command: Command) -> Result<(), Failure> {
-    match command {
+    let outcome = match command {
         Command::Run(args) => run::run(&args),
         Command::Replay(args) => replay::run(&args),
         Command::Report(args) => report::run(&args),
@@ -56,10 +59,29 @@ pub fn run(command: Command) -> Result<(), Failure> {
         Command::Faults(args) => faults::run(&args),
         Command::Script(args) => script::run(&args),
         Command::Mutants(args) => mutants::run(&args),
-    }
+    };
+    outcome.map_err(|Failure { code, message }| Failure {
+        code,
+        message: printable_lines(&message),
+    })
 }
 
-/// A length of time as people write it: `90s`, `500ms`, `2m`.
+/// [`exit::print`] for text that quotes a plan or a results file.
+fn print(text: impl Display) -> Result<(), Failure> {
+    exit::print(printable_lines(&text.to_string()))
+}
+
+/// [`exit::say`] for text that quotes a plan or a configuration.
+fn warn(text: impl Display) {
+    exit::say(printable(text.to_string()));
+}
+
+/// Escapes all control characters but line feeds.
+fn printable_lines(text: &str) -> String {
+    Vec::from_iter(text.split('\n').map(|line| printable(line.to_owned()))).join("\n")
+}
+
+/// A length of simulated time in whole milliseconds, written as in a plan: `500ms`, `1.5s`, `2m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     ms: u64,
@@ -68,21 +90,13 @@ pub struct Span {
 impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Span, String> {
-        let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let unit = match &text[digits.len()..] {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            other => return Err(format!("unknown unit `{other}`: write 500ms, 90s or 2m")),
-        };
-        let number: u64 = digits
-            .parse()
-            .map_err(|_| format!("`{digits}` is not an integer"))?;
-        let ms = number
-            .checked_mul(unit)
-            .filter(|ms| (1..=86_400_000).contains(ms));
-        ms.map(|ms| Span { ms })
-            .ok_or_else(|| "must be between 1 ms and 24 hours".to_owned())
+        let Nanos(nanos) = text.parse()?;
+        match nanos > 0 && nanos.is_multiple_of(MILLISECOND) {
+            true => Ok(Span {
+                ms: nanos / MILLISECOND,
+            }),
+            false => Err("expected whole milliseconds, from 1ms to 24h".to_owned()),
+        }
     }
 }
 
@@ -122,7 +136,7 @@ fn nodes(text: &str) -> Result<usize, String> {
 }
 
 fn again(replay: &str) -> String {
-    format!("  replay with: {replay}")
+    printable(format!("  replay with: {replay}"))
 }
 
 #[cfg(test)]
@@ -135,7 +149,18 @@ mod tests {
         assert_eq!("60s".parse(), Ok(Span { ms: 60_000 }));
         assert_eq!("5ms".parse(), Ok(Span { ms: 5 }));
         assert_eq!("2m".parse(), Ok(Span { ms: 120_000 }));
-        for wrong in ["", "60", "s", "1h", "0s", "99999999999999m", "-1s"] {
+        assert_eq!("1.5s".parse(), Ok(Span { ms: 1500 }));
+        assert_eq!("1h".parse(), Ok(Span { ms: 3_600_000 }));
+        for wrong in [
+            "",
+            "60",
+            "s",
+            "25h",
+            "1500us",
+            "0s",
+            "99999999999999m",
+            "-1s",
+        ] {
             assert!(wrong.parse::<Span>().is_err(), "{wrong}");
         }
         assert_eq!("3..7".parse(), Ok(Seeds { first: 3, last: 7 }));

@@ -6,8 +6,8 @@ use trialog_sim::trace::{self, Rank, Trace};
 use trialog_sim::{Report, trace_plan};
 
 use super::source::{Loaded, Source, is_simulation, unwritable};
-use super::{again, pool};
-use crate::exit::{self, Failure};
+use super::{again, pool, print};
+use crate::exit::Failure;
 
 /// What `trialog sim report` takes.
 #[derive(clap::Args)]
@@ -33,7 +33,7 @@ pub fn run(Args { what, out, source }: &Args) -> Result<(), Failure> {
     pool::silence_panics();
     let report = write(&loaded, out)?;
     loaded.compare(&report);
-    exit::print(format_args!(
+    print(format_args!(
         "seed {}: {}; wrote {}",
         report.seed,
         report.in_words(),

@@ -12,7 +12,7 @@ use super::pool::{self, Timed};
 use super::record::{Batch, Record, Shard};
 use super::source::{Loaded, Source, unwritable};
 use super::summary::Summary;
-use super::{Seeds, again, report};
+use super::{Seeds, again, print, report};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim run`.
@@ -56,7 +56,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         (None, Some(_)) => [random, u64::MAX],
         (None, None) => [args.seed.or(planner.seed).unwrap_or(random); 2],
     };
-    planner.draw(first)?.warn_of_ineffective_properties();
+    let example = planner.draw(first)?;
+    planner.warn_of_ineffective_settings(&example.plan);
     let Shard { index, count } = args.shard.unwrap_or(Shard { index: 0, count: 1 });
     let mut output = Output {
         args,
@@ -117,11 +118,14 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         ));
     }
     if !args.json {
-        exit::print(format_args!(
+        print(format_args!(
             "{}\n\n{}",
             summary.text(),
             summary.speed(start.elapsed().as_secs_f64())
         ))?;
+    }
+    if summary.violated < summary.seeds {
+        example.warn_of_skipped_faults(|kind| summary.most_injected(kind));
     }
     summary.verdict()
 }
@@ -171,7 +175,7 @@ impl Output<'_> {
             || self.batch.seeds == Some([record.seed; 2])
         {
             self.progress
-                .suspend(|| exit::print(describe(&record, &timed.report)))?;
+                .suspend(|| print(describe(&record, &timed.report)))?;
         }
         self.summary.add(&record);
         self.progress.inc(1);

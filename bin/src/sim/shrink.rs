@@ -9,7 +9,7 @@ use trialog_sim::shrink::{Attempt, Failing, Runner, shrink};
 
 use super::record::ViolationRecord;
 use super::source::{Loaded, Source, plan_path};
-use super::{again, pool};
+use super::{again, pool, print};
 use crate::exit::{self, Failure};
 
 /// The arguments of `trialog sim shrink`.
@@ -82,7 +82,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         runner.is_expired(),
     );
     runner.progress.finish_and_clear();
-    let Loaded { plan, replay } = Loaded::save(best.plan, &best.report, &runner.path)?;
+    let Loaded { plan, replay, .. } = Loaded::save(best.plan, &best.report, &runner.path)?;
     let violation = ViolationRecord::new(
         best.report.violation.as_ref().expect("a failed run"),
         replay,
@@ -101,7 +101,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     } else {
         ""
     };
-    exit::print(format_args!(
+    print(format_args!(
         "VIOLATED {} at {} ms: {}\nwrote {file} after {candidates} candidates in {:.1} s{limit}\n{}",
         violation.invariant,
         violation.at_ms,

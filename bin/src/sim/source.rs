@@ -1,6 +1,6 @@
 //! The options that describe a run, and how a seed or a file becomes a plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use trialog_core::config::effective::is_effective;
@@ -10,8 +10,8 @@ use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
 
-use super::Span;
-use crate::exit::{self, Failure};
+use super::{Span, warn};
+use crate::exit::Failure;
 use crate::properties::{Override, text};
 
 /// What the user fixes about a run. The seed draws the rest.
@@ -59,6 +59,8 @@ pub struct Planner {
 pub struct Loaded {
     pub plan: Plan,
     pub replay: String,
+    /// How many faults of each kind the user has asked for by name.
+    requested: BTreeMap<Fault, u64>,
 }
 
 impl Source {
@@ -101,8 +103,12 @@ impl Source {
 
     /// The plan of a `SEED|PLAN` argument. A plan file without a seed gets seed 1.
     pub fn open(&self, what: &str) -> Result<Loaded, Failure> {
-        let loaded = match (what.parse(), &self.plan) {
-            (Ok(seed), _) => self.planner()?.draw(seed)?,
+        let (planner, loaded) = match (what.parse(), &self.plan) {
+            (Ok(seed), _) => {
+                let planner = self.planner()?;
+                let loaded = planner.draw(seed)?;
+                (planner, loaded)
+            }
             (Err(_), Some(_)) => {
                 return Err(Failure::usage(format!(
                     "with --plan, `{what}` must be a seed"
@@ -114,14 +120,14 @@ impl Source {
                     ..self.clone()
                 }
                 .planner()?;
-                let plan = planner.draw(planner.seed.unwrap_or(1))?.plan;
-                Loaded {
-                    plan,
+                let loaded = Loaded {
                     replay: self.replay_command(what),
-                }
+                    ..planner.draw(planner.seed.unwrap_or(1))?
+                };
+                (planner, loaded)
             }
         };
-        loaded.warn_of_ineffective_properties();
+        planner.warn_of_ineffective_settings(&loaded.plan);
         Ok(loaded)
     }
 
@@ -174,10 +180,42 @@ impl Planner {
             .template
             .draw(seed)
             .map_err(|error| self.source.invalid(&error))?;
+        let mut requested = self.template.named_faults();
+        for kind in self
+            .source
+            .faults
+            .iter()
+            .filter_map(|name| name.parse().ok())
+        {
+            requested.entry(kind).or_insert(1);
+        }
         Ok(Loaded {
             plan,
             replay: self.source.replay_command(&seed.to_string()),
+            requested,
         })
+    }
+
+    /// Reports on stderr what the user has set, but a run of `plan` will not do.
+    pub fn warn_of_ineffective_settings(&self, plan: &Plan) {
+        let configs = plan.topics.iter().flat_map(|topic| topic.configs.keys());
+        let names: BTreeSet<&str> = plan
+            .properties
+            .keys()
+            .chain(configs)
+            .map(String::as_str)
+            .filter(|name| !is_effective(name))
+            .collect();
+        if !names.is_empty() {
+            warn(format_args!(
+                "these properties have no effect in Trialog: {}",
+                Vec::from_iter(names).join(", ")
+            ));
+        }
+        self.template
+            .shortened_faults(plan)
+            .into_iter()
+            .for_each(warn);
     }
 }
 
@@ -193,11 +231,15 @@ impl Loaded {
         Ok(Loaded {
             plan,
             replay: Source::default().replay_command(&path.display().to_string()),
+            requested: BTreeMap::new(),
         })
     }
 
-    /// Reports on stderr how the run differs from the failure that the plan was saved with.
+    /// Reports on stderr how the run differs from its plan: skipped faults, or another result than the saved failure.
     pub fn compare(&self, report: &Report) {
+        if report.violation.is_none() {
+            self.warn_of_skipped_faults(|kind| report.faults.get(kind).copied().unwrap_or(0));
+        }
         let Some(saved) = &self.plan.failure else {
             return;
         };
@@ -211,30 +253,25 @@ impl Loaded {
             Some(failure) => format!("now violates {} instead", failure.invariant),
             None => "no longer fails".to_owned(),
         };
-        exit::say(format_args!(
+        warn(format_args!(
             "the plan {change}: it violated {} at {} ms in release {}, and this is release {}. Any change shifts the timing; to try other timings, use `sim run --plan FILE --seeds 1..100`.",
-            saved.invariant.escape_debug(),
+            saved.invariant,
             saved.at_ms,
-            self.plan.release.escape_debug(),
+            self.plan.release,
             plan::RELEASE
         ));
     }
 
-    pub fn warn_of_ineffective_properties(&self) {
-        let names = self.plan.properties.keys().chain(
-            self.plan
-                .topics
-                .iter()
-                .flat_map(|topic| topic.configs.keys()),
-        );
-        let names: BTreeSet<&str> = names
-            .map(String::as_str)
-            .filter(|name| !is_effective(name))
-            .collect();
-        if !names.is_empty() {
-            exit::say(format_args!(
-                "these properties have no effect in Trialog: {}",
-                Vec::from_iter(names).join(", ")
+    /// Reports on stderr the requested faults that had no effect. `injected` gives a kind's highest count in a run.
+    pub fn warn_of_skipped_faults(&self, injected: impl Fn(&str) -> u64) {
+        for (kind, &count) in &self.requested {
+            let share = match injected(kind.name()) {
+                0 => format!("no {kind} fault"),
+                done if done < count => format!("only {done} of {count} {kind} faults"),
+                _ => continue,
+            };
+            warn(format_args!(
+                "{share} took effect: a seed may draw none, and a fault is skipped if it finds no target, such as a leader or a running node"
             ));
         }
     }
@@ -310,7 +347,7 @@ fn read_config(path: &Path) -> Result<Properties, Failure> {
             })?;
             shared.insert(entry.name, entry.value.trim().to_owned());
         } else {
-            exit::say(format_args!(
+            warn(format_args!(
                 "{file}, line {}: {}",
                 entry.line,
                 unknown::tell(&entry.name)
@@ -318,7 +355,7 @@ fn read_config(path: &Path) -> Result<Properties, Failure> {
         }
     }
     if !replaced.is_empty() {
-        exit::say(format_args!(
+        warn(format_args!(
             "{file}: the simulator does not use {}",
             replaced.join(", ")
         ));

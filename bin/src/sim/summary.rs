@@ -42,6 +42,8 @@ struct Risks {
     duplicates: Tally,
     redeliveries: Tally,
     longest_outage: Option<(u64, OutageRecord)>,
+    /// The most records that a run without a violation lost, with its seed and options.
+    largest_loss: Option<(u64, u64, String)>,
 }
 
 /// A count over seeds.
@@ -77,7 +79,16 @@ impl Tally {
 }
 
 impl Risks {
-    fn add(&mut self, Record { seed, risk, .. }: &Record) {
+    fn add(&mut self, record: &Record) {
+        let Record { seed, risk, .. } = record;
+        let lost = risk
+            .lost_records
+            .values()
+            .fold(0, |sum, count| count.saturating_add(sum));
+        if lost > 0 && record.violation.is_none() {
+            let loss = (lost, *seed, record.batch.options.clone());
+            self.largest_loss = self.largest_loss.take().max(Some(loss));
+        }
         self.acknowledged.add(*seed, risk.acknowledged_records);
         self.duplicates.add(*seed, risk.duplicate_records);
         self.redeliveries.add(*seed, risk.redelivered_records);
@@ -125,8 +136,18 @@ impl Risks {
                     outage.duration_ms, outage.partition, outage.at_ms
                 )
             });
+        let hint = self
+            .largest_loss
+            .as_ref()
+            .map_or_else(String::new, |(_, seed, options)| {
+                let arguments = format!("{seed} {options}");
+                format!(
+                    "\nexplain the largest loss with: trialog sim replay {} --expect no-loss",
+                    arguments.trim_end()
+                )
+            });
         format!(
-            "{}\n\nacknowledged records: {}\nlongest write outage: {outage}",
+            "{}\n\nacknowledged records: {}\nlongest write outage: {outage}{hint}",
             table.trim_fmt(),
             self.acknowledged.total
         )
@@ -182,6 +203,11 @@ impl Summary {
                 .or_default()
                 .push((record.seed, violation.clone()));
         }
+    }
+
+    /// The highest count of a kind of fault in one seed.
+    pub fn most_injected(&self, kind: &str) -> u64 {
+        self.faults.get(kind).map_or(0, |tally| tally.worst.0)
     }
 
     /// The report. It depends only on the seeds' results.

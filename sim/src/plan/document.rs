@@ -7,6 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::trace::printable;
+
 /// The longest list of topics or clients.
 const COUNT_MAX: u64 = 99;
 
@@ -31,7 +33,11 @@ impl PlanError {
 impl fmt::Display for PlanError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.field.is_empty() { "" } else { ": " };
-        write!(f, "{}{separator}{}", self.field, self.problem)
+        // Both parts may quote the plan.
+        f.write_str(&printable(format!(
+            "{}{separator}{}",
+            self.field, self.problem
+        )))
     }
 }
 

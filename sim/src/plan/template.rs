@@ -1,15 +1,16 @@
 //! What a user fixes about a run, and the order in which a seed draws the rest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::mutant::Mutant;
 
+use super::document::Field;
 use super::draw::{self, Context};
 use super::{
     Document, Expect, FORMAT, Minimum, NODES_MAX, Plan, PlanError, Properties, RELEASE, validate,
 };
 use crate::client::{MILLISECOND, SECOND};
-use crate::faults::Fault;
+use crate::faults::{Family, Fault};
 use crate::text::{self, Nanos};
 
 /// The top-level fields of a plan file.
@@ -119,6 +120,7 @@ impl Template {
         )?;
         validate::clients(&plan, &config)?;
         plan.faults = draw::faults(&cx, &plan, self.only.as_ref(), &self.without)?;
+        self.check_selection()?;
         let has_default_faults =
             self.only.is_none() && self.without.is_empty() && !root.get("faults").is_written();
         let minimum = Minimum {
@@ -135,6 +137,88 @@ impl Template {
         };
         plan.minimum = root.get("minimum").over(minimum, &[])?;
         Ok(plan)
+    }
+
+    /// How many faults of each kind a hand-written plan names, unless the options exclude it. A name without details counts as one.
+    #[must_use]
+    pub fn named_faults(&self) -> BTreeMap<Fault, u64> {
+        let mut counts = BTreeMap::new();
+        let (items, kind_of) = (self.handwritten_faults(), |field: Field<'_>| {
+            field.read::<Fault>().ok().flatten()
+        });
+        for kind in items.iter().filter_map(|item| kind_of(item.get("kind"))) {
+            *counts.entry(kind).or_insert(0) += 1;
+        }
+        for kind in items.into_iter().filter_map(kind_of) {
+            counts.entry(kind).or_insert(1);
+        }
+        counts.retain(|kind, _| self.allows(*kind));
+        counts
+    }
+
+    /// A warning for each hand-written fault that the end of the first phase repairs before its `duration` is over.
+    #[must_use]
+    pub fn shortened_faults(&self, plan: &Plan) -> Vec<PlanError> {
+        let warning = |item: &Field<'_>| {
+            let kind: Fault = item.get("kind").read().ok()??;
+            let Nanos(duration) = item.get("duration").read().ok()??;
+            let Nanos(at) = item.get("at").read().ok()?.unwrap_or_default();
+            let is_repaired = kind == Fault::SlowWork
+                || matches!(kind.spec().family, Family::Network | Family::Disk);
+            (is_repaired && self.allows(kind) && at + duration > plan.duration.0).then(|| {
+                item.get("duration").error(format_args!(
+                    "{kind} ends early, with the plan's duration of {}; it needs at least {}",
+                    plan.duration,
+                    Nanos(at + duration)
+                ))
+            })
+        };
+        self.handwritten_faults()
+            .iter()
+            .filter_map(warning)
+            .collect()
+    }
+
+    /// Empty for a saved plan, whose faults were drawn. Only such a plan states its release.
+    fn handwritten_faults(&self) -> Vec<Field<'_>> {
+        let root = self.document.root();
+        match root.get("release").is_written() {
+            true => Vec::new(),
+            false => root.get("faults").items(0).unwrap_or_default(),
+        }
+    }
+
+    fn allows(&self, kind: Fault) -> bool {
+        let mut steps = kind.spec().involves.iter().chain([&kind]);
+        self.only.as_ref().is_none_or(|only| only.contains(&kind))
+            && !steps.any(|step| self.without.contains(step))
+    }
+
+    /// Rejects a selection of faults of which nothing can be injected.
+    fn check_selection(&self) -> Result<(), PlanError> {
+        let Some(only) = &self.only else {
+            return Ok(());
+        };
+        if !only.iter().any(|kind| self.allows(*kind)) {
+            return Err(PlanError::new(
+                "--faults",
+                "--without excludes every selected kind, or a fault that it involves; see `trialog sim faults`",
+            ));
+        }
+        let field = self.document.root().get("faults");
+        let items = field.items(0)?;
+        let names = items
+            .iter()
+            .filter_map(|item| item.get("kind").value.or(item.value)?.as_str());
+        if field.is_written()
+            && !names
+                .flat_map(Fault::select)
+                .flatten()
+                .any(|kind| self.allows(kind))
+        {
+            return Err(field.error("--faults only filters this list, and selects none of its entries; add the kinds to the list instead"));
+        }
+        Ok(())
     }
 
     fn context(&self, seed: u64) -> Result<Context<'_>, PlanError> {
@@ -161,9 +245,15 @@ impl Template {
             replicas.extend(topic.get("replication_factor").read::<usize>()?);
         }
         let needed = replicas.into_iter().max().unwrap_or(1).clamp(1, NODES_MAX);
+        let written_nodes = root.get("nodes").read().map_err(|_| {
+            PlanError::new(
+                "nodes",
+                format_args!("expected a whole number from 1 to {NODES_MAX}"),
+            )
+        })?;
         let nodes = self
             .nodes
-            .or(root.get("nodes").read()?)
+            .or(written_nodes)
             .unwrap_or(if needed == 2 { 3 } else { needed });
         root.within("nodes", nodes, 1..=NODES_MAX)?;
         let acks = acks

@@ -124,7 +124,8 @@ pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<C
     for name in properties.keys() {
         field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself, and uses no credentials; see `nodes` and `cluster`")?;
         if Config::is_unknown(name) {
-            return Err(field.error(unknown::tell(name).replacen(" is ignored", "", 1)));
+            let problem = unknown::tell(name).replacen(" is ignored", "", 1);
+            return Err(field.error(format_args!("{problem} (expected a broker property; a plan sets acks and other client settings under `clients`)")));
         }
     }
     let config = cluster.config(properties)?;
@@ -150,12 +151,13 @@ pub(super) fn topics(topics: &[NewTopic], cluster: &Cluster, config: &Config) ->
         )?;
         log::check_topic(config, &topic.configs)
             .map_err(|error| field.get("configs").error(error.message))?;
-        let is_compacted = log::LogConfig::resolve(config, &topic.configs).compact;
-        field.require(
-            "configs",
-            !is_compacted,
-            "simulated producers send no keys, expected cleanup.policy=delete",
-        )?;
+        if log::LogConfig::resolve(config, &topic.configs).compact {
+            let source = match topic.configs.contains_key("cleanup.policy") {
+                true => field.get("configs").get("cleanup.policy"),
+                false => top("properties").get("log.cleanup.policy"),
+            };
+            return Err(source.error("simulated producers send no keys, expected delete"));
+        }
     }
     Ok(())
 }

@@ -9,6 +9,8 @@ use trialog_sim::faults::Fault;
 use trialog_sim::{Plan, Template};
 use trialog_tests::broker::{binary, finish, full_or_smoke, root};
 
+const TINY: &str = r#"{"duration": "1s", "topics": 1, "clients": {"producers": 1}, "faults": []}"#;
+
 /// A working directory with the examples in it.
 struct Home(tempfile::TempDir);
 
@@ -151,6 +153,22 @@ fn a_bad_plan_names_the_field_and_the_allowed_values() {
     for (plan, field, allowed) in [
         (json!({"node": 3}), "node", "nodes, duration"),
         (json!({"nodes": 9}), "nodes", "1 to 7"),
+        (json!({"nodes": "three"}), "nodes", "1 to 7"),
+        (
+            json!({"properties": {"acks": 1}}),
+            "properties",
+            "`clients`",
+        ),
+        (
+            json!({"properties": {"log.cleanup.policy": "compact"}}),
+            "properties.log.cleanup.policy",
+            "expected delete",
+        ),
+        (
+            json!({"topics": [{"configs": {"cleanup.policy": "compact"}}]}),
+            "topics[0].configs.cleanup.policy",
+            "expected delete",
+        ),
         (json!({"format": 2, "new": 1}), "format", "only format 1"),
         (json!({"duration": 30}), "duration", "with a unit"),
         (json!({"expect": "nothing"}), "expect", "no-loss"),
@@ -245,6 +263,109 @@ fn a_bad_plan_names_the_field_and_the_allowed_values() {
     assert_eq!(
         load("{\"nodes\": 1,\n\"nodes\": 3}", 1),
         Err("the field \"nodes\" is repeated at line 2".to_owned())
+    );
+}
+
+#[test]
+fn names_from_files_cannot_command_the_terminal() {
+    const HOSTILE: &str = "a\x1b[2J\u{9b}\nforged";
+    let home = Home::new();
+    let check = |code, arguments: &str| {
+        let (out, err) = home.run(code, &format!("trialog sim {arguments}"));
+        let text = out + &err;
+        assert!(
+            text.contains(r"a\u{1b}[2J") && !text.contains(['\x1b', '\u{9b}']),
+            "{text:?}"
+        );
+        text
+    };
+    for plan in [
+        json!({HOSTILE: 1}),
+        json!({"expect": HOSTILE}),
+        json!({"properties": {HOSTILE: 1}}),
+        json!({"properties": {"log.roll.ms": HOSTILE}}),
+        json!({"topics": [{"configs": {HOSTILE: 1}}]}),
+    ] {
+        home.write("plan.json", &plan.to_string());
+        assert_eq!(check(78, "run --plan plan.json").lines().count(), 1);
+    }
+    home.write("tiny.json", TINY);
+    home.write("server.properties", r"a\u001b[2J=1");
+    check(0, "run --plan tiny.json --seed 1 -c server.properties");
+    let mut result = home.json(0, "run --plan tiny.json --seed 1").remove(0);
+    result["violation"] =
+        json!({"invariant": HOSTILE, "at_ms": 1, "message": HOSTILE, "replay": HOSTILE});
+    home.write("results.jsonl", &result.to_string());
+    check(1, "merge results.jsonl");
+}
+
+#[test]
+fn faults_that_do_less_than_the_plan_says_are_reported() {
+    let home = Home::new();
+    let plan = json!({
+        "nodes": 3, "duration": "4s", "topics": 1, "clients": {"producers": [{"interval": "1s"}]},
+        "faults": [
+            // The partition has no leader yet.
+            {"kind": "pause", "at": "1ms", "node": "leader:topic-0-0"},
+            {"kind": "clock-jump", "at": "1ms", "node": "leader:topic-0-0"},
+            {"kind": "pause", "at": "3s", "node": 1, "duration": "2s"},
+            {"kind": "isolation", "at": "3s", "node": 2, "duration": "30s"},
+        ],
+    });
+    home.write("plan.json", &plan.to_string());
+    for command in ["run --plan plan.json --seed 1", "replay plan.json --at 0s"] {
+        let (_, err) = home.run(0, &format!("trialog sim {command}"));
+        for expected in [
+            "faults[3].duration: isolation ends early, with the plan's duration of 4s; it needs at least 33s",
+            "only 1 of 2 pause faults took effect",
+            "no clock-jump fault took effect",
+        ] {
+            assert!(err.contains(expected), "{err}");
+        }
+        assert_eq!(err.lines().count(), 3, "{err}");
+    }
+    home.write(
+        "saved.json",
+        &load(&plan.to_string(), 1).expect("a plan").to_json(),
+    );
+    for options in [
+        "saved.json",
+        "plan.json --seed 1 --without process --duration 33s",
+    ] {
+        assert_eq!(
+            home.run(0, &format!("trialog sim run --plan {options}")).1,
+            ""
+        );
+    }
+    for (options, expected) in [
+        (
+            "--plan plan.json --faults disk",
+            "selects none of its entries",
+        ),
+        (
+            "--faults disk-error --without process-crash",
+            "excludes every selected kind",
+        ),
+    ] {
+        let (_, err) = home.run(78, &format!("trialog sim run {options}"));
+        assert!(err.contains(expected), "{err}");
+    }
+}
+
+#[test]
+fn the_summary_gives_the_command_that_explains_a_permitted_loss() {
+    let home = Home::new();
+    let (out, _) = home.run(
+        0,
+        "trialog sim run --plan sim/examples/acks-1.json --seed 1",
+    );
+    let command = out
+        .lines()
+        .find_map(|line| line.strip_prefix("explain the largest loss with: "));
+    let (_, explanation) = home.run(1, &format!("{} > events", command.expect(&out)));
+    assert!(
+        explanation.contains("TRUNCATES") && explanation.contains("VIOLATED permitted-loss"),
+        "{explanation}"
     );
 }
 
@@ -428,10 +549,7 @@ fn a_server_properties_file_configures_all_nodes() {
 #[test]
 fn the_shards_of_the_ci_examples_add_up_to_one_run() {
     let home = Home::new();
-    home.write(
-        "tiny.json",
-        r#"{"duration": "1s", "topics": 1, "clients": {"producers": 1}, "faults": []}"#,
-    );
+    home.write("tiny.json", TINY);
     let small = "--plan tiny.json --seeds 1..10";
     let command = |file: &str| {
         let text = home.read(&format!("sim/examples/{file}"));

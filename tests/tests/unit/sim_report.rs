@@ -6,7 +6,7 @@ use std::time::Duration;
 use trialog_core::mutant::Mutant;
 use trialog_sim::trace::{Rank, html};
 use trialog_sim::{About, trace_plan};
-use trialog_tests::broker::{binary, run};
+use trialog_tests::broker::{binary, root, run};
 
 use crate::sim_explain::failing;
 
@@ -56,12 +56,16 @@ fn operate(page: &str, width: u32) -> String {
 fn a_passing_run_has_a_working_report() {
     let home = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(binary());
-    command.current_dir(home.path()).args(
-        "sim report 1 --nodes 3 --duration 10s --faults process-crash -o new/run.html".split(' '),
-    );
+    command
+        .current_dir(home.path())
+        .args(["sim", "report", "-o", "new/run.html"])
+        .arg(root().join("sim/examples/acks-1.json"));
     run(&mut command, TIMEOUT);
     let page = std::fs::read_to_string(home.path().join("new/run.html")).expect("the report");
-    assert!(operate(&page, 1400).contains("no checker found a violation"));
+    let markup = operate(&page, 1400);
+    assert!(
+        markup.contains("no checker found a violation") && markup.contains("add --expect no-loss")
+    );
 }
 
 #[test]

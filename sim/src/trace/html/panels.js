@@ -27,6 +27,7 @@ function showSummary() {
     const losses = run.lost.map(([cause, count]) => ` The cluster lost ${counted(count, 'acknowledged record')}, which ${cause} permits.`);
     const [partition, since, duration] = run.outage ?? [];
     paragraphs('happened', `Clients completed ${counted(run.operations, 'operation')}, and no checker found a violation.${losses.join('')}`,
+      losses.length && 'To see how records were lost, add --expect no-loss to the command that wrote this report.',
       partition && `The longest write outage was ${seconds(duration)} on ${partition}, from ${seconds(since)}.`,
       !passed && `It had ${run.lacking.join(', ')}.`, injected);
   }
