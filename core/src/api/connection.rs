@@ -46,6 +46,16 @@ pub enum Serving {
     AllListeners,
 }
 
+impl Serving {
+    fn includes(self, connection: &Connection) -> bool {
+        match self {
+            Serving::Nothing => false,
+            Serving::ControllerListeners => connection.on_controller_listener,
+            Serving::AllListeners => true,
+        }
+    }
+}
+
 /// A request that has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Running {
@@ -323,12 +333,19 @@ impl Connections {
         self.unadmitted.remove(&(connection.listener, conn));
         self.unsent -= std::mem::take(&mut connection.unsent);
         self.starved.remove(&conn);
-        self.ready.insert(conn);
         let started = connection
             .running
             .iter()
             .filter(|running| running.response != Some(Response::None));
         let started = started.map(|running| running.id).collect();
+        if self.serving.includes(connection) {
+            self.ready.insert(conn);
+        } else {
+            // A node may wait for its quorum for hours while clients keep reconnecting, so their requests must not pile up.
+            self.ready.remove(&conn);
+            self.drop_queued(conn);
+            self.forget_if_done(conn);
+        }
         self.admit_waiting(now, out);
         started
     }
@@ -369,13 +386,9 @@ impl Connections {
     /// Starts the next request, taking the connections in round-robin order.
     pub fn next_request(&mut self, cx: &mut Cx) -> Option<Incoming> {
         while !self.ready.is_empty() {
-            let is_served = |conn: &&ConnId| match self.serving {
-                Serving::Nothing => false,
-                Serving::ControllerListeners => self
-                    .connections
-                    .get(conn)
-                    .is_none_or(|connection| connection.on_controller_listener),
-                Serving::AllListeners => true,
+            let is_served = |conn: &&ConnId| {
+                let connection = self.connections.get(conn);
+                connection.is_none_or(|connection| self.serving.includes(connection))
             };
             let after = (Bound::Excluded(self.last_started), Bound::Unbounded);
             let Some(&conn) = self.ready.range(after).chain(&self.ready).find(is_served) else {

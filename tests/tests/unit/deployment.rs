@@ -1,6 +1,8 @@
 //! Runs real processes with the environment of the Dockerfile and the compose file. Only hosts, ports and paths differ.
 
 use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::time::Duration;
@@ -8,7 +10,7 @@ use std::time::Duration;
 use trialog_tests::broker::{binary, free_port, root};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::until;
-use trialog_tests::metrics::status;
+use trialog_tests::metrics::{get, status};
 
 const NODES: [usize; 3] = [1, 2, 3];
 
@@ -168,4 +170,28 @@ fn nodes_that_cannot_reach_each_other_name_the_flag() {
     assert_eq!(status(&endpoint, "/readyz"), Some(503));
     assert_eq!(status(&endpoint, "/metrics"), Some(200));
     assert!(!compose.is_healthy(1));
+}
+
+/// Clients keep reconnecting while a node waits for its quorum. If their requests stayed queued, they would exceed
+/// `queued.max.requests`, and the node would stop reading new connections and never see them close.
+#[test]
+fn a_starting_node_forgets_clients_that_disconnect() {
+    const API_VERSIONS_V0: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
+    let compose = Compose::new();
+    let _node = compose.start(1, &[("KAFKA_QUEUED_MAX_REQUESTS", "2")]);
+    let endpoint = compose.address(1, 9404);
+    let await_connections = |count: usize| {
+        let series = format!("connection_count{{listener=\"HOST\"}} {count}\n");
+        until(&series, || {
+            get(&endpoint, "/metrics").is_some_and(|(_, body)| body.contains(&series))
+        });
+    };
+    await_connections(0);
+    for _ in 0..10 {
+        let mut client = TcpStream::connect(compose.address(1, 9094)).unwrap();
+        client.write_all(&API_VERSIONS_V0).unwrap();
+        await_connections(1);
+        drop(client);
+        await_connections(0);
+    }
 }
