@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use trialog_net::background_writer::BackgroundWriter;
 
@@ -12,6 +12,9 @@ use crate::exit;
 
 /// Lines beyond this backlog are dropped.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
+
+/// The prefixes of the targets that a node logs to.
+const TARGETS: [&str; 3] = ["trialog", "requests", "step_time"];
 
 static WRITER: OnceLock<Arc<BackgroundWriter>> = OnceLock::new();
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
@@ -25,10 +28,9 @@ pub enum LogFormat {
 
 /// Installs the logger. `TRIALOG_LOG` selects the level, which defaults to info.
 pub fn init(format: LogFormat) {
-    let (filter, error) = match std::env::var("TRIALOG_LOG").map(EnvFilter::try_new) {
-        Ok(Ok(filter)) => (filter, None),
-        Ok(Err(error)) => (EnvFilter::new("info"), Some(error)),
-        Err(_) => (EnvFilter::new("info"), None),
+    let (filter, error) = match filter(&std::env::var("TRIALOG_LOG").unwrap_or_default()) {
+        Ok(filter) => (filter, None),
+        Err(error) => (EnvFilter::new("info"), Some(error)),
     };
     let writer = match BackgroundWriter::start("log", QUEUED_BYTES_MAX, io::stderr()) {
         Ok(writer) => BoxMakeWriter::new(Arc::clone(WRITER.get_or_init(|| writer))),
@@ -48,6 +50,23 @@ pub fn init(format: LogFormat) {
         tracing::warn!(
             "Ignoring TRIALOG_LOG: {error}. Set a log level, such as TRIALOG_LOG=debug."
         );
+    }
+}
+
+/// Parses `TRIALOG_LOG`. `EnvFilter` takes a misspelled level for a target, and disables all targets that are not named. Either would
+/// hide even errors.
+fn filter(setting: &str) -> Result<EnvFilter, String> {
+    let is_unknown = |word: &&str| {
+        !word.is_empty()
+            && !word.contains('=')
+            && word.parse::<LevelFilter>().is_err()
+            && !TARGETS.iter().any(|target| word.starts_with(target))
+    };
+    match setting.split(',').map(str::trim).find(is_unknown) {
+        Some(word) => Err(format!(
+            "{word} is not one of error, warn, info, debug and trace"
+        )),
+        None => EnvFilter::try_new(format!("info,{setting}")).map_err(|error| error.to_string()),
     }
 }
 

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trialog_core::event::Level;
 
 const WINDOW: Duration = Duration::from_secs(10);
 
@@ -29,6 +30,8 @@ struct Counts {
     by_subject: BTreeMap<u64, u32>,
     logged: u32,
     suppressed: u64,
+    /// The highest level of a suppressed line.
+    suppressed_level: Option<Level>,
 }
 
 impl Limiter {
@@ -36,6 +39,7 @@ impl Limiter {
     pub fn allows(
         &mut self,
         now: Instant,
+        level: Level,
         event: &'static str,
         subject: impl Hash,
         quota: Quota,
@@ -52,6 +56,7 @@ impl Limiter {
             }
         }
         counts.suppressed += 1;
+        counts.suppressed_level = counts.suppressed_level.max(Some(level));
         false
     }
 
@@ -60,12 +65,12 @@ impl Limiter {
         self.window_end.is_some_and(|end| end <= now())
     }
 
-    /// Ends the window. Returns the number of dropped lines for each event name that had any.
-    pub fn reset(&mut self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+    /// Ends the window. Returns the number and the highest level of the dropped lines, for each event name that had any.
+    pub fn reset(&mut self) -> impl Iterator<Item = (&'static str, u64, Level)> + use<> {
         let counts = std::mem::take(self).counts.into_iter();
-        counts
-            .map(|(event, counts)| (event, counts.suppressed))
-            .filter(|(_, count)| *count > 0)
+        counts.filter_map(|(event, counts)| {
+            Some((event, counts.suppressed, counts.suppressed_level?))
+        })
     }
 }
 
@@ -80,13 +85,13 @@ mod tests {
             per_subject: 2,
             total: 5,
         };
-        let mut allows = |event, subject| limiter.allows(now, event, subject, quota);
+        let mut allows = |event, subject| limiter.allows(now, Level::Info, event, subject, quota);
         assert_eq!((0..100).filter(|_| allows("a", 0)).count(), 2);
         assert_eq!((1..=100).filter(|subject| allows("a", *subject)).count(), 3);
         assert!(allows("b", 0));
         assert_eq!(limiter.counts["a"].by_subject.len(), 4);
         assert!(!limiter.is_window_over(|| now) && limiter.is_window_over(|| now + WINDOW));
-        assert_eq!(Vec::from_iter(limiter.reset()), [("a", 195)]);
-        assert!(limiter.allows(now + WINDOW, "a", 0, quota));
+        assert_eq!(Vec::from_iter(limiter.reset()), [("a", 195, Level::Info)]);
+        assert!(limiter.allows(now + WINDOW, Level::Info, "a", 0, quota));
     }
 }

@@ -5,7 +5,7 @@
 /// `log!([limiter, quota, subject;] level, event name, fields…, message)`. Debug logging lifts the limits.
 macro_rules! log {
     ($limiter:expr, $quota:expr, $subject:expr; $level:expr, $name:expr, $($rest:tt)+) => {
-        if tracing::enabled!(tracing::Level::DEBUG) || $limiter.allows(Instant::now(), $name, $subject, $quota) {
+        if tracing::enabled!(tracing::Level::DEBUG) || $limiter.allows(Instant::now(), $level, $name, $subject, $quota) {
             log!($level, $name, $($rest)+);
         }
     };
@@ -183,7 +183,7 @@ impl EventLog {
                 message,
             } => debug!(event = "message", "{}", one_line(message)),
             Event::Note { level, message } => {
-                log!(self.limiter, DISTINCT, message; level, "message", "{}", one_line(message));
+                log!(self.limiter, DISTINCT, message; *level, "message", "{}", one_line(message));
             }
         }
     }
@@ -263,11 +263,15 @@ impl EventLog {
         }
     }
 
+    /// A summary has the level of the lines that it stands for, so a filter that would have shown them shows it too.
     fn end_window(&mut self) {
-        for (name, count) in self.limiter.reset() {
-            info!(
-                event = "suppressed",
-                name, count, "Left out repeated log lines."
+        for (name, count, level) in self.limiter.reset() {
+            log!(
+                level,
+                "suppressed",
+                name,
+                count,
+                "Left out repeated log lines."
             );
         }
     }

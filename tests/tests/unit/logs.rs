@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trialog_tests::broker::{Kind, binary, run};
+use trialog_tests::cli::{Cli, Process};
 use trialog_tests::cluster::{Cluster, until};
 
 /// The complete lines of these logs. Each must be JSON.
@@ -97,4 +98,51 @@ fn the_log_explains_a_rebalance_and_a_failover() {
         !stop.is_empty() && stop.iter().all(|line| line["level"] == "INFO"),
         "{stop:#?}"
     );
+}
+
+/// Runs a node with `TRIALOG_LOG=setting`, calls `action` with its address, and returns its log.
+fn log_with(setting: &str, action: impl FnOnce(Cli)) -> String {
+    let mut node = Process::spawn(
+        Command::new(binary())
+            .args(["dev", "--port", "0"])
+            .env("TRIALOG_LOG", setting),
+    );
+    until("the node is ready", || node.stdout().contains('\n'));
+    let greeting = node.stdout();
+    action(Cli(greeting
+        .split(['=', '\n'])
+        .nth(1)
+        .expect("an address")
+        .to_owned()));
+    node.stop();
+    node.stderr()
+}
+
+#[test]
+fn a_filter_without_a_valid_level_keeps_the_default() {
+    for (setting, is_ignored) in [("", false), ("requests=trace", false), ("warning", true)] {
+        let log = log_with(setting, drop);
+        assert!(log.contains("Ready"), "{setting}: {log}");
+        assert_eq!(log.contains("Ignoring TRIALOG_LOG"), is_ignored, "{log}");
+    }
+}
+
+#[test]
+fn suppressed_warnings_are_counted_at_their_level() {
+    let log = log_with("warn", |cli| {
+        // Every change logs the property again.
+        cli.text("topic create t -X leader.replication.throttled.replicas=*");
+        for change in 0..30 {
+            cli.text(&format!(
+                "topic alter t -X retention.ms={}",
+                60_000 + change
+            ));
+        }
+    });
+    let suppressed = log
+        .lines()
+        .filter_map(|line| line.split_once("count=")?.1.parse::<usize>().ok());
+    let logged = log.matches("event=\"property_ignored\"").count();
+    assert_eq!(logged + suppressed.sum::<usize>(), 31, "{log}");
+    assert!(!log.contains("INFO"), "{log}");
 }
