@@ -155,7 +155,9 @@ impl Counters {
         counters.latency.observe(request.latency);
         counters.request_bytes += u64::from(request.request_bytes);
         counters.response_bytes += u64::from(request.response_bytes);
-        let success = request.errors.is_empty().then_some((ErrorCode::NONE, 1));
+        // A request without a response may have been rejected by closing its connection.
+        let success = (request.errors.is_empty() && request.response_bytes > 0)
+            .then_some((ErrorCode::NONE, 1));
         for (code, count) in request.errors.iter().chain(success) {
             *counters.errors.entry(code).or_default() += u64::from(count);
         }

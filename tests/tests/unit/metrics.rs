@@ -1,6 +1,7 @@
 //! The metrics endpoint of one node: exact values, untrusted labels, and scans that take many chunks.
 
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use trialog_tests::broker::full_or_smoke;
@@ -28,6 +29,12 @@ fn metrics_match_the_traffic() {
     oversized.fails(1, "MESSAGE_TOO_LARGE");
     cli.text("consume t -n 1 -g \"}\\\n\x1bé");
     cli.text(&format!("group reset {} -t t --to end", "g".repeat(256)));
+    // A LeaveGroup without a body, which closes its connection.
+    let mut malformed = TcpStream::connect(&cli.0).unwrap();
+    malformed
+        .write_all(&[0, 0, 0, 10, 0, 13, 0, 0, 0, 0, 0, 1, 255, 255])
+        .unwrap();
+    assert_eq!(malformed.read(&mut [0]).unwrap(), 0);
     let scrape = node.scrape();
     let size = value(&scrape, r#"kafka_log_log_size{topic="t",partition="0"}"#);
     assert!(size > 61.0);
@@ -54,6 +61,10 @@ fn metrics_match_the_traffic() {
         ),
         (
             r#"kafka_network_requestmetrics_requests_total{request="LeaveGroup"}"#,
+            2.0,
+        ),
+        (
+            r#"kafka_network_requestmetrics_errors_total{request="LeaveGroup",error="NONE"}"#,
             1.0,
         ),
         (
