@@ -238,14 +238,23 @@ pub(super) fn change(
     already_applied: ErrorCode,
     mut send: impl FnMut(&mut Client) -> Result<Option<(ErrorCode, Option<Str>)>>,
 ) -> Result<()> {
-    let mut attempts = 0;
-    client.retry(|client| {
-        attempts += 1;
-        let (code, message) = send(client)?.ok_or_else(|| Error::omitted("the result"))?;
-        if attempts > 1 && code == already_applied {
-            return Ok(());
+    let mut may_be_applied = false;
+    let result = client.retry(|client| {
+        let result = send(client).and_then(|response| {
+            let (code, message) = response.ok_or_else(|| Error::omitted("the result"))?;
+            if may_be_applied && code == already_applied {
+                return Ok(());
+            }
+            Error::check(code, message.as_ref(), action)
+        });
+        may_be_applied = result.as_ref().is_err_and(|error| error.is_retriable);
+        result
+    });
+    result.map_err(|mut error| {
+        if may_be_applied {
+            error.message += &format!(". The request to {action} may still take effect");
         }
-        Error::check(code, message.as_ref(), action)
+        error
     })
 }
 

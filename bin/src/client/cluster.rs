@@ -4,6 +4,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use trialog_core::ids::Uuid;
 use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 use trialog_core::wire::{
@@ -27,6 +28,8 @@ pub struct Client {
     default_broker: String,
     /// Broker addresses by id, from the last Metadata response.
     brokers: BTreeMap<i32, String>,
+    /// The last known id of each topic.
+    topic_ids: BTreeMap<Str, Uuid>,
     /// Cached routes, cleared after every error.
     leaders: BTreeMap<TopicPartition, i32>,
     coordinators: BTreeMap<Str, String>,
@@ -63,6 +66,7 @@ impl Client {
             connections: BTreeMap::new(),
             default_broker: String::new(),
             brokers: BTreeMap::new(),
+            topic_ids: BTreeMap::new(),
             leaders: BTreeMap::new(),
             coordinators: BTreeMap::new(),
         }
@@ -118,7 +122,12 @@ impl Client {
         let timeout = self.request_timeout();
         let connection = match self.connections.entry(broker.to_owned()) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
-            Entry::Vacant(entry) => Connection::open(broker, timeout).map(|new| entry.insert(new)),
+            Entry::Vacant(entry) => match Connection::open(broker, timeout) {
+                Ok(new) => Ok(entry.insert(new)),
+                Err(cause) if self.bootstrap.iter().any(|server| server == broker) => Err(cause),
+                // The user never typed this address, so say where it comes from.
+                Err(cause) => Err(format!("(from a broker's advertised.listeners) {cause}")),
+            },
         };
         connection.and_then(operation).map_err(|cause| {
             self.connections.remove(broker);
@@ -237,6 +246,9 @@ impl Client {
             .collect();
         response.topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in &mut response.topics {
+            if let (ErrorCode::NONE, Some(name)) = (topic.error_code, &topic.name) {
+                self.topic_ids.insert(name.clone(), topic.topic_id);
+            }
             topic
                 .partitions
                 .sort_by_key(|partition| partition.partition_index);
@@ -245,6 +257,11 @@ impl Client {
                 .extend(partitions_of(topic).into_iter().zip(leaders));
         }
         Ok(response)
+    }
+
+    /// The id of a topic in the last Metadata response that had it. It changes if the topic is deleted and created again.
+    pub fn topic_id(&self, name: &Str) -> Option<Uuid> {
+        self.topic_ids.get(name).copied()
     }
 
     /// Groups `partitions` by leader, in their given order.

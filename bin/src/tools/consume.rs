@@ -6,6 +6,8 @@ use std::io::{self, BufWriter, StdoutLock, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use trialog_core::ids::Uuid;
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
@@ -66,6 +68,8 @@ struct Consumer<'a> {
     isolation: Isolation,
     client: Client,
     member: Option<Member>,
+    /// The ids of `args.topics` at startup.
+    topic_ids: Vec<Option<Uuid>>,
     /// The partitions that existed at startup. Later ones are read from their start.
     initial: Vec<TopicPartition>,
     /// The next offset to print, for each assigned partition.
@@ -91,6 +95,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut consumer = Consumer {
         args,
         isolation,
+        topic_ids: args
+            .topics
+            .iter()
+            .map(|topic| client.topic_id(topic))
+            .collect(),
         limits: until
             .map(|until| offsets::resolve(&mut client, &initial, until, isolation))
             .transpose()?,
@@ -127,7 +136,13 @@ impl Consumer<'_> {
             if unfinished.is_empty() && self.limits.is_some() {
                 break;
             }
+            check_stdout()?;
             let fetched = fetcher.poll(&mut self.client, &unfinished)?;
+            if !fetched.out_of_range.is_empty() {
+                self.client
+                    .retry(|client| client.metadata(Some(&self.args.topics), false))?;
+            }
+            self.check_topic_ids()?;
             for batch in &fetched.batches {
                 self.print(batch)?;
             }
@@ -135,14 +150,27 @@ impl Consumer<'_> {
             for partition in fetched.out_of_range {
                 self.reset_out_of_range(partition)?;
             }
+            if is_due(&mut last_metadata, METADATA_INTERVAL) {
+                self.discover_partitions()?;
+                self.check_topic_ids()?;
+            }
             if is_due(&mut last_commit, COMMIT_INTERVAL) {
                 self.commit()?;
             }
-            if is_due(&mut last_metadata, METADATA_INTERVAL) {
-                self.discover_partitions()?;
-            }
         }
         Ok(())
+    }
+
+    /// Fails if a topic has been replaced. Using or committing the old positions would skip records of the new topic.
+    fn check_topic_ids(&self) -> Result<(), Failure> {
+        let mut topics = self.args.topics.iter().zip(&self.topic_ids);
+        match topics.find(|(topic, id)| self.client.topic_id(topic) != **id) {
+            Some((topic, _)) => Err(Failure::failed(format_args!(
+                "topic {} was deleted and created again. Repeat the command to read the new topic.",
+                plain(topic)
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn is_stopping(&self) -> bool {
@@ -308,6 +336,18 @@ impl Consumer<'_> {
             self.assign(partitions)?;
         }
         Ok(())
+    }
+}
+
+/// Fails if stdout is a pipe whose reader has exited, as in `consume | head`. On an idle topic, no write would reveal that.
+fn check_stdout() -> Result<(), Failure> {
+    let stdout = io::stdout();
+    let mut descriptors = [PollFd::new(&stdout, PollFlags::empty())];
+    match poll(&mut descriptors, Some(&Timespec::default())) {
+        Ok(_) if descriptors[0].revents().contains(PollFlags::ERR) => {
+            Err(exit::unwritten(&io::ErrorKind::BrokenPipe.into()))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -150,8 +150,10 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             })
         }
         Command::Delete { topic, if_exists } => {
-            let deleted = client.find_topic(topic)?.is_some();
-            if deleted {
+            let found = client.find_topic(topic)?;
+            let deleted = found.is_some();
+            if let Some(found) = found {
+                reject_internal(&found, "deleting it")?;
                 admin::delete_topic(client, topic)?;
             } else if !if_exists {
                 return Err(Failure::failed(format_args!(
@@ -195,8 +197,12 @@ fn create(client: &mut Client, args: &Create) -> Result<bool, Failure> {
 
 fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
     let topic = &args.topic;
-    let current = client.topic(topic)?.partitions.len() as i32;
+    let found = client.topic(topic)?;
+    let current = found.partitions.len() as i32;
     let wanted = args.partitions.unwrap_or(current);
+    if wanted > current {
+        reject_internal(&found, "adding partitions")?;
+    }
     if wanted < current {
         return Err(Failure::failed(format_args!(
             "topic {} has {current} partitions, and partitions cannot be removed.",
@@ -231,6 +237,17 @@ fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
         admin::add_partitions(client, topic, wanted)?;
     }
     Ok(())
+}
+
+/// Brokers allow these changes. A coordinator finds its records by a hash modulo the partition count, so that count must not change.
+fn reject_internal(topic: &MetadataResponseTopic, change: &str) -> Result<(), Failure> {
+    if !topic.is_internal {
+        return Ok(());
+    }
+    Err(Failure::failed(format_args!(
+        "topic {} is internal: {change} would lose the state of groups or transactions, such as committed offsets.",
+        plain(topic.name.as_deref().unwrap_or_default())
+    )))
 }
 
 fn describe(client: &mut Client, name: &Str, all_configs: bool) -> Result<Description, Failure> {

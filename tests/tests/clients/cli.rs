@@ -35,6 +35,8 @@ fn all_commands(kind: Kind) {
     invalid_input(&cli);
     same_records_as_kcat(&cli);
     group_with_kcat(&cli);
+    closed_stdout(&cli);
+    recreated_topic(&cli);
 }
 
 /// Lines of the form `N:N`.
@@ -149,6 +151,8 @@ fn invalid_input(cli: &Cli) {
         ),
         ("topic alter t", 64, "--partitions"),
         ("topic delete missing", 1, "does not exist"),
+        ("topic delete __consumer_offsets", 1, "is internal"),
+        ("topic alter __consumer_offsets -p 9", 1, "is internal"),
         ("produce missing", 1, "trialog topic create missing"),
         ("consume missing", 1, "does not exist"),
         ("consume t -p 1", 1, "no partition 1"),
@@ -238,6 +242,57 @@ fn group_with_kcat(cli: &Cli) {
     );
 }
 
+fn closed_stdout(cli: &Cli) {
+    cli.text("topic create idle -p 1");
+    cli.pipe("produce idle", "only\n");
+    let script = r#""$0" consume idle -b "$1" | head -1; exit "${PIPESTATUS[0]}""#;
+    let mut pipeline = Process::spawn(
+        Command::new("bash")
+            .args(["-c", script])
+            .arg(binary())
+            .arg(&cli.0),
+    );
+    assert_eq!(
+        (pipeline.wait(), pipeline.stdout().as_str()),
+        (141, "only\n")
+    );
+}
+
+fn recreated_topic(cli: &Cli) {
+    cli.text("topic create replaced -p 1");
+    cli.pipe("produce replaced", "a\nb\nc\n");
+    let mut consumer = cli.spawn("consume replaced -g survivor");
+    until("the old records are committed", || {
+        consumer.stdout() == "a\nb\nc\n" && cli.json("group describe survivor")["lag"] == 0
+    });
+    cli.text("topic delete replaced");
+    until("the group has no offsets", || {
+        cli.json("group describe survivor")["lag"].is_null()
+    });
+    cli.text("topic create replaced -p 1");
+    cli.pipe("produce replaced", "new\n");
+    consumer.fails(1, "deleted and created again");
+    assert_eq!(cli.text("consume replaced -g survivor -e"), "new\n");
+}
+
+#[test]
+fn a_change_that_times_out_is_reported_as_undecided() {
+    let mut cluster = Cluster::start(&[]);
+    let bootstrap = cluster.bootstraps().remove(0);
+    cluster.kill(1);
+    cluster.kill(2);
+    Process::spawn(Command::new(binary()).args([
+        "topic",
+        "create",
+        "t",
+        "--timeout",
+        "3s",
+        "-b",
+        &bootstrap,
+    ]))
+    .fails(1, "create topic t may still take effect");
+}
+
 /// Every node goes down once, so the leaders, the coordinator and the controller all move.
 #[test]
 fn commands_follow_leader_changes() {
@@ -293,6 +348,22 @@ fn a_server_that_is_not_a_broker_gives_exit_code_2() {
         .write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
         .unwrap();
     command.fails(2, "does not speak Kafka's protocol");
+}
+
+#[test]
+fn an_unreachable_advertised_address_is_explained() {
+    let advertised = format!(
+        "advertised.listeners=PLAINTEXT://127.0.0.1:{}",
+        broker::free_port()
+    );
+    let mut node =
+        Process::spawn(Command::new(binary()).args(["dev", "--port", "0", "-X", &advertised]));
+    until("the node is ready", || node.stdout().contains('\n'));
+    let greeting = node.stdout();
+    let bootstrap = greeting.split(['=', '\n']).nth(1).unwrap();
+    let arguments = ["group", "list", "--timeout", "3s", "-b", bootstrap];
+    Process::spawn(Command::new(binary()).args(arguments)).fails(1, "advertised.listeners");
+    node.stop();
 }
 
 #[test]
