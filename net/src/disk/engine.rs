@@ -5,6 +5,7 @@ use std::io;
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, retry_on_intr};
 
+use super::file_system::FileSystem;
 use super::ring::{self, Operation, Ring};
 
 /// The kernel interface for file I/O.
@@ -26,6 +27,14 @@ impl Backend {
     /// If the kernel is too old, or a sysctl or seccomp filter forbids io_uring.
     pub fn uring() -> io::Result<Backend> {
         Ring::new(1).map(|_| Backend::Uring { always: false })
+    }
+
+    /// ext4 hands every buffered write of a ring to a kernel worker, which costs more than the system calls that the ring saves.
+    pub(super) fn for_writes(self, file_system: &FileSystem) -> Backend {
+        match self {
+            Backend::Uring { always: false } if file_system.is_ext4() => Backend::Threads,
+            Backend::Uring { .. } | Backend::Threads => self,
+        }
     }
 }
 

@@ -28,6 +28,7 @@ pub(super) struct FileSystem {
     /// The directory's `.lock`, which stays locked while it is open. The mutex serializes `syncfs`, since only one caller sees an error.
     lock_file: Mutex<OwnedFd>,
     device: u64,
+    is_ext4: bool,
     opened: Instant,
     /// Milliseconds after `opened` from which `syncfs` may be used.
     usable_from_ms: AtomicU64,
@@ -36,10 +37,11 @@ pub(super) struct FileSystem {
 impl FileSystem {
     pub(super) fn new(lock_file: OwnedFd) -> Result<FileSystem, Errno> {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let safe = kernel_version(&release) >= Some(KERNEL_MIN)
-            && rustix::fs::fstatfs(&lock_file).is_ok_and(|stat| [EXT4, XFS].contains(&stat.f_type));
+        let kind = rustix::fs::fstatfs(&lock_file).map(|stat| stat.f_type);
+        let safe = kernel_version(&release) >= Some(KERNEL_MIN) && matches!(kind, Ok(EXT4 | XFS));
         Ok(FileSystem {
             device: rustix::fs::fstat(&lock_file)?.st_dev,
+            is_ext4: kind == Ok(EXT4),
             lock_file: Mutex::new(lock_file),
             opened: Instant::now(),
             usable_from_ms: AtomicU64::new(if safe { 0 } else { NEVER }),
@@ -48,6 +50,10 @@ impl FileSystem {
 
     pub(super) fn device(&self) -> u64 {
         self.device
+    }
+
+    pub(super) fn is_ext4(&self) -> bool {
+        self.is_ext4
     }
 
     /// Whether [`FileSystem::sync`] is worth trying. Never blocks.
@@ -65,14 +71,24 @@ impl FileSystem {
             self.pause(DIRTY_PAUSE);
             return false;
         }
+        self.sync_through(&file)
+    }
+
+    fn sync_through(&self, file: &OwnedFd) -> bool {
         let started = Instant::now();
         // Without a journal, ext4 writes some metadata after the cache flush of `syncfs`. The `fdatasync` flushes the device again.
-        let result = retry_on_intr(|| {
-            rustix::fs::syncfs(&*file).and_then(|()| rustix::fs::fdatasync(&*file))
-        });
-        if result.is_err() {
+        let result =
+            retry_on_intr(|| rustix::fs::syncfs(file).and_then(|()| rustix::fs::fdatasync(file)));
+        if let Err(error) = result {
             // The error may belong to another program's file. As after background writeback, each file's own sync still reports its errors.
             self.usable_from_ms.store(NEVER, Ordering::Relaxed);
+            let (major, minor) = (
+                rustix::fs::major(self.device),
+                rustix::fs::minor(self.device),
+            );
+            tracing::warn!(
+                "syncfs failed on device {major}:{minor}: {error}. Until the node restarts, it syncs files there one by one, which is slower. Check the kernel log for disk errors."
+            );
         } else if started.elapsed() > SLOW {
             self.pause(10 * started.elapsed());
         }
@@ -89,4 +105,21 @@ impl FileSystem {
 fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Linux reports a writeback error once, so a later `syncfs` would succeed although data is lost.
+    #[test]
+    fn syncfs_is_not_used_again_after_a_failure() {
+        let file_system = FileSystem::new(tempfile::tempfile().unwrap().into()).unwrap();
+        file_system.usable_from_ms.store(0, Ordering::Relaxed);
+        // The null device fails every sync.
+        let failing = std::fs::File::open("/dev/null").unwrap();
+        assert!(!file_system.sync_through(&failing.into()));
+        assert!(!file_system.sync());
+        assert_eq!(file_system.usable_from_ms.load(Ordering::Relaxed), NEVER);
+    }
 }

@@ -14,7 +14,7 @@ use crate::pool::Pool;
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.
 const RING_THREADS: usize = 3;
-/// ext4 hands every buffered write of a ring to a kernel worker. For fewer files, that costs more than the system calls that it saves.
+/// Writes to fewer files use plain system calls, because the file system may hand them to a kernel worker.
 const RING_WRITES_MIN: usize = 8;
 
 /// How the disk performs its I/O.
@@ -73,6 +73,12 @@ impl LogDirThreads {
             concurrency: options.io_threads,
             descriptors_max: cache_size / options.descriptors_per_dir(),
         };
+        let write_config = EngineConfig {
+            backend: options.backend.for_writes(&file_system),
+            batch_min: RING_WRITES_MIN,
+            concurrency: 1,
+            ..config
+        };
         let (sender, file_system) = (outcomes.clone(), Arc::new(file_system));
         let syncs = Pool::start("trialog-sync", options.pool_size(), move || Syncer {
             engine: Engine::new(config),
@@ -92,11 +98,7 @@ impl LogDirThreads {
         let writes = (0..options.write_threads).map(|_| {
             let sender = outcomes.clone();
             let writer = move || Writer {
-                engine: Engine::new(EngineConfig {
-                    batch_min: RING_WRITES_MIN,
-                    concurrency: 1,
-                    ..config
-                }),
+                engine: Engine::new(write_config),
                 outcomes: sender.clone(),
             };
             Pool::start("trialog-write", 1, writer).map(Staged::new)
