@@ -106,7 +106,8 @@ pub fn quantile(values: &[f64], share: f64) -> f64 {
     sorted[((sorted.len() - 1) as f64 * share) as usize]
 }
 
-/// Writes and deletes a large file: a virtual machine's memory is slow until it was touched once.
+/// Writes and deletes a large file. A virtual machine may return free memory to its host within seconds, and the next write to such
+/// a page costs several times as much as the broker's own work.
 pub fn warm_memory(bytes: u64) {
     let mut file = tempfile::tempfile().expect("a temporary file");
     let block = vec![0x5a; 1 << 20];

@@ -25,7 +25,11 @@ pub fn round(
     topic: &str,
     load: Load,
 ) -> Sample {
-    let (meter, started) = (Meter::start(brokers), Instant::now());
+    // Three replicas reach the time limit before they have written twice the limit in bytes.
+    let written = workload
+        .acks
+        .map_or(0, |_| load.bytes * brokers.len().min(2) as u64);
+    let (meter, started) = (Meter::start(brokers, written), Instant::now());
     let (bytes, _) = generator::run(routes, workload, topic, load);
     let mut sample = vec![("MB/s", bytes as f64 / 1e6 / started.elapsed().as_secs_f64())];
     sample.extend(meter.finish(bytes));
@@ -33,9 +37,11 @@ pub fn round(
 }
 
 impl<'a> Meter<'a> {
-    pub fn start(brokers: &[&'a Broker]) -> Meter<'a> {
+    /// The round will add up to `page_cache_bytes` to the page cache.
+    pub fn start(brokers: &[&'a Broker], page_cache_bytes: u64) -> Meter<'a> {
         // The writeback of earlier rounds must not compete with this one.
         rustix::fs::sync();
+        generator::warm_memory(page_cache_bytes);
         for broker in brokers {
             std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5")
                 .expect("the peak RSS is reset");

@@ -21,7 +21,6 @@ use crate::replicas;
 
 /// Prints the table. Returns false if a row failed; the others still run.
 pub fn run(settings: &Settings) -> bool {
-    generator::warm_memory(settings.scaled(3 * GIB));
     let (mut table, mut complete) = (Table::default(), true);
     let started = Instant::now();
     let mut attempt = |what: &str, measure: &mut dyn FnMut()| {
@@ -167,7 +166,7 @@ impl Node {
                 "--payload-file",
             ])
             .arg(payload);
-        let meter = Meter::start(&[&self.broker]);
+        let meter = Meter::start(&[&self.broker], 2 * records * 1000);
         let output = broker::run(&mut command, Duration::from_secs(120));
         let summary = output
             .lines()
