@@ -124,7 +124,8 @@ pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<C
     for name in properties.keys() {
         field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself, and uses no credentials; see `nodes` and `cluster`")?;
         if Config::is_unknown(name) {
-            return Err(field.error(unknown::tell(name).replacen(" is ignored", "", 1)));
+            let problem = unknown::tell(name).replacen(" is ignored", "", 1);
+            return Err(field.error(format_args!("{problem} (expected a broker property; a plan sets acks and other client settings under `clients`)")));
         }
     }
     let config = cluster.config(properties)?;
