@@ -159,16 +159,6 @@ fn a_bad_plan_names_the_field_and_the_allowed_values() {
             "properties",
             "`clients`",
         ),
-        (
-            json!({"properties": {"log.cleanup.policy": "compact"}}),
-            "properties.log.cleanup.policy",
-            "expected delete",
-        ),
-        (
-            json!({"topics": [{"configs": {"cleanup.policy": "compact"}}]}),
-            "topics[0].configs.cleanup.policy",
-            "expected delete",
-        ),
         (json!({"format": 2, "new": 1}), "format", "only format 1"),
         (json!({"duration": 30}), "duration", "with a unit"),
         (json!({"expect": "nothing"}), "expect", "no-loss"),

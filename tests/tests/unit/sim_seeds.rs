@@ -142,7 +142,7 @@ fn planted_bugs_are_found_printed_and_replayed() {
 fn wrong_usage_is_code_64() {
     for wrong in [
         vec!["sim", "run", "--seeds", "9..1"],
-        vec!["sim", "run", "--duration", "1 hour"],
+        vec!["sim", "run", "--duration", "a while"],
         vec!["sim", "mutants", "--only", "Nobody"],
         vec!["sim", "mutants", "--only", "AckBeforeSync,Nobody"],
         vec!["sim", "replay"],

@@ -60,16 +60,23 @@ pub fn seal(
 }
 
 /// Closes the files and drops the indexes of rolled segments that have become durable. No read may be in progress.
-pub fn release_durable_segments(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
+///
+/// Seals may complete in any order. `sealed` is the oldest segment that was sealed since the last call.
+pub fn release_durable_segments(
+    cx: &mut Cx<'_>,
+    io: &mut Io,
+    data: &mut Contents,
+    sealed: Option<Offset>,
+) {
     let dir = data.folder().dir;
     for next in (1..data.segments.len()).rev() {
         let is_synced = data.segments[next].base <= data.offsets.synced;
         let segment = &mut data.segments[next - 1];
         if segment.sealed && is_synced {
             match (segment.file.take(), segment.index.take()) {
-                (None, None) => break,
+                (None, None) if sealed.is_none_or(|base| segment.base <= base) => break,
                 (Some(file), _) => io.close_segment(cx, dir, file),
-                (None, Some(_)) => {}
+                (None, _) => {}
             }
         }
     }

@@ -221,7 +221,7 @@ impl Fixture {
     fn segments(&self) -> Vec<String> {
         let files = self.world.disk.tree().into_keys();
         files
-            .filter(|name| name.rsplit('.').next() == Some("log"))
+            .filter(|name| name.starts_with("t-0") && name.rsplit('.').next() == Some("log"))
             .collect()
     }
 
@@ -317,7 +317,7 @@ fn crashes_in_a_merge(mutants: Mutants) {
         log.config.segment_bytes *= 3;
         log.world.store.configure(log.id, log.config.clone());
         log.world.dice.0 = steps as u64;
-        let is_complete = log.clean_for(steps / 4);
+        let is_complete = log.clean_for(steps / 2);
         // A second crash interrupts the recovery.
         log.world.crash(steps % 4 > 0);
         log.world.call(crate::log::LogStore::start);
@@ -423,8 +423,9 @@ fn a_replica_keeps_gaps_of_any_size_through_a_full_disk_and_a_power_loss() {
         };
         append.batch.header.base_offset = base;
         for (room, expected) in [(Some(0), end), (None, base.next())] {
-            log.world.disk.room = room;
+            log.world.disk.room = None;
             log.world.sleep(60_000);
+            log.world.disk.room = room;
             let appended = log
                 .world
                 .call(|store, cx| store.append(cx, id, append.clone()));

@@ -73,11 +73,9 @@ fn log(world: &World) -> LogId {
     partition.expect("a partition").log
 }
 
-/// First offset and bytes of the log.
-fn extent(world: &World) -> (i64, u64) {
+fn log_bytes(world: &World) -> u64 {
     let view = world.node.store.view(log(world));
-    let view = view.expect("a log");
-    (view.start.0, view.size_bytes())
+    view.expect("a log").size_bytes()
 }
 
 /// A node with the topic `t`, one coordinator, and small segments.
@@ -112,8 +110,8 @@ fn stays_small(more: &[(&str, &str)], groups: i64, most: u64) {
     let (mut world, conn) = world(more, Sizes::default());
     commits(&mut world, conn, 0..300, groups);
     world.pass(Duration::from_secs(600));
-    let (start, size) = extent(&world);
-    assert!(start > 0 && size < most, "from {start} on, {size} bytes");
+    let size = log_bytes(&world);
+    assert!(size < most, "{size} bytes");
     for _ in 0..2 {
         for last in 300 - groups..300 {
             let own = committed(&mut world, last % groups);
@@ -124,20 +122,19 @@ fn stays_small(more: &[(&str, &str)], groups: i64, most: u64) {
 }
 
 #[test]
-fn commits_that_count_are_written_anew_and_the_others_go() {
-    stays_small(&[], 3, 4 << 20);
+fn obsolete_commits_are_compacted_away() {
+    stays_small(&[], 3, 2 << 20);
 }
 
-/// What counts is more than a batch may have.
+/// The latest commits fill more than one segment.
 #[test]
-fn many_groups_are_written_anew_in_pieces() {
-    stays_small(&[], 50, 7 << 20);
+fn the_latest_commits_of_many_groups_stay() {
+    stays_small(&[], 50, 4 << 20);
 }
 
-/// Then a commit is told before it is synced, and nothing is deleted before.
 #[test]
-fn a_loosely_flushed_log_is_written_anew_too() {
-    stays_small(&[("log.flush.interval.messages", "100000")], 3, 5 << 20);
+fn a_loosely_flushed_log_is_compacted_too() {
+    stays_small(&[("log.flush.interval.messages", "100000")], 3, 2 << 20);
 }
 
 #[test]
@@ -149,7 +146,7 @@ fn a_log_does_not_grow_with_restarts() {
         world.pass(Duration::from_secs(600));
         conn = world.connect();
     }
-    let (_, size) = extent(&world);
+    let size = log_bytes(&world);
     assert!(size < 4 << 20, "{size} bytes");
     assert_eq!(committed(&mut world, 299 % 3), [299; PARTITIONS as usize]);
 }

@@ -1,3 +1,5 @@
+//! The cleaner's jobs on single batches.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

@@ -436,7 +436,7 @@ fn a_clean_stop_leaves_nothing_to_recover() {
     let mut install = |dir: Option<&str>, file: &str, content: &str| {
         let dir = dir.map(name);
         disk.install(0, dir.as_ref(), &name(file), content.as_bytes());
-        derived::agrees(&disk, (0, "topic-0-0"), true, 0).is_ok()
+        derived::agrees(&disk, (0, "topic-0-0"), true, 0, false).is_ok()
     };
     let points = "recovery-point-offset-checkpoint";
     assert!(install(None, points, "0\n1\ntopic-0 0 1\n"));

@@ -187,7 +187,7 @@ impl Log {
 
     pub(super) fn release_durable_segments(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         if self.reads.is_empty() {
-            rolling::release_durable_segments(cx, io, &mut self.data);
+            rolling::release_durable_segments(cx, io, &mut self.data, self.newly_sealed.take());
         }
     }
 
@@ -242,6 +242,7 @@ impl Log {
             && let Some(segment) = self.data.segment_mut(base)
         {
             segment.sealed = true;
+            self.newly_sealed = Some(self.newly_sealed.map_or(base, |other| other.min(base)));
         }
         self.release_durable_segments(cx, io);
         self.apply_retention(cx, io);

@@ -34,6 +34,8 @@ pub struct Log {
     pub(super) cleanup: Cleanup,
     /// After a failed cleaning pass, the time of the next attempt.
     pub(super) cleaning_retry: Option<Instant>,
+    /// The oldest segment that was sealed since files were last released.
+    pub(super) newly_sealed: Option<Offset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,6 +111,7 @@ impl Log {
             truncations: VecDeque::new(),
             cleanup,
             cleaning_retry: None,
+            newly_sealed: None,
         }
     }
 
