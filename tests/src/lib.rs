@@ -13,6 +13,8 @@ pub mod cluster;
 #[cfg(not(madsim))]
 pub mod codec;
 #[cfg(not(madsim))]
+pub mod compaction;
+#[cfg(not(madsim))]
 pub mod crashfs;
 #[cfg(not(madsim))]
 pub mod differential;

@@ -3,6 +3,7 @@
 
 mod cli;
 mod cluster;
+mod compaction;
 mod disk_full;
 mod groups;
 #[cfg(feature = "librdkafka")]

@@ -2,6 +2,7 @@
 #![cfg(not(madsim))]
 
 mod codec_java;
+mod compaction_java;
 mod differential;
 mod features;
 mod golden;
