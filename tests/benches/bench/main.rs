@@ -3,6 +3,7 @@
 //! Each part measures and returns its lines. Nothing here passes or fails: a person reads the figures.
 #![cfg(not(madsim))]
 
+mod compaction;
 mod datapath;
 mod disk;
 mod driven;
@@ -51,10 +52,11 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 10] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 11] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
+    ("compaction", compaction::measure),
     ("lives", lives::measure),
     ("groups", groups::measure),
     ("metrics", metrics::measure),
