@@ -51,6 +51,8 @@ pub struct BlockBatch {
     pub len: u32,
     pub base: Offset,
     pub last: Offset,
+    /// Compaction has removed all its records.
+    pub is_empty: bool,
 }
 
 /// An unread response may keep this many times its size in memory. A read from disk fetches as much, so full responses need no copy.
@@ -86,6 +88,24 @@ impl BlockCache {
                 Parts::from(part_of(&block.data, begin..begin + len, READ_AHEAD_FACTOR));
         }
         Some(records)
+    }
+
+    /// Moves the start of a read past the cached batches that it [skips](Read::skips_empty).
+    pub fn skip_empty(&self, log: LogId, mut read: Read) -> Read {
+        while read.skips_empty
+            && let Some(block) = self.block_of(log, read.from)
+        {
+            let first = block
+                .batches
+                .partition_point(|batch| batch.last < read.from);
+            for batch in &block.batches[first..] {
+                if !batch.is_empty || batch.last.next() >= read.below {
+                    return read;
+                }
+                read.from = batch.last.next();
+            }
+        }
+        read
     }
 
     /// The newest block that covers `offset`.

@@ -182,6 +182,9 @@ pub struct Read {
     pub below: Offset,
     /// The first batch comes even if it exceeds `max_bytes`. KIP-74.
     pub at_least_one: bool,
+    /// Leading batches without records are omitted, if another batch follows. A consumer's `poll` would return nothing for them, which
+    /// many applications take for the end of the log.
+    pub skips_empty: bool,
     /// The module that waits for the result.
     pub room: Room,
 }

@@ -213,6 +213,7 @@ define! {
     KeepSegmentsOfInterruptedSwap,
     KeepCacheAfterSwap,
     SwapUnderReaders,
+    ServeOnlyEmptyBatches,
 
     // registration
     TrustUncleanStart,

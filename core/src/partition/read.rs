@@ -111,6 +111,8 @@ pub fn read(
         max_bytes: u32::try_from(ask.max_bytes.max(0)).unwrap_or(u32::MAX),
         below,
         at_least_one: ask.at_least_one,
+        skips_empty: ask.isolation != Isolation::LogEnd
+            && !(view.config.compact && cx.mutants.has(Mutant::ServeOnlyEmptyBatches)),
         room: ask.room,
     };
     let outcome = store.read(cx, log, read);

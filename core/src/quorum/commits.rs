@@ -38,6 +38,7 @@ impl Quorum {
             max_bytes: PIECE_BYTES,
             below,
             at_least_one: true,
+            skips_empty: false,
             room: Room::Quorum,
         };
         match store.read(cx, log, read) {

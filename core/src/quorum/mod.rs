@@ -681,6 +681,7 @@ impl Quorum {
             max_bytes: PIECE_BYTES,
             below: end,
             at_least_one: true,
+            skips_empty: false,
             room: Room::Quorum,
         };
         match store.read(cx, log, read) {

@@ -113,6 +113,7 @@ impl Quorum {
             max_bytes: u32::try_from(asked.partition_max_bytes).unwrap_or(0),
             below: self.next,
             at_least_one: true,
+            skips_empty: false,
             room: Room::Api,
         };
         match store.read(cx, log, read) {

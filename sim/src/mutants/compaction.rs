@@ -51,4 +51,7 @@ bank! {
 
     /// A swap does not wait for the reads in progress, which continue at their old positions.
     SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary],
+
+    /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
+    ServeOnlyEmptyBatches: on 1 [Compaction],
 }

@@ -15,6 +15,7 @@ fn nothing_is_read_for_a_fetch_that_is_full() {
         max_bytes: 0,
         below: Offset(100),
         at_least_one: false,
+        skips_empty: false,
         room: crate::io::Room::Api,
     };
     let outcome = world.call(|store, cx| store.read(cx, id, read));

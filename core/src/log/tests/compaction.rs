@@ -178,7 +178,12 @@ impl Fixture {
         let (mut next, end, mut found) = (view.start, view.end, Vec::new());
         assert_eq!(self.world.store.last_stable_offset(self.id, end), end);
         while next < end {
-            let read = self.world.read(self.id, next.0).expect("readable");
+            let read = self.world.read_as(self.id, next.0, true).expect("readable");
+            let first = batches(&read.parts.to_bytes()).flatten().next();
+            assert!(
+                first.is_some_and(|batch| batch.header.count > 0),
+                "at {next}"
+            );
             assert!(read.next > next, "no progress at {next}");
             let mut announced: Vec<_> =
                 self.world.store.aborted(self.id, next, read.next).collect();

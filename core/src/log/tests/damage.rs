@@ -224,6 +224,7 @@ fn a_rebuild_is_given_up_at_a_stop_and_when_the_log_is_deleted() {
                 max_bytes: 1 << 20,
                 below: crate::ids::Offset(RECORDS as i64),
                 at_least_one: true,
+                skips_empty: false,
                 room: crate::io::Room::Api,
             };
             let _ = world.call(|store, cx| store.read(cx, id, read));

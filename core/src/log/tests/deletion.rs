@@ -202,6 +202,7 @@ fn a_log_may_be_deleted_at_any_moment() {
                     max_bytes: 100,
                     below: Offset(1000),
                     at_least_one: true,
+                    skips_empty: false,
                     room: crate::io::Room::Api,
                 };
                 let _ = world.call(|store, cx| store.read(cx, id, read));

@@ -125,6 +125,7 @@ fn retention_comes_back_when_the_oldest_segment_is_read_no_more() {
                 max_bytes: 100,
                 below: Offset(100),
                 at_least_one: true,
+                skips_empty: false,
                 room: crate::io::Room::Api,
             };
             world.call(|store, cx| store.read(cx, id, read))

@@ -335,6 +335,7 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         max_bytes: 1 << 20,
         below: Offset(100),
         at_least_one: true,
+        skips_empty: false,
         room: crate::io::Room::Api,
     };
     let query = TimestampQuery {

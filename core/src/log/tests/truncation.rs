@@ -164,6 +164,7 @@ fn reads_wait_for_the_end_of_a_truncation() {
             max_bytes: 1,
             below: Offset(60),
             at_least_one: true,
+            skips_empty: false,
             room: crate::io::Room::Api,
         };
         let mut asked = Vec::new();

@@ -230,12 +230,22 @@ impl World {
 
     /// Reads, from disk if need be.
     pub(super) fn read(&mut self, id: LogId, from: i64) -> Result<Records, ReadError> {
+        self.read_as(id, from, false)
+    }
+
+    pub(super) fn read_as(
+        &mut self,
+        id: LogId,
+        from: i64,
+        skips_empty: bool,
+    ) -> Result<Records, ReadError> {
         let end = self.store.view(id).expect("there").end;
         let read = Read {
             from: Offset(from),
             max_bytes: 1 << 20,
             below: end,
             at_least_one: true,
+            skips_empty,
             room: crate::io::Room::Api,
         };
         match self.call(|store, cx| store.read(cx, id, read))? {

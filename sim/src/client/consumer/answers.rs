@@ -327,6 +327,19 @@ impl Consumer {
         }
         let next = records::next_offset(&block, from);
         position.place = Place::At(next);
+        let has_room = self
+            .settings
+            .partition_max_bytes
+            .min(self.settings.max_bytes)
+            >= 1 << 20;
+        if has_room
+            && (from + 1..told.last_stable_offset).contains(&next)
+            && records::are_all_empty(&block)
+        {
+            let message =
+                format!("{name} fetched {tp} at {from}, and got only empty batches up to {next}");
+            cx.checker.violate_of(tp, Invariant::Compaction, message);
+        }
         let poll = Poll {
             tp,
             from,

@@ -26,11 +26,12 @@ impl Log {
         &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
-        read: Read,
+        mut read: Read,
     ) -> Result<ReadOutcome, ReadError> {
         self.check_readable(io)?;
         let data = &self.data;
-        let nothing = || Ok(ReadOutcome::Ready(Records::empty(read.from)));
+        let requested = read.from;
+        let nothing = || Ok(ReadOutcome::Ready(Records::empty(requested)));
         if !self.is_recovering() {
             let start = cx
                 .mutants
@@ -43,11 +44,10 @@ impl Log {
             if read.from >= read.below.min(data.offsets.end) {
                 return nothing();
             }
-            if let Some(records) = data
-                .tail
-                .read(read)
-                .or_else(|| io.blocks.read(data.id(), read))
-            {
+            if let Some(records) = data.tail.read(read).or_else(|| {
+                read = io.blocks.skip_empty(data.id(), read);
+                (io.blocks.read(data.id(), read)).or_else(|| data.tail.read(read))
+            }) {
                 return Ok(ReadOutcome::Ready(records));
             }
         }

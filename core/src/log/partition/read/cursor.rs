@@ -411,6 +411,9 @@ impl Cursor {
         if let Some(last) = valid().next_back() {
             consumed = last.at as usize + last.header.size();
             self.cache_block(io, data, &block, consumed, scanned);
+            if let Goal::Records(read) = &mut self.goal {
+                *read = io.blocks.skip_empty(data.id(), *read);
+            }
             if let Goal::Records(read) = self.goal
                 && last.header.last_offset() >= read.from
             {
@@ -501,6 +504,7 @@ impl Cursor {
                 len: u32::try_from(batch.header.size()).unwrap_or(u32::MAX),
                 base: batch.header.base_offset,
                 last: batch.header.last_offset(),
+                is_empty: batch.header.count == 0,
             });
         let block = Block {
             log: data.id(),
