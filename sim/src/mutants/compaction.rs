@@ -2,7 +2,7 @@
 
 bank! {
     /// A pass maps records above the high watermark. One replaces a committed record, and is then truncated. (KAFKA-13194.)
-    CleanAboveHighWatermark: on 3 [Lost],
+    CleanAboveHighWatermark: on 3 [Lost, GroupModel],
 
     /// A tombstone is removed while a replica that lacks it is away. When that replica returns, it keeps the deleted key.
     RemoveUnreplicatedTombstone: on 3 [Undeleted],
@@ -44,13 +44,13 @@ bank! {
     RemoveSegmentsBeforeSwap: on 1 [Damaged, Lost] missed "it needs a power loss within one directory sync; the log's unit tests try each step",
 
     /// Recovery keeps the segments that an interrupted swap had already replaced.
-    KeepSegmentsOfInterruptedSwap: on 1 [Damaged, Lost, Progress],
+    KeepSegmentsOfInterruptedSwap: on 1 [InconsistentOffset, Damaged, Lost, Progress],
 
     /// Reads use the cached index and positions of the old segment in the new file.
     KeepCacheAfterSwap: on 1 [Lost, Progress, Late, Protocol, TimestampLookup],
 
     /// A swap does not wait for the reads in progress, which continue at their old positions.
-    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary],
+    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary] missed "a read from disk must be in flight for the whole swap",
 
     /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
     ServeOnlyEmptyBatches: on 1 [Compaction],

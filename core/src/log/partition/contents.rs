@@ -14,7 +14,7 @@ use crate::log::format::frontier::LogKey;
 use crate::log::format::gaps;
 use crate::log::format::names::METADATA_TOPIC;
 use crate::log::format::transaction_index::AbortedTransactions;
-use crate::log::types::ReadError;
+use crate::log::types::{Read, ReadError};
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::batch::BatchHeader;
 
@@ -158,6 +158,19 @@ impl Contents {
     pub fn segment_mut(&mut self, base: Offset) -> Option<&mut Segment> {
         let index = self.segment_at(base)?;
         Some(&mut self.segments[index]).filter(|segment| segment.base == base)
+    }
+
+    /// The first segment from `base` on that `read` does not [skip](Read::skips_empty). Moves the start of the read past the others.
+    pub fn skip_empty_segments(&self, mut base: Offset, read: &mut Read) -> Offset {
+        while read.skips_empty
+            && self
+                .segment(base)
+                .is_some_and(|segment| segment.has_no_records)
+            && let Some(next) = self.next_base(base).filter(|next| *next < read.below)
+        {
+            (base, read.from) = (next, next.max(read.from));
+        }
+        base
     }
 
     /// The base of the first segment above `offset`.

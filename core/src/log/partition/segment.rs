@@ -43,6 +43,8 @@ pub struct Segment {
     pub has_aborted: bool,
     /// The indexes were built from the batches since startup.
     pub verified: bool,
+    /// A cleaning pass of this process has left only empty batches.
+    pub has_no_records: bool,
     /// The maximum timestamp, once it is loaded.
     pub max: Option<MaxTimestamp>,
     /// `max` comes from the `.timeindex` file, which has no checksum.
@@ -74,6 +76,7 @@ impl Segment {
             index: Some(SegmentIndex::default()),
             has_aborted: false,
             verified: false,
+            has_no_records: false,
             max_is_from_index: false,
             max: Some(MaxTimestamp::default()),
             evicted_max: MaxTimestamp::default(),

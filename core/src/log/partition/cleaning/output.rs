@@ -77,6 +77,7 @@ impl Output {
             segment: Segment {
                 file: None,
                 creating: None,
+                has_no_records: true,
                 modified: last.modified,
                 ..Segment::new(base, FileId(0), cx.now.wall)
             },
@@ -143,6 +144,7 @@ impl Output {
                     "the batch at offset {offset} would grow beyond {BATCH_MAX} bytes"
                 ));
             }
+            segment.has_no_records &= header.count == 0;
             let (interval, modified) = (data.config.index_interval_bytes, segment.modified);
             segment.push(header, interval, modified, cx.mutants);
         }

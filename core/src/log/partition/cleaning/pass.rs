@@ -119,6 +119,11 @@ impl Pass {
         })
     }
 
+    /// The end of the segments that are being replaced. A read of later ones is not affected.
+    pub fn group_end(&self) -> Offset {
+        self.source
+    }
+
     pub fn awaits_readers(&self) -> bool {
         self.waiting == Waiting::Readers
     }

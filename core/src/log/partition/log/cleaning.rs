@@ -61,14 +61,15 @@ impl Log {
         }
     }
 
-    /// Starts the swap that a pass waits for, once no read uses the files and no rebuilt index is being written.
+    /// Starts the swap that a pass waits for, once no read uses its segments and no rebuilt index is being written.
     pub fn poll_swap(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let id = self.data.id();
         let is_rebuilding =
             |purpose| matches!(purpose, Purpose::Log(log, LogPlan::IndexRebuilt(_)) if log == id);
         if let Maintenance::Cleaning(pass) = &self.maintenance
             && pass.awaits_readers()
-            && (self.reads.are_all_parked() || cx.mutants.has(Mutant::SwapUnderReaders))
+            && (!self.reads.may_use_below(pass.group_end())
+                || cx.mutants.has(Mutant::SwapUnderReaders))
             && !io.plans().any(|plan| is_rebuilding(plan.purpose))
         {
             self.advance_cleaning(cx, io, CleaningInput::ReadersDone);

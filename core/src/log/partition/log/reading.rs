@@ -61,6 +61,10 @@ impl Log {
         let segment = data
             .segment_at(read.from)
             .map_or(data.offsets.start, |index| data.segments[index].base);
+        let segment = match self.is_recovering() {
+            true => segment,
+            false => data.skip_empty_segments(segment, &mut read),
+        };
         Ok(ReadOutcome::Later(self.start_read(
             cx,
             io,
@@ -106,7 +110,12 @@ impl Log {
         goal: Goal,
         segment: Offset,
     ) -> ReadId {
-        let parked = self.parks_reads();
+        let parked = match &self.maintenance {
+            Maintenance::Cleaning(pass) if self.truncations.is_empty() => {
+                pass.blocks_reads() && goal.may_use_below(segment, pass.group_end())
+            }
+            _ => self.parks_reads(),
+        };
         let id = self.reads.add(io, &self.data, goal, segment, parked);
         self.advance_read(cx, io, id, ReadInput::Start);
         id

@@ -29,6 +29,13 @@ pub enum Goal {
     Rebuild(Box<Rebuild>),
 }
 
+impl Goal {
+    /// Whether a cursor that is in `segment` may still use a segment that starts below `end`.
+    pub fn may_use_below(&self, segment: Offset, end: Offset) -> bool {
+        !matches!(self, Goal::Records(_)) || segment < end
+    }
+}
+
 /// Where a cursor stands after a step.
 pub(super) enum Status {
     Waiting,
@@ -307,7 +314,11 @@ impl Cursor {
     }
 
     fn next_segment(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Status {
-        let (next, from_memory) = match (data.next_base(self.segment), &self.goal) {
+        let mut next = data.next_base(self.segment);
+        if let (Some(base), Goal::Records(read)) = (&mut next, &mut self.goal) {
+            *base = data.skip_empty_segments(*base, read);
+        }
+        let (next, from_memory) = match (next, &self.goal) {
             (_, Goal::Rebuild(_)) => return Status::EndOfSegment,
             (None, Goal::Records(read)) => return Status::Records(Ok(Records::empty(read.from))),
             (None, _) => return Status::Found(None),

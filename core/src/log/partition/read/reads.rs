@@ -65,6 +65,12 @@ impl Reads {
         self.0.values().all(|cursor| cursor.parked)
     }
 
+    /// Whether a read in progress may use a segment that starts below `end`.
+    pub fn may_use_below(&self, end: Offset) -> bool {
+        let mut running = self.0.values().filter(|cursor| !cursor.parked);
+        running.any(|cursor| cursor.goal.may_use_below(cursor.segment, end))
+    }
+
     /// Whether a read is in segment `base` or an earlier one.
     pub fn use_segments_up_to(&self, base: Offset) -> bool {
         self.0.values().any(|cursor| cursor.segment <= base)
