@@ -53,6 +53,14 @@ groups:
           summary: "{{ $value }} partitions are below min.insync.replicas."
           description: "Writes with acks=all fail. `trialog status` names the missing replicas."
 
+      - alert: TrialogTransactionBlocksReaders
+        expr: trialog_partition_blocked_offset >= 0 and changes(trialog_partition_blocked_offset[2m]) == 0
+        for: 18m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has blocked {{ $labels.topic }}-{{ $labels.partition }} for 20 minutes."
+          description: "read_committed consumers get no new records. `trialog status` prints the command that ends it."
+
       - alert: TrialogUnderReplicatedPartitions
         expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 5m

@@ -62,6 +62,8 @@ enum Command {
     Topic(tools::topic::Args),
     /// List, describe, reset and delete consumer groups.
     Group(tools::group::Args),
+    /// End a transaction that blocks readers. `trialog status` finds them.
+    Transaction(tools::transaction::Args),
     /// Write each line of stdin to a topic.
     Produce(tools::produce::Args),
     /// Print the records of topics, alone or in a consumer group.
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
         Command::Status(args) => status::run(&args),
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),
+        Command::Transaction(args) => tools::transaction::run(&args),
         Command::Produce(args) => tools::produce::run(&args),
         Command::Consume(args) => tools::consume::run(&args),
         Command::Completions { shell } => print_completions(shell),

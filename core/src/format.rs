@@ -280,16 +280,25 @@ mod tests {
                 &[("metadata.version", 22), ("group.version", 1)],
             ),
             (
-                &[("group.version", 0), (ELR, 0)],
+                &[("group.version", 0), (ELR, 0), ("transaction.version", 0)],
                 &[("metadata.version", features::METADATA_VERSION_MAX)],
             ),
             (
                 &[("metadata.version", 25)],
-                &[("metadata.version", 25), ("group.version", 1)],
+                &[
+                    ("metadata.version", 25),
+                    ("group.version", 1),
+                    ("transaction.version", 2),
+                ],
             ),
             (
                 &[("metadata.version", 26)],
-                &[("metadata.version", 26), (ELR, 1), ("group.version", 1)],
+                &[
+                    ("metadata.version", 26),
+                    (ELR, 1),
+                    ("group.version", 1),
+                    ("transaction.version", 2),
+                ],
             ),
             (
                 &[("group.version", 1), ("metadata.version", 21)],
@@ -318,6 +327,7 @@ mod tests {
                 ("metadata.version", features::METADATA_VERSION_MAX),
                 (ELR, 1),
                 ("group.version", 1),
+                ("transaction.version", 2),
             ];
             assert_eq!(finalized(&checkpoint), levels);
         }

@@ -67,6 +67,8 @@ pub enum Room {
     Forward,
     /// Copies of partitions that other brokers lead.
     Follow,
+    /// The transaction coordinator, and requests to other brokers for transactions.
+    Transaction,
 }
 
 /// Names one operation in flight. `slot` is reused, the pair (`slot`, `generation`) never.
@@ -604,7 +606,7 @@ pub enum Wake {
     Checkpoint,
     /// A request to the controller waits for commit until its timeout.
     ControllerTimeout,
-    /// A member of a group is due: its session, its rebalance, or a delay.
+    /// A timer of a coordinator is due, such as a session, a rebalance or a transaction timeout.
     Groups,
     /// Another voter of the metadata quorum is due: an election, a fetch, a look at the followers.
     Quorum,

@@ -28,6 +28,7 @@ pub mod quorum;
 pub mod rng;
 pub mod situation;
 pub mod time;
+pub mod txn;
 pub mod work;
 
 pub use trialog_wire::{for_each_message, ids, wire};

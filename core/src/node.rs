@@ -42,11 +42,13 @@ macro_rules! view {
 }
 
 pub mod api_table;
+mod coordinators;
 mod digest;
 pub mod gauges;
 mod inspect;
 mod metadata;
 mod pipeline;
+mod transactions;
 mod wakeups;
 
 use std::collections::VecDeque;
@@ -59,13 +61,11 @@ use crate::broker::{self, Broker, Shutdown, ShutdownStep};
 use crate::config::Config;
 use crate::controller::Controller;
 use crate::controller_client::ControllerClient;
-use crate::coordinator::Coordinator;
 use crate::event::{Event, Level};
-use crate::group::Groups;
 use crate::ids::{ConnId, LogId, NodeId, Offset};
 use crate::io::{Boot, Cx, Effect, Effects, Halt, Input, Room, Wake};
 use crate::log::{LogEvent, LogStore, Sizes};
-use crate::metadata::{ChangeReporter, Image, OFFSETS_TOPIC};
+use crate::metadata::{ChangeReporter, Image};
 use crate::mutant::{Mutant, Mutants};
 use crate::partition::follower::Followers;
 use crate::partition::{Partition, Partitions, Replicas};
@@ -108,7 +108,8 @@ pub struct Node {
     partitions: Partitions,
     replicas: Replicas,
     followers: Followers,
-    groups: Coordinator<Groups>,
+    coordinators: coordinators::Coordinators,
+    outbound: transactions::Outbound,
 
     conns: Connections,
     api: Handlers,
@@ -155,7 +156,8 @@ impl Node {
             controller: Controller::new(&config),
             image: Image::default(),
             partitions: Partitions::default(),
-            groups: Coordinator::new(OFFSETS_TOPIC, Room::Group),
+            coordinators: coordinators::Coordinators::new(),
+            outbound: transactions::Outbound::new(&config),
             outage: Outage::default(),
             replay: metadata::Replay::default(),
             changes: ChangeReporter::default(),
@@ -177,6 +179,8 @@ impl Node {
         self.store.resize(sizes);
         self.controller.resize(sizes.metadata_records);
         self.api.produce.appends_per_step = sizes.appends;
+        let epochs = i16::try_from(sizes.producer_epochs).unwrap_or(i16::MAX);
+        self.api.transactions.first_epoch = i16::MAX - epochs.max(1);
         self
     }
 
@@ -240,7 +244,8 @@ impl Node {
                 | Room::Group
                 | Room::Broker
                 | Room::Forward
-                | Room::Follow => {}
+                | Room::Follow
+                | Room::Transaction => {}
             },
             Input::Worked { token, facts } => match token.room {
                 Room::Log => self.store.on_worked(cx, token, facts),
@@ -251,7 +256,7 @@ impl Node {
                     token,
                     facts,
                 ),
-                Room::Group => self.groups.on_worked(cx, token, facts),
+                Room::Group | Room::Transaction => self.coordinators.on_worked(cx, token, facts),
                 // The logs accept no more appends. The replica fetches these records again after its restart.
                 Room::Follow if self.phase == Phase::Stopping => {}
                 Room::Follow => {
@@ -269,7 +274,8 @@ impl Node {
                 self.store.on_wakeup(cx);
                 self.quorum.on_wakeup(cx, &mut self.store);
                 self.expire_requests(cx);
-                self.groups.on_wakeup(cx, &mut logs!(self));
+                self.coordinators.on_wakeup(cx, &mut logs!(self));
+                self.outbound.on_wakeup(cx);
             }
             Input::Shutdown => self.on_stop_request(cx),
         }
@@ -283,6 +289,8 @@ impl Node {
             Some(Room::Follow)
         } else if self.broker.client.peers.has(conn) {
             Some(Room::Broker)
+        } else if self.outbound.channels.peers.has(conn) {
+            Some(Room::Transaction)
         } else {
             self.forwarding.peers.has(conn).then_some(Room::Forward)
         }
@@ -296,6 +304,7 @@ impl Node {
             Room::Follow => self.followers.peers().on_input(cx, input),
             Room::Broker => self.broker.client.peers.on_input(cx, input),
             Room::Forward => self.forwarding.peers.on_input(cx, input),
+            Room::Transaction => self.outbound.channels.peers.on_input(cx, input),
             Room::Log | Room::Api | Room::Group => {}
         }
     }
@@ -320,11 +329,12 @@ impl Node {
                 .poll(cx, &mut writer!(self), self.image.offset);
             self.wake_metadata_waits(cx);
             progressed |= self.start_requests(cx);
+            progressed |= self.poll_transactions(cx);
             progressed |= self.poll_forwarding(cx);
-            progressed |= self
-                .api
-                .groups
-                .collect(cx, &mut self.conns, &mut self.groups);
+            progressed |=
+                self.api
+                    .groups
+                    .collect(cx, &mut self.conns, &mut self.coordinators.groups);
             progressed |= self.api.fetch.retire_sessions(&mut logs!(self));
             if !progressed {
                 self.more = did_chunk || self.replay.is_step_full();
@@ -348,8 +358,7 @@ impl Node {
         if self.resume_large_changes(cx) || self.controller.forget_removed() {
             return true;
         }
-        let (groups, logs) = (&mut self.groups, &mut logs!(self));
-        groups.follow(cx, logs) || groups.go_on_loading(cx, logs)
+        self.coordinators.do_chunk(cx, &mut logs!(self))
     }
 
     /// Routes the events of the logs and the quorum. True if there were any.
@@ -391,7 +400,7 @@ impl Node {
             LogEvent::Opened(log) => {
                 let partitions = &mut self.partitions;
                 self.replicas.open(cx, &mut self.store, partitions, log);
-                self.groups.note();
+                self.coordinators.note();
                 self.on_log_opened(cx, log);
                 self.broker.directories.review(log);
             }
@@ -414,7 +423,7 @@ impl Node {
                 });
             }
             LogEvent::ReadDone(read, outcome) => match read.room {
-                Room::Group => self.groups.on_read(cx, read, outcome),
+                Room::Group | Room::Transaction => self.coordinators.on_read(cx, read, outcome),
                 Room::Api if self.api.metadata_fetch.awaits(read) => self
                     .api
                     .metadata_fetch
@@ -446,7 +455,7 @@ impl Node {
             LogEvent::Truncated(log, end) => {
                 let (store, partitions) = (&mut self.store, &mut self.partitions);
                 Replicas::truncated(cx, store, partitions, log, end);
-                self.groups.note();
+                self.coordinators.note();
                 self.followers.on_truncated(cx, log);
             }
             LogEvent::Cleanable(log) => {
@@ -480,7 +489,7 @@ impl Node {
         };
         let released = partition.give_up();
         self.broker.directories.review(log);
-        self.groups.note();
+        self.coordinators.note();
         self.on_partition_changed(cx, log, released);
     }
 
@@ -612,7 +621,7 @@ impl Node {
             .client
             .poll(cx, &mut writer!(self), self.image.offset);
         self.quorum.stop(cx);
-        self.groups.stop(cx, &mut logs!(self));
+        self.coordinators.stop(cx, &mut logs!(self));
         // A broker that has not registered cannot vouch for the logs of its previous incarnation.
         let entry = self.broker.lifecycle.entry(&self.image);
         let epoch = entry.map_or(-1, |broker| broker.broker_epoch);
@@ -639,7 +648,8 @@ impl Node {
             self.store.next_wakeup(),
             self.quorum.next_wakeup(),
             self.api.next_wakeup(),
-            self.groups.next_wakeup(),
+            self.coordinators.next_wakeup(),
+            self.outbound.next_wakeup(),
             self.followers.next_wakeup(),
             self.forwarding.peers.next_wakeup(),
             self.broker

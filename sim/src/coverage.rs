@@ -71,17 +71,24 @@ macro_rules! error_fields {
                         codes.extend(items.map(|item| item.error_code).filter(|code| *code != ErrorCode::NONE));
                     )+
                 })+
+                ApiKey::AddPartitionsToTxn => {
+                    let (_, response) = decode_response::<wire::AddPartitionsToTxnRequest>(frame.clone(), version).ok()?;
+                    let batched = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
+                    let results = batched.chain(&response.results_by_topic_v3_and_below).flat_map(|topic| &topic.results_by_partition);
+                    codes.extend(results.map(|result| result.partition_error_code).filter(|code| *code != ErrorCode::NONE));
+                }
                 _ => return None,
             }
             Some(codes)
         }
 
         #[cfg(test)]
-        const DECODED: &[ApiKey] = &[$(wire::$request::API),+];
+        const DECODED: &[ApiKey] = &[ApiKey::AddPartitionsToTxn, $(wire::$request::API),+];
     };
 }
 
 error_fields! {
+    AddOffsetsToTxnRequest: [];
     AllocateProducerIdsRequest: [];
     AlterConfigsRequest: [responses];
     AlterPartitionRequest: [] [topics.partitions];
@@ -105,8 +112,10 @@ error_fields! {
     DescribeProducersRequest: [topics.partitions];
     DescribeQuorumRequest: [] [topics.partitions];
     DescribeTopicPartitionsRequest: [topics] [topics.partitions];
+    DescribeTransactionsRequest: [transaction_states];
     ElectLeadersRequest: [] [replica_election_results.partition_result];
     EndQuorumEpochRequest: [] [topics.partitions];
+    EndTxnRequest: [];
     EnvelopeRequest: [];
     FetchRequest: [] [responses.partitions];
     FetchSnapshotRequest: [] [topics.partitions];
@@ -130,6 +139,7 @@ error_fields! {
     SaslAuthenticateRequest: [];
     SaslHandshakeRequest: [];
     SyncGroupRequest: [];
+    TxnOffsetCommitRequest: [topics.partitions];
     UnregisterBrokerRequest: [];
     UpdateFeaturesRequest: [] [results];
     VoteRequest: [] [topics.partitions];

@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 33] = [
+const LEFT_OUT: [&str; 34] = [
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken what acks=all promises, so only one topic draws them.
@@ -35,7 +35,9 @@ const LEFT_OUT: [&str; 33] = [
     // No topic has segments as small as these may be: theirs could not be created.
     "offsets.topic.segment.bytes",
     "share.coordinator.state.topic.segment.bytes",
-    "transaction.state.log.segment.bytes",
+    // They are drawn to suit the transactional clients.
+    "add.partitions.to.txn.",
+    "transaction",
     // It is drawn with the producers, whose duplicates are found no longer than it lasts.
     "producer.id.expiration.ms",
     // Nodes must have time to hear of each other.

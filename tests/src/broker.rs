@@ -364,7 +364,7 @@ impl Setup {
         command.arg("format");
         if self.kind == Kind::Kafka && !self.default_features {
             // What a node of ours does not claim would keep it from opening the directory.
-            for feature in ["transaction.version", "share.version", "streams.version"] {
+            for feature in ["share.version", "streams.version"] {
                 command.args(["--feature", &format!("{feature}=0")]);
             }
         }

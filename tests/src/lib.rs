@@ -31,3 +31,5 @@ pub mod load;
 pub mod metrics;
 pub mod reference;
 pub mod tidy;
+#[cfg(not(madsim))]
+pub mod transactional;

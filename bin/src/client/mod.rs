@@ -14,6 +14,7 @@ pub mod offsets;
 pub mod producer;
 pub mod records;
 mod topic_partition;
+pub mod transactions;
 
 pub use cluster::{Client, partitions_of};
 pub use connection::{Connection, address};

@@ -9,6 +9,7 @@ use trialog_core::wire::ErrorCode;
 use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
+use super::transactions::Blocking;
 use super::{Probes, Responses};
 use crate::output::counted;
 
@@ -27,6 +28,7 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub topics: Vec<Topic>,
     pub problems: Vec<Problem>,
+    pub blocking_transactions: Vec<Blocking>,
 }
 
 #[derive(Default, Serialize)]
@@ -88,7 +90,7 @@ pub struct Problem {
 
 impl Cluster {
     /// Combines one broker's description with the probes of all brokers.
-    pub fn of(responses: &Responses, probes: &Probes) -> Cluster {
+    pub fn of(responses: &Responses, probes: &Probes, blocking: Vec<Blocking>) -> Cluster {
         let mut nodes = nodes(responses, probes);
         let mut faults = Faults::default();
         let known = responses.metadata.topics.iter();
@@ -111,6 +113,10 @@ impl Cluster {
         let mut problems = problems_of_nodes(responses, probes, &nodes);
         problems.extend(nodes.values().flat_map(problems_of_disks));
         problems.extend(faults.problems(&nodes));
+        let hanging = blocking
+            .iter()
+            .filter(|open| open.transactional_id.is_none());
+        problems.extend(hanging.map(Blocking::describe));
         let leader = responses.quorum.as_ref().map(|quorum| quorum.leader_id);
         Cluster {
             cluster_id: responses.cluster.cluster_id.to_string(),
@@ -118,6 +124,7 @@ impl Cluster {
             nodes: nodes.into_values().collect(),
             topics,
             problems,
+            blocking_transactions: blocking,
         }
     }
 }

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod show;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -46,7 +47,8 @@ pub struct Args {
 /// Prints the status of the cluster. Fails if it has a problem.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let responses = query_any(&args.bootstrap.servers())?;
-    let cluster = Cluster::of(&responses, &probe_brokers(&responses));
+    let probes = probe_brokers(&responses);
+    let cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
     match args.json {
         true => exit::print(show::json(&cluster)?)?,
         false => exit::print(show::text(&cluster))?,

@@ -2,7 +2,8 @@
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use super::cluster::{Cluster, Node, State, Topic};
+use super::cluster::{Cluster, Node, Problem, State, Topic};
+use super::transactions::Blocking;
 use crate::exit::Failure;
 use crate::output::{counted, plain};
 
@@ -40,7 +41,12 @@ pub fn text(cluster: &Cluster) -> String {
         sum(|topic| topic.under_min_isr),
         sum(|topic| topic.under_replicated),
     );
-    for same in cluster.problems.chunk_by(|a, b| a.to_do == b.to_do) {
+    let long = cluster.blocking_transactions.iter();
+    let long = long.filter(|open| open.transactional_id.is_some());
+    let mut long: Vec<Problem> = long.map(Blocking::describe).collect();
+    long.sort_by(|a, b| a.to_do.cmp(&b.to_do));
+    let lists = [&cluster.problems, &long].into_iter();
+    for same in lists.flat_map(|list| list.chunk_by(|a, b| a.to_do == b.to_do)) {
         text.push('\n');
         for problem in same {
             text += &format!("\n{}", plain(&problem.what));
@@ -82,7 +88,6 @@ fn row(node: &Node, active: Option<i32>) -> [String; 7] {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster::Problem;
     use super::*;
 
     #[test]
@@ -96,6 +101,7 @@ mod tests {
                 ..Default::default()
             }],
             topics: Vec::new(),
+            blocking_transactions: Vec::new(),
             problems: vec![Problem {
                 what: hostile.to_owned(),
                 to_do: hostile.to_owned(),

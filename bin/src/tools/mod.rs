@@ -1,4 +1,4 @@
-//! The commands that are clients of a cluster: `topic`, `group`, `produce` and `consume`.
+//! The commands that are clients of a cluster: `topic`, `group`, `transaction`, `produce` and `consume`.
 
 pub mod consume;
 pub mod group;
@@ -6,3 +6,4 @@ pub mod options;
 pub mod produce;
 mod record_format;
 pub mod topic;
+pub mod transaction;

@@ -33,6 +33,8 @@ pub(crate) struct Handlers {
     pub delete_records: records::delete_records::Deletions,
     pub markers: transactions::write_txn_markers::MarkerWrites,
     pub producer_ids: transactions::init_producer_id::ProducerIds,
+    pub transactions: transactions::coordinator::TransactionRequests,
+    pub txn_offsets: transactions::txn_offset_commit::OffsetVerifications,
     pub groups: groups::GroupRequests,
     pub listings: listings::Listings,
     pub auto_creation: controller::auto_creation::AutoCreation,
@@ -51,6 +53,8 @@ impl Handlers {
             delete_records: Default::default(),
             markers: Default::default(),
             producer_ids: Default::default(),
+            transactions: Default::default(),
+            txn_offsets: Default::default(),
             groups: Default::default(),
             listings: Default::default(),
             auto_creation: Default::default(),
@@ -90,6 +94,7 @@ impl Handlers {
         self.list_offsets.describe(out);
         self.delete_records.describe(out);
         self.markers.describe(out);
+        self.transactions.describe(out);
         self.groups.describe(out);
         self.listings.describe(out);
         self.commits.describe(out);

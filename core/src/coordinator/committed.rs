@@ -9,8 +9,12 @@ use crate::ids::{Offset, ProducerId};
 /// One appended batch.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Write {
-    Records(Vec<Record>),
-    Marker { producer: ProducerId, commit: bool },
+    /// With the producer, if they belong to a transaction.
+    Records(Vec<Record>, Option<ProducerId>),
+    Marker {
+        producer: ProducerId,
+        commit: bool,
+    },
 }
 
 /// A second state machine that replays each batch once it is committed. Its timers never run.
@@ -47,9 +51,9 @@ impl<M: Machine> Committed<M> {
                 Write::Marker { producer, commit } => {
                     self.machine.end_transaction(producer, commit)
                 }
-                Write::Records(records) => {
+                Write::Records(records, producer) => {
                     for record in &records {
-                        if let Err(error) = self.machine.replay(record, None) {
+                        if let Err(error) = self.machine.replay(record, producer) {
                             panic!("the coordinator cannot replay its own record: {error}");
                         }
                     }

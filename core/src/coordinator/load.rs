@@ -221,7 +221,7 @@ impl<M: Machine> Coordinator<M> {
         shard.load = Some(Load::Failed);
         self.timers.set(index, cx.now.mono + TRY_AGAIN);
         let message = format!(
-            "cannot load {}-{index}, so its groups are unavailable until a retry succeeds: {why}",
+            "cannot load {}-{index}, so its coordinator is unavailable until a retry succeeds: {why}",
             self.topic
         );
         note(cx, message);

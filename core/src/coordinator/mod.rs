@@ -2,7 +2,7 @@
 //!
 //! Owns the life of each machine: it is loaded when this node begins to lead the partition and released when it no longer does; its
 //! records are appended, its answers are held until they are committed, and it is loaded anew if an append is lost. Goes on in
-//! bounded pieces. Knows nothing of what a machine decides on: groups use it, transactions will.
+//! bounded pieces. Knows nothing of what a machine decides on: groups and transactions use it.
 //!
 //! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait:
 //! they use the committed state.
@@ -27,7 +27,7 @@ use crate::partition::append::{Refusal, append};
 use crate::partition::{Acks, LocalLogs, Partition};
 use crate::pending::Pending;
 use crate::time::Instant;
-use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use crate::wire::batch::{ATTRIBUTE_TRANSACTIONAL, BatchOptions, RecordToWrite, encode_batch};
 use crate::wire::{ErrorCode, Str};
 use crate::work::ValidBatch;
 
@@ -42,6 +42,9 @@ const DUE_AT_ONCE: usize = 100;
 /// A partition that cannot be read is tried again after so long.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
+/// The context of one call of the machine `M`.
+pub type TurnOf<'a, M> = Turn<'a, <M as Machine>::Response, <M as Machine>::Action>;
+
 /// What decides: the state of one partition, and what is asked of it.
 pub trait Machine: Clone + Debug + Default + PartialEq {
     /// What is asked.
@@ -50,30 +53,23 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     type Asked: Clone + Debug;
     /// What is answered.
     type Response: Clone + Debug + PartialEq;
+    /// What the node does for the machine after a commit. See [`Turn::actions`].
+    type Action: Clone + Debug + PartialEq;
 
     /// Answers a request, at once or in a later turn.
-    fn handle(
-        &mut self,
-        turn: &mut Turn<Self::Response>,
-        asked: Self::Asked,
-        request: Self::Request,
-    );
+    fn handle(&mut self, turn: &mut TurnOf<Self>, asked: Self::Asked, request: Self::Request);
     /// Whether [`Machine::read`] serves the request.
     fn is_read(request: &Self::Request) -> bool;
     /// Responds at once from `self`, the committed state. `latest` also has the uncommitted writes, and state that is never written.
     fn read(
         &self,
         latest: &Self,
-        turn: &mut Turn<Self::Response>,
+        turn: &mut TurnOf<Self>,
         asked: Self::Asked,
         request: Self::Request,
     );
     /// For the trace: responses that describe the state that `request` is about, or all state.
-    fn inspect(
-        &self,
-        turn: &Turn<Self::Response>,
-        request: Option<&Self::Request>,
-    ) -> Vec<Self::Response>;
+    fn inspect(&self, turn: &TurnOf<Self>, request: Option<&Self::Request>) -> Vec<Self::Response>;
     /// Panics if an invariant of the state is violated.
     fn check(&self);
     /// Replaces a response whose records were not committed in time.
@@ -90,15 +86,15 @@ pub trait Machine: Clone + Debug + Default + PartialEq {
     /// A transaction has ended in the partition.
     fn end_transaction(&mut self, producer: ProducerId, commit: bool);
     /// The state is loaded: from now on the machine is asked.
-    fn resume(&mut self, turn: &mut Turn<Self::Response>);
+    fn resume(&mut self, turn: &mut TurnOf<Self>);
     /// The machine ends here: whoever waits for an answer gets `error`.
-    fn release(&mut self, turn: &mut Turn<Self::Response>, error: ErrorCode);
+    fn release(&mut self, turn: &mut TurnOf<Self>, error: ErrorCode);
     /// When something is due.
     fn next_timer(&self) -> Option<Instant>;
     /// Does the next thing that is due; false if nothing is.
-    fn on_timer(&mut self, turn: &mut Turn<Self::Response>) -> bool;
+    fn on_timer(&mut self, turn: &mut TurnOf<Self>) -> bool;
     /// Committed metadata has topics that are new or changed, and others that are gone.
-    fn on_topics(&mut self, turn: &mut Turn<Self::Response>, changed: &[Str], removed: &[Str]);
+    fn on_topics(&mut self, turn: &mut TurnOf<Self>, changed: &[Str], removed: &[Str]);
 }
 
 /// Every machine of one internal topic whose partition this node leads.
@@ -119,6 +115,8 @@ pub struct Coordinator<M: Machine> {
     trace: Trace<M>,
     /// Answers that may leave.
     answers: VecDeque<(Waiter, M::Response)>,
+    /// Actions whose records are committed, with the partition and leader epoch of their machine.
+    actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
     /// How many random ids were drawn.
     drawn: u64,
     /// Partitions may have changed hands since they were last compared with the shards.
@@ -141,6 +139,8 @@ struct Shard<M: Machine> {
     end: Offset,
     /// Answers that wait until everything below an offset is committed, in that order.
     held: VecDeque<Held<M::Response>>,
+    /// Actions that wait until everything below an offset is committed, in that order. They never time out.
+    held_actions: VecDeque<(Offset, M::Action)>,
     /// Topics that went while the state was loading.
     removed: Vec<Str>,
 }
@@ -169,6 +169,7 @@ impl<M: Machine> Coordinator<M> {
             write_timeouts: Timers::default(),
             trace: Trace::default(),
             answers: VecDeque::new(),
+            actions: VecDeque::new(),
             drawn: 0,
             compare: false,
             stopped: false,
@@ -243,6 +244,37 @@ impl<M: Machine> Coordinator<M> {
         Some((waiter, response))
     }
 
+    /// The next action to carry out, with the partition and leader epoch of its machine.
+    pub fn next_action(&mut self) -> Option<((PartitionIndex, LeaderEpoch), M::Action)> {
+        self.actions.pop_front()
+    }
+
+    /// Runs the machine of a partition with the result of an action, unless it is being loaded.
+    pub fn act(
+        &mut self,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        index: PartitionIndex,
+        act: impl FnOnce(&mut M, &mut TurnOf<M>),
+    ) {
+        if self.is_serving(index) {
+            self.turn(cx, world, index, Cause::Action, act);
+        }
+    }
+
+    /// The epoch in which this node leads a partition, if it does.
+    #[must_use]
+    pub fn epoch(&self, index: PartitionIndex) -> Option<LeaderEpoch> {
+        Some(self.shards.get(&index)?.epoch)
+    }
+
+    /// True if this node leads the partition and has loaded it.
+    #[must_use]
+    pub fn is_serving(&self, index: PartitionIndex) -> bool {
+        let shard = self.shards.get(&index);
+        shard.is_some_and(|shard| shard.load.is_none())
+    }
+
     /// The trace, which is off until the simulator enables it.
     pub fn trace(&mut self) -> &mut Trace<M> {
         &mut self.trace
@@ -273,7 +305,7 @@ impl<M: Machine> Coordinator<M> {
         world: &mut LocalLogs,
         index: PartitionIndex,
         cause: Cause,
-        act: impl FnOnce(&mut M, &mut Turn<M::Response>),
+        act: impl FnOnce(&mut M, &mut TurnOf<M>),
     ) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
@@ -290,14 +322,14 @@ impl<M: Machine> Coordinator<M> {
         act(&mut shard.machine, &mut turn);
         self.trace
             .push_decision(index, cause, &shard.machine, &mut turn);
-        let (records, replies) = (turn.records, turn.replies);
+        let (write, replies, actions) = ((turn.records, turn.producer), turn.replies, turn.actions);
         match shard.machine.next_timer() {
             Some(due) => self.timers.set(index, due),
             None => {
                 self.timers.cancel(&index);
             }
         }
-        self.commit(cx, world, index, records, replies);
+        self.commit(cx, world, index, write, replies, actions);
     }
 
     fn commit(
@@ -305,22 +337,28 @@ impl<M: Machine> Coordinator<M> {
         cx: &mut Cx,
         world: &mut LocalLogs,
         index: PartitionIndex,
-        records: Vec<Record>,
+        (records, producer): (Vec<Record>, Option<(ProducerId, i16)>),
         replies: Vec<(Waiter, M::Response)>,
+        actions: Vec<M::Action>,
     ) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
         if !records.is_empty() {
-            let batch = Ok::<_, Never>(batch(&records, cx.now.wall.0));
+            let batch = Ok::<_, Never>(batch(&records, producer, cx.now.wall.0));
             let (store, partitions) = (&mut *world.store, &*world.partitions);
-            let origin = Origin::Client;
+            // All transactional batches have sequence 0, so the log must not take one for a retry.
+            let origin = match producer {
+                Some(_) if cx.mutants.has(Mutant::DeduplicateOffsetBatches) => Origin::Client,
+                Some(_) | None => Origin::Coordinator,
+            };
             match append(cx, store, partitions, shard.log, Acks::All, origin, batch) {
                 Ok(appended) => {
                     let end = appended.last.next();
                     shard.end = end;
                     if let Some(committed) = &mut shard.committed {
-                        committed.appended(end, Write::Records(records));
+                        let producer = producer.map(|(id, _)| id);
+                        committed.appended(end, Write::Records(records, producer));
                     }
                     self.trace.push(|| TraceEvent::Appended {
                         partition: index,
@@ -348,6 +386,12 @@ impl<M: Machine> Coordinator<M> {
             let waiter = crate::partition::Waiter::Coordinator;
             partition.await_acks(Acks::All, shard.end, waiter, cx.mutants)
         });
+        for action in actions {
+            match waits && !cx.mutants.has(Mutant::ActBeforeCommit) {
+                true => shard.held_actions.push_back((shard.end, action)),
+                false => self.actions.push_back(((index, shard.epoch), action)),
+            }
+        }
         if replies.is_empty() {
             // Nobody waits.
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
@@ -395,11 +439,27 @@ impl<M: Machine> Coordinator<M> {
     /// The marker of a transaction was appended to a log, which ends at `end` now. A machine that is being loaded comes to it by itself.
     pub fn transaction_ended(
         &mut self,
-        log: LogId,
-        end: Offset,
+        cx: &mut Cx,
+        world: &mut LocalLogs,
+        (log, end): (LogId, Offset),
         producer: ProducerId,
         commit: bool,
     ) {
+        let replica = world.partitions.of_mut(log);
+        let Some(replica) = replica.filter(|replica| replica.topic == self.topic) else {
+            return;
+        };
+        self.trace.push(|| TraceEvent::Marker {
+            partition: replica.index,
+            previous_epoch: world.store.epoch_at(log, Offset(end.0 - 2)),
+            epoch: replica.assignment().leader_epoch,
+            end,
+            producer,
+            commit,
+        });
+        // The state must follow the log if the marker is lost.
+        let waiter = crate::partition::Waiter::Coordinator;
+        replica.await_acks(Acks::All, end, waiter, cx.mutants);
         let Some(index) = self.by_log.get(&log).copied() else {
             return;
         };
@@ -412,10 +472,6 @@ impl<M: Machine> Coordinator<M> {
         if shard.load.is_none() {
             shard.machine.end_transaction(producer, commit);
             shard.end = end;
-            self.trace.push(|| TraceEvent::Appended {
-                partition: index,
-                end,
-            });
         }
     }
 
@@ -441,6 +497,12 @@ impl<M: Machine> Coordinator<M> {
             if may_leave && cx.mutants.has(Mutant::AnswerOneAtATime) {
                 break;
             }
+        }
+        let is_committed = |(end, _): &mut (Offset, _)| {
+            *end <= partition.high_watermark() && partition.usable(Some(shard.epoch)).is_ok()
+        };
+        while let Some((_, action)) = shard.held_actions.pop_front_if(is_committed) {
+            self.actions.push_back(((*index, shard.epoch), action));
         }
         if shard.load == Some(Load::AwaitingCommit) {
             shard.load = Some(Load::Next);
@@ -479,6 +541,7 @@ impl<M: Machine> Coordinator<M> {
         self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
         if let Some(shard) = self.shards.get_mut(&index) {
             shard.machine = M::default();
+            shard.held_actions.clear();
             shard.load = Some(Load::First);
             self.loading.insert(index);
         }
@@ -550,6 +613,7 @@ impl<M: Machine> Coordinator<M> {
                 committed: None,
                 end: Offset(0),
                 held: VecDeque::new(),
+                held_actions: VecDeque::new(),
                 removed: Vec::new(),
             };
             self.trace.push_image(world.image);
@@ -617,7 +681,7 @@ impl<M: Machine> Coordinator<M> {
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         // A shutdown fails the waiting requests at the very end of a step.
-        if !self.answers.is_empty() {
+        if !self.answers.is_empty() || !self.actions.is_empty() {
             return Some((Instant(0), Wake::Groups));
         }
         let due = self
@@ -670,7 +734,7 @@ pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
     PartitionIndex(hash.checked_abs().unwrap_or(0) % partitions)
 }
 
-fn batch(records: &[Record], timestamp: i64) -> ValidBatch {
+fn batch(records: &[Record], producer: Option<(ProducerId, i16)>, timestamp: i64) -> ValidBatch {
     let records = records.iter().cloned().map(|record| RecordToWrite {
         timestamp,
         key: Some(record.key),
@@ -678,7 +742,16 @@ fn batch(records: &[Record], timestamp: i64) -> ValidBatch {
         headers: Vec::new(),
     });
     let records: Vec<RecordToWrite> = records.collect();
-    let batch = encode_batch(BatchOptions::default(), &records);
+    let options = match producer {
+        Some((producer_id, producer_epoch)) => BatchOptions {
+            attributes: ATTRIBUTE_TRANSACTIONAL,
+            producer_id,
+            producer_epoch,
+            base_sequence: 0,
+        },
+        None => BatchOptions::default(),
+    };
+    let batch = encode_batch(options, &records);
     ValidBatch::trusted(&batch).unwrap_or_else(|| panic!("our own batch cannot be read"))
 }
 

@@ -4,7 +4,7 @@
 //! changes a decision, and a deployed node does not collect it.
 
 use super::{Machine, Record, Waiter};
-use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
+use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
 use crate::metadata::Image;
 use crate::wire::Str;
 
@@ -55,6 +55,15 @@ pub enum TraceEvent<M: Machine> {
         partition: PartitionIndex,
         end: Offset,
     },
+    /// A transaction marker was appended in `epoch`, whether or not the partition is loaded. It follows a batch of `previous_epoch`.
+    Marker {
+        partition: PartitionIndex,
+        previous_epoch: LeaderEpoch,
+        epoch: LeaderEpoch,
+        end: Offset,
+        producer: ProducerId,
+        commit: bool,
+    },
     /// A response left.
     Response(Waiter, M::Response),
 }
@@ -70,6 +79,8 @@ pub enum Cause {
     Topics,
     /// The partition was just loaded.
     Loaded,
+    /// An action has ended.
+    Action,
 }
 
 /// Collects events once it is enabled.
@@ -110,7 +121,7 @@ impl<M: Machine> Trace<M> {
         partition: PartitionIndex,
         cause: Cause,
         machine: &M,
-        turn: &mut super::Turn<M::Response>,
+        turn: &mut super::TurnOf<M>,
     ) {
         self.push_image(turn.image);
         let Some(events) = &mut self.events else {

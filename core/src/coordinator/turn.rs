@@ -1,9 +1,11 @@
 //! One turn of a coordinator's state machine: what it may look at, and what it decided.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 
 use crate::config::Config;
-use crate::ids::{RequestId, Uuid};
+use crate::ids::{ProducerId, RequestId, Uuid};
 use crate::io::Effects;
 use crate::mark::Mark;
 use crate::metadata::Image;
@@ -29,12 +31,12 @@ pub struct Record {
     pub value: Option<Bytes>,
 }
 
-/// Borrowed for one call of a state machine. `R` is what it answers with.
+/// Borrowed for one call of a state machine. `R` is its response, and `A` what it has done after a commit.
 ///
 /// The machine changes its state at once. The frame around it appends `records` as one batch, and gives an answer out when
 /// everything that was appended before it is committed. If the append is lost, the frame fails the answers and loads the state anew.
 #[derive(Debug)]
-pub struct Turn<'a, R> {
+pub struct Turn<'a, R, A = Infallible> {
     /// Both clocks.
     pub now: Now,
     /// What committed metadata says.
@@ -49,12 +51,17 @@ pub struct Turn<'a, R> {
     pub records: Vec<Record>,
     /// Answers, in order.
     pub replies: Vec<(Waiter, R)>,
+    /// What the node must do once everything up to here is committed. An action is dropped if the partition is unloaded before that, so
+    /// [`Machine::resume`](super::Machine::resume) must repeat those that are still due.
+    pub actions: Vec<A>,
+    /// The producer id and epoch, if `records` belong to a transaction.
+    pub producer: Option<(ProducerId, i16)>,
     pub(super) rng: &'a Rng,
     /// How many ids were drawn in the life of the coordinator.
     pub(super) drawn: &'a mut u64,
 }
 
-impl<'a, R> Turn<'a, R> {
+impl<'a, R, A> Turn<'a, R, A> {
     /// A turn that has decided nothing.
     pub fn new(
         now: Now,
@@ -64,7 +71,7 @@ impl<'a, R> Turn<'a, R> {
         out: &'a mut Effects,
         rng: &'a Rng,
         drawn: &'a mut u64,
-    ) -> Turn<'a, R> {
+    ) -> Turn<'a, R, A> {
         Turn {
             now,
             image,
@@ -73,6 +80,8 @@ impl<'a, R> Turn<'a, R> {
             out,
             records: Vec::new(),
             replies: Vec::new(),
+            actions: Vec::new(),
+            producer: None,
             rng,
             drawn,
         }

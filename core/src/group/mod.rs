@@ -70,6 +70,13 @@ pub enum Request {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest),
     /// Versions 2 to 10.
     OffsetCommit(OffsetCommitRequest),
+    /// Versions 0 to 6, in the form of an OffsetCommit, whose response it gets. Its transaction has been verified.
+    TxnOffsetCommit {
+        /// The member and the offsets.
+        commit: OffsetCommitRequest,
+        /// The producer id and epoch.
+        producer: (ProducerId, i16),
+    },
     /// One group of an OffsetFetch of any version, in the form that version 8 brought.
     OffsetFetch {
         /// Which.
@@ -154,6 +161,9 @@ impl Groups {
                 self.consumer_group_heartbeat(turn, asked, request);
             }
             Request::OffsetCommit(request) => self.commit_offsets(turn, asked, request),
+            Request::TxnOffsetCommit { commit, producer } => {
+                self.commit_transactional_offsets(turn, asked, commit, producer);
+            }
             Request::OffsetDelete(request) => self.delete_offsets(turn, asked, request),
             Request::DeleteGroup(group) => self.delete_group(turn, asked, group),
             Request::OffsetFetch { .. }
@@ -367,7 +377,7 @@ impl Groups {
         value: Option<(GroupRecordValue, i16)>,
     ) {
         let record = encode(&key.into(), value.as_ref());
-        if let Err(error) = self.replay(&record, None) {
+        if let Err(error) = self.replay(&record, turn.producer.map(|(id, _)| id)) {
             panic!("a record that was just written cannot be replayed: {error}");
         }
         if value.is_some() || !turn.mutants.has(Mutant::ForgetTombstone) {
@@ -380,6 +390,7 @@ impl Machine for Groups {
     type Request = Request;
     type Asked = Asked;
     type Response = Response;
+    type Action = std::convert::Infallible;
 
     fn handle(&mut self, turn: &mut Turn, asked: Asked, request: Request) {
         Groups::handle(self, turn, asked, request);

@@ -31,6 +31,7 @@ impl Request {
             Request::LeaveGroup(request) => &request.group_id,
             Request::ConsumerGroupHeartbeat(request) => &request.group_id,
             Request::OffsetCommit(request) => &request.group_id,
+            Request::TxnOffsetCommit { commit, .. } => &commit.group_id,
             Request::OffsetDelete(request) => &request.group_id,
             Request::OffsetFetch { group, .. } => &group.group_id,
             Request::DescribeGroup(group)

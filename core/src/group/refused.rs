@@ -77,7 +77,10 @@ impl Request {
                     ..Default::default()
                 })
             }
-            Request::OffsetCommit(request) => Response::OffsetCommit(commit(request, error_code)),
+            Request::OffsetCommit(request)
+            | Request::TxnOffsetCommit {
+                commit: request, ..
+            } => Response::OffsetCommit(commit(request, error_code)),
             Request::OffsetFetch { group, .. } => Response::OffsetFetch(OffsetFetchResponseGroup {
                 group_id: group.group_id.clone(),
                 error_code,

@@ -113,6 +113,8 @@ pub struct Sizes {
     pub metadata_records: usize,
     /// Partitions of a produce request that one step appends to.
     pub appends: usize,
+    /// The epochs that a new transactional id can use before it needs another producer id.
+    pub producer_epochs: usize,
 }
 
 impl Default for Sizes {
@@ -127,6 +129,7 @@ impl Default for Sizes {
             fenced_logs: deployed.fenced_logs,
             metadata_records: 1_000,
             appends: 500,
+            producer_epochs: i16::MAX as usize,
         }
     }
 }

@@ -317,6 +317,8 @@ pub struct ProducerState {
     pub coordinator_epoch: i32,
     /// The first offset of its open transaction.
     pub transaction: Option<Offset>,
+    /// The offset of its last marker that could have ended a transaction of the marker's own epoch. Forgotten at a restart.
+    pub last_marker: Option<Offset>,
 }
 
 /// An event that the store reports to its caller.

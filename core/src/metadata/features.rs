@@ -10,6 +10,8 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.ver
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The protocols of consumer groups: 1 brings that of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
+/// The transaction protocol: 1 brings tagged fields in its records, and 2 an epoch for each transaction (KIP-890).
+pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The version of the quorum's own protocol: a control record, not a metadata record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
@@ -26,6 +28,8 @@ pub const METADATA_VERSION_MAX: i16 = 33;
 const METADATA_CHANGED_AT: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 /// From here a new cluster has group.version 1 (4.0-IV0).
 const GROUP_VERSION_1_FROM: i16 = 22;
+/// From here a new cluster has transaction.version 2 (4.0-IV2).
+const TRANSACTION_VERSION_2_FROM: i16 = 24;
 /// From here a new cluster has eligible.leader.replicas.version 1 (4.1-IV0).
 const ELIGIBLE_LEADER_REPLICAS_VERSION_1_FROM: i16 = 26;
 
@@ -54,7 +58,7 @@ pub struct Supported {
 }
 
 /// Every feature of which this release implements a level above 0.
-pub const SUPPORTED: [Supported; 4] = [
+pub const SUPPORTED: [Supported; 5] = [
     Supported {
         name: ELIGIBLE_LEADER_REPLICAS_VERSION,
         min: 0,
@@ -75,6 +79,11 @@ pub const SUPPORTED: [Supported; 4] = [
         min: METADATA_VERSION_MIN,
         max: METADATA_VERSION_MAX,
     },
+    Supported {
+        name: TRANSACTION_VERSION,
+        min: 0,
+        max: 2,
+    },
 ];
 
 /// Does this release implement `level` of the feature `name`? Level 0 of anything is "off".
@@ -92,6 +101,7 @@ pub fn default_level(name: &str, metadata_version: i16) -> i16 {
     let from = match name {
         GROUP_VERSION => GROUP_VERSION_1_FROM,
         ELIGIBLE_LEADER_REPLICAS_VERSION => ELIGIBLE_LEADER_REPLICAS_VERSION_1_FROM,
+        TRANSACTION_VERSION if metadata_version >= TRANSACTION_VERSION_2_FROM => return 2,
         _ => return 0,
     };
     i16::from(metadata_version >= from)

@@ -19,6 +19,8 @@ pub use topics::{Partition, Topic, Topics};
 
 /// The topic that holds the state of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic that holds the state of transactions.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 #[cfg(test)]
 mod tests;

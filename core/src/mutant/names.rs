@@ -118,6 +118,25 @@ define! {
     DropOffsetLeaderEpoch,
     DeleteSubscribedOffsets,
 
+    // transactions
+    KeepEpochAcrossTransactions,
+    SkipVerification,
+    TrustStaleVerification,
+    AbortWithoutEpochBump,
+    ExpireProducerDespiteMarker,
+    ServeLastStableOffset,
+    TrustEarlierStability,
+    CompleteTransactionTwice,
+    DeduplicateAcrossEpochs,
+    RejectRetriedBatch,
+    KeepTransactionStartInMemory,
+    PreferTransactionalOffset,
+    ActBeforeCommit,
+    ForgetMarkersAtLoad,
+    SkipMarkerWithoutLeader,
+    NeverTimeOutTransactions,
+    DeduplicateOffsetBatches,
+
     // controller
     DropMetadataRecordAtReplay,
     AnswerUncommittedMetadata,

@@ -11,7 +11,7 @@ use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
 use crate::api::groups::{find_coordinator, split};
 use crate::api::records::{describe_log_dirs, offset_for_leader_epoch};
-use crate::api::transactions::{describe_producers, list_transactions};
+use crate::api::transactions::{describe_producers, split as txn};
 use crate::api::{quorum, sasl};
 use crate::controller::list_partition_reassignments;
 use crate::io::Cx;
@@ -102,10 +102,16 @@ api_table! {
         DescribeLogDirs(Broker, Local): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
 
         // Producers and transactions
-        InitProducerId(Broker, Local): node.api.producer_ids.handle(cx, &mut node.conns, &node.config, ctx, &request);
-        WriteTxnMarkers(Broker, Local): node.api.markers.handle(cx, &mut node.conns, &mut logs!(node), &mut node.groups, ctx, request);
+        InitProducerId(Broker, Local): node.init_producer_id(cx, ctx, request);
+        AddPartitionsToTxn(Broker, Local): txn::add_partitions(request, ctx.version, &node.image) => transact;
+        AddOffsetsToTxn(Broker, Local): txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => transact;
+        TxnOffsetCommit(Broker, Local): node.txn_offset_commit(cx, ctx, request);
+        EndTxn(Broker, Local): txn::end(request, ctx.version) => transact;
+        WriteTxnMarkers(Broker, Local):
+            node.api.markers.handle(cx, &mut node.conns, &mut logs!(node), &mut node.coordinators.groups, ctx, request);
         DescribeProducers(Broker, Local): describe_producers::handle(&request, &logs!(node)) => respond;
-        ListTransactions(Broker, Local): list_transactions::handle(request) => respond;
+        ListTransactions(Broker, Local): txn::list(request) => transact;
+        DescribeTransactions(Broker, Local): txn::describe(request) => transact;
 
         // Groups
         FindCoordinator(Broker, Local):
@@ -173,7 +179,6 @@ api_table! {
         DescribeQuorum(Both, ForwardRead): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
     }
     unsupported {
-        AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeTransactions
         DescribeAcls CreateAcls DeleteAcls DescribeClientQuotas AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry

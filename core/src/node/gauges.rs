@@ -106,6 +106,8 @@ pub struct LeaderGauges {
     pub start: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
+    /// The last stable offset.
+    pub last_stable: Offset,
     /// The replication factor, without replicas that a reassignment is adding.
     pub replicas: usize,
     /// The size of the ISR.
@@ -290,6 +292,7 @@ impl Gauges {
             .map(|local| LeaderGauges {
                 start: log.start,
                 high_watermark: local.high_watermark(),
+                last_stable: store.last_stable_offset(local.log, local.high_watermark()),
                 replicas: partition
                     .replicas
                     .len()

@@ -88,12 +88,12 @@ impl Node {
     /// The coordinators of groups.
     #[must_use]
     pub fn groups(&self) -> &Coordinator<Groups> {
-        &self.groups
+        &self.coordinators.groups
     }
 
     /// The trace of the group coordinator, for the simulator.
     pub fn group_trace(&mut self) -> &mut crate::coordinator::Trace<Groups> {
-        self.groups.trace()
+        self.coordinators.groups.trace()
     }
 
     /// The configuration in effect, including dynamic changes.
@@ -121,7 +121,7 @@ impl Node {
     pub fn check(&self) {
         self.conns.check();
         self.api.check();
-        self.groups.check(&self.store);
+        self.coordinators.check(&self.store);
         self.store.check();
         self.quorum.check();
         for partition in self.partitions.iter() {

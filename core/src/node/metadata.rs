@@ -164,7 +164,8 @@ impl Node {
         let removed = delta.topics_removed.iter();
         let removed: Vec<Str> = removed.map(|topic| topic.name.clone()).collect();
         if !changed.is_empty() || !removed.is_empty() {
-            self.groups
+            self.coordinators
+                .groups
                 .on_topics(cx, &mut logs!(self), &changed, &removed);
         }
     }
@@ -223,7 +224,7 @@ impl Node {
             &self.image,
             &mut self.partitions,
         );
-        self.groups.note();
+        self.coordinators.note();
         for (log, released) in released {
             self.on_partition_changed(cx, log, released);
         }

@@ -124,7 +124,7 @@ impl Node {
             cx,
             &mut self.conns,
             &mut logs!(self),
-            &mut self.groups,
+            &mut self.coordinators.groups,
             ctx,
             split,
         );

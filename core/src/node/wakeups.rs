@@ -119,9 +119,10 @@ impl Node {
             }
             Waiter::Coordinator => {
                 if let Some(partition) = self.partitions.of(log) {
-                    self.groups.on_committed(cx, partition);
+                    self.coordinators.on_committed(cx, partition);
                 }
             }
+            Waiter::Markers => self.outbound.markers.on_progress(cx, logs, log),
         }
     }
 
@@ -140,7 +141,8 @@ impl Node {
                         .on_appends_lost(cx, conns, logs, id, (log, from), why);
                     api.markers.on_appends_lost(cx, conns, id, (log, from));
                 }
-                Waiter::Coordinator => self.groups.on_lost(cx, logs, log, from),
+                Waiter::Coordinator => self.coordinators.on_lost(cx, logs, log, from),
+                Waiter::Markers => self.outbound.markers.on_appends_lost(cx, log, from),
             }
         }
         self.wake_sync_waits(cx, log);

@@ -46,6 +46,8 @@ pub enum Waiter {
     Request(RequestId),
     /// The coordinator whose state the partition holds.
     Coordinator,
+    /// The transaction coordinator of this broker, for its markers.
+    Markers,
 }
 
 /// Whom a partition lets go.

@@ -87,7 +87,11 @@ pub fn read(
     let below = match ask.isolation {
         Isolation::LogEnd => written,
         Isolation::HighWatermark => cx.mutants.instead(rule, committed, || written),
-        Isolation::LastStableOffset => last_stable_offset,
+        Isolation::LastStableOffset => {
+            let inclusive = || last_stable_offset.next().min(committed);
+            cx.mutants
+                .instead(Mutant::ServeLastStableOffset, last_stable_offset, inclusive)
+        }
     };
     let mut found = Found {
         high_watermark: committed,

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use crate::wire::{
-    AllocateProducerIdsRequest, AlterPartitionRequest, ApiKey, ApiVersionsRequest,
-    AssignReplicasToDirsRequest, BeginQuorumEpochRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest, EncodeError,
-    EndQuorumEpochRequest, EnvelopeRequest, FetchRequest, FetchSnapshotRequest, ListOffsetsRequest,
-    Parts, Request, Str, VoteRequest, decode_response, request_frame,
+    AddPartitionsToTxnRequest, AllocateProducerIdsRequest, AlterPartitionRequest, ApiKey,
+    ApiVersionsRequest, AssignReplicasToDirsRequest, BeginQuorumEpochRequest,
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
+    CreateTopicsRequest, EncodeError, EndQuorumEpochRequest, EnvelopeRequest, FetchRequest,
+    FetchSnapshotRequest, ListOffsetsRequest, Parts, Request, Str, VoteRequest,
+    WriteTxnMarkersRequest, decode_response, request_frame,
 };
 
 macro_rules! asks {
@@ -67,6 +68,8 @@ asks! {
     AlterPartition(AlterPartitionRequest),
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
     ListOffsets(ListOffsetsRequest),
+    AddPartitionsToTxn(AddPartitionsToTxnRequest),
+    WriteTxnMarkers(WriteTxnMarkersRequest),
 }
 
 /// What a node answered.

@@ -442,6 +442,19 @@ impl Snapshot {
             |leader| leader.replicas as i64,
         )?;
         gauge(
+            "kafka_cluster_partition_laststableoffsetlag",
+            "Committed offsets that an open transaction hides from read_committed consumers.",
+            |leader| leader.high_watermark.0 - leader.last_stable.0,
+        )?;
+        gauge(
+            "trialog_partition_blocked_offset",
+            "The first offset of the oldest open transaction, or -1.",
+            |leader| match leader.last_stable < leader.high_watermark {
+                true => leader.last_stable.0,
+                false => -1,
+            },
+        )?;
+        gauge(
             "kafka_cluster_partition_underminisr",
             "1 if the ISR is below min.insync.replicas.",
             |leader| (leader.in_sync < leader.min_in_sync).into(),

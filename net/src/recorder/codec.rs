@@ -427,6 +427,7 @@ enums! {
         4 => Broker {}
         5 => Forward {}
         6 => Follow {}
+        7 => Transaction {}
     }
     Input {
         0 => Start {}

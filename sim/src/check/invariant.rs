@@ -36,6 +36,8 @@ pub enum Invariant {
     GroupSkip,
     GroupFenced,
     GroupModel,
+    Atomicity,
+    ExactlyOnce,
     Replay,
     Progress,
     Protocol,
@@ -80,6 +82,8 @@ impl Invariant {
             Invariant::GroupSkip => "group-skip",
             Invariant::GroupFenced => "group-fenced",
             Invariant::GroupModel => "group-model",
+            Invariant::Atomicity => "atomicity",
+            Invariant::ExactlyOnce => "exactly-once",
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
@@ -159,6 +163,12 @@ impl Invariant {
             }
             Invariant::GroupModel => {
                 "Every coordinator response and group change follows Kafka's group protocols, as a reference model predicts them."
+            }
+            Invariant::Atomicity => {
+                "The records and offsets of a transaction become visible together, and only if its producer commits it."
+            }
+            Invariant::ExactlyOnce => {
+                "A consume-transform-produce loop writes each committed input to its output exactly once."
             }
             Invariant::Replay => {
                 "Metadata responses, the metadata image and group state equal the replay of their logs."

@@ -33,6 +33,7 @@ mod rollback;
 pub mod stored;
 mod topics;
 mod traffic;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +46,7 @@ pub use responses::{FORWARDED, Sight};
 pub use retained::Checks;
 pub use risk::{Cause, Outage, Risk};
 pub use topics::{TopicRules, TopicState, name_of, next_of_name};
+pub use transactions::{Consumed, Stream, TxnNo, TxnRecord};
 
 use trialog_core::wire::batch::Compression;
 
@@ -170,6 +172,7 @@ pub struct Checker {
     producers: Vec<ProducerModel>,
     producer_ids: BTreeSet<i64>,
     groups: BTreeMap<GroupNo, groups::GroupModel>,
+    transactions: transactions::Transactions,
     door: responses::Door,
     due: retained::Due,
     limits: configured::Limits,

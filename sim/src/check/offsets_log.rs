@@ -79,6 +79,9 @@ fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>,
             if reached <= start {
                 continue;
             }
+            if let (Some(producer), Some(marker)) = (batch.producer, batch.marker) {
+                groups.end_transaction(producer, marker.commit);
+            }
             for record in batch.records {
                 let Some(key) = record.key else { continue };
                 let value = record.value;

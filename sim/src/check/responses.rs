@@ -21,8 +21,8 @@ use trialog_core::metadata::Image;
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 use trialog_core::wire::{
-    ApiKey, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, Message, Parts, ProduceRequest,
-    Reader, Request, RequestHeader, Str, decode_response,
+    ApiKey, DeleteRecordsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, Message,
+    Parts, ProduceRequest, Reader, Request, RequestHeader, Str, decode_response,
 };
 
 use super::medium::{self, Place};
@@ -83,6 +83,8 @@ enum Ask {
     DeleteRecords(DeleteRecordsRequest),
     /// The changes of topics that an admin requests.
     Topics(Vec<topics::Change>),
+    /// InitProducerId with a transactional id.
+    InitTransactions,
     Other,
 }
 
@@ -357,6 +359,9 @@ impl Checker {
             },
             ApiKey::ListOffsets => body(&mut reader, version).map(Ask::Offsets),
             ApiKey::DeleteRecords => body(&mut reader, version).map(Ask::DeleteRecords),
+            ApiKey::InitProducerId => body::<InitProducerIdRequest>(&mut reader, version)
+                .and_then(|body| body.transactional_id)
+                .map(|_| Ask::InitTransactions),
             api => topics::changes(api, &mut reader, version, &self.door.topics).map(Ask::Topics),
         };
         if let Some(Ask::Topics(changes)) = &ask {
@@ -483,7 +488,7 @@ impl Checker {
                         .complete(change, error, sight.newest, self.now);
                 }
             }
-            Ask::Other => {}
+            Ask::InitTransactions | Ask::Other => {}
         }
         self.door.free.insert(conn, self.now);
     }

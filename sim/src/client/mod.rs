@@ -4,12 +4,22 @@
 //! by correlation id, times out, reconnects, backs off and retries. What it was told and saw goes to the checker; how it asks
 //! for the network comes back as [`Act`]s. Nothing here knows of faults, or of the node's state.
 
+/// A message with these fields, and the defaults for all others.
+macro_rules! message {
+    ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+        #[allow(clippy::needless_update)]
+        let message = trialog_core::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() };
+        message
+    }};
+}
+
 pub mod admin;
 pub mod api_probe;
 pub mod caller;
 pub mod consumer;
 pub mod group;
 pub mod leaders;
+pub mod pipeline;
 pub mod probe;
 pub mod producer;
 pub mod records;
@@ -131,6 +141,10 @@ pub enum Client {
     Member(Box<group::GroupConsumer>),
     /// Misbehaves in a group, and sends every group API.
     GroupFuzzer(Box<group::fuzzer::GroupFuzzer>),
+    /// Writes transactions.
+    TxnWriter(Box<pipeline::writer::Writer>),
+    /// Reads committed transactions.
+    TxnReader(Box<pipeline::reader::Reader>),
     /// Creates, grows and deletes.
     Admin(admin::Admin),
     /// Makes the calls of a script.
@@ -148,6 +162,8 @@ impl Client {
             Client::Producer(producer) => producer.happens(cx, event),
             Client::Consumer(consumer) => consumer.happens(cx, event),
             Client::Member(member) => member.happens(cx, event),
+            Client::TxnWriter(writer) => writer.happens(cx, event),
+            Client::TxnReader(reader) => reader.happens(cx, event),
             Client::GroupFuzzer(fuzzer) => fuzzer.happens(cx, event),
             Client::Admin(admin) => admin.happens(cx, event),
             Client::Caller(caller) => caller.happens(cx, event),
@@ -163,6 +179,8 @@ impl Client {
             Client::Producer(producer) => producer.next_wake(),
             Client::Consumer(consumer) => consumer.next_wake(),
             Client::Member(member) => member.next_wake(),
+            Client::TxnWriter(writer) => writer.next_wake(),
+            Client::TxnReader(reader) => reader.next_wake(),
             Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
@@ -177,6 +195,8 @@ impl Client {
             Client::Producer(producer) => producer.wind_down(now),
             Client::Consumer(consumer) => consumer.wind_down(now),
             Client::Member(member) => member.wind_down(now),
+            Client::TxnWriter(writer) => writer.wind_down(),
+            Client::TxnReader(reader) => reader.wind_down(),
             Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
             Client::Stranger(stranger) => stranger.wind_down(),
@@ -191,6 +211,8 @@ impl Client {
             Client::Producer(producer) => producer.rests(checker),
             Client::Consumer(consumer) => consumer.rests(checker),
             Client::Member(member) => member.rests(checker),
+            Client::TxnWriter(writer) => writer.rests(),
+            Client::TxnReader(reader) => reader.rests(checker),
             Client::GroupFuzzer(_) => true,
             Client::Admin(admin) => admin.rests(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
@@ -203,6 +225,8 @@ impl Client {
             Client::Consumer(consumer) => consumer.settle_for_less(checker),
             Client::Producer(_)
             | Client::Member(_)
+            | Client::TxnWriter(_)
+            | Client::TxnReader(_)
             | Client::GroupFuzzer(_)
             | Client::Admin(_)
             | Client::Caller(_)
@@ -218,6 +242,8 @@ impl Client {
             Client::Producer(producer) => producer.name(),
             Client::Consumer(consumer) => consumer.name(),
             Client::Member(member) => member.name(),
+            Client::TxnWriter(writer) => writer.name(),
+            Client::TxnReader(reader) => reader.name(),
             Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
             Client::Admin(admin) => admin.name(),
             Client::Caller(caller) => caller.name(),
@@ -232,6 +258,8 @@ impl Client {
             Client::Producer(producer) => producer.restart(cx),
             Client::Consumer(consumer) => consumer.restart(cx),
             Client::Member(member) => member.restart(cx),
+            Client::TxnWriter(writer) => writer.restart(cx),
+            Client::TxnReader(reader) => reader.restart(cx),
             Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
@@ -247,6 +275,8 @@ impl Client {
             Client::Producer(producer) => producer.waits_for(),
             Client::Consumer(consumer) => consumer.waits_for(),
             Client::Member(member) => member.waits_for(),
+            Client::TxnWriter(writer) => writer.waits_for(),
+            Client::TxnReader(reader) => reader.waits_for(),
             Client::GroupFuzzer(_) => String::new(),
             Client::Admin(admin) => admin.waits_for(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),

@@ -52,6 +52,7 @@ mod quorum;
 mod registration;
 mod replication;
 mod requests;
+mod transactions;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
@@ -64,6 +65,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         registration::ENTRIES,
         replication::ENTRIES,
         requests::ENTRIES,
+        transactions::ENTRIES,
     ];
     families.into_iter().flatten()
 }

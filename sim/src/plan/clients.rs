@@ -9,6 +9,9 @@ use crate::client::consumer::{self, Consumer};
 use crate::client::group::assignor::Strategy;
 use crate::client::group::fuzzer::{self, GroupFuzzer};
 use crate::client::group::{self, GroupConsumer, Protocol};
+use crate::client::pipeline::reader::Reader;
+use crate::client::pipeline::writer::Writer;
+use crate::client::pipeline::{Pipeline, Role};
 use crate::client::producer::{self, Producer};
 use crate::client::stranger::Stranger;
 use crate::client::{Client, Profile};
@@ -29,6 +32,8 @@ pub struct Clients {
     pub consumers: Vec<consumer::Settings>,
     /// Consumer groups.
     pub groups: Vec<Group>,
+    /// Transactional clients, with topics of their own.
+    pub pipelines: Vec<Pipeline>,
     /// Misbehaving members of one more group.
     pub fuzzers: Vec<fuzzer::Settings>,
     /// Clients that send malformed frames.
@@ -104,6 +109,9 @@ impl Clients {
             self.fuzzers.iter().map(|fuzzer| fuzzer.id).collect(),
             self.consumers.iter().map(|consumer| consumer.id).collect(),
             self.member_ids(),
+            (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
+                .map(|member| member.id)
+                .collect(),
             self.producers.iter().map(|producer| producer.id).collect(),
         ]
     }
@@ -122,6 +130,9 @@ impl Clients {
         self.consumers
             .retain(|consumer| !ids.contains(&consumer.id));
         self.fuzzers.retain(|fuzzer| !ids.contains(&fuzzer.id));
+        self.pipelines.retain_mut(|pipeline| {
+            any_left(&mut pipeline.members, |member| !ids.contains(&member.id))
+        });
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
@@ -181,6 +192,21 @@ impl Clients {
                     .iter()
                     .map(|member| (member.id, group.build(member, config))),
             );
+        }
+        let can_expire = super::draw::producers_expire(config.set());
+        for pipeline in &self.pipelines {
+            for member in pipeline.members.iter().cloned() {
+                clients.push((
+                    member.id,
+                    match member.role {
+                        Role::Reader => Client::TxnReader(Box::new(Reader::new(pipeline, member))),
+                        Role::Source | Role::Copier => {
+                            let writer = Writer::new(pipeline, member, can_expire, checker);
+                            Client::TxnWriter(Box::new(writer))
+                        }
+                    },
+                ));
+            }
         }
         for fuzzer in &self.fuzzers {
             clients.push((

@@ -57,6 +57,7 @@ struct SizesFormat {
     fenced_logs: usize,
     metadata_records: usize,
     appends: usize,
+    producer_epochs: usize,
 }
 
 /// Does the property describe a node's identity, addresses, credentials or directories? Plans are shared, and hold none of those.

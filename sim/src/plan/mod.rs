@@ -30,6 +30,8 @@ pub const FORMAT: u32 = 1;
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The largest cluster.
 pub const NODES_MAX: usize = 7;
+/// The longest transaction timeout of a simulated producer. The liveness deadlines assume it.
+pub const TRANSACTION_TIMEOUT_MS_MAX: i32 = 10_000;
 
 /// Kafka properties by name.
 pub type Properties = BTreeMap<String, String>;

@@ -107,7 +107,7 @@ impl Template {
                 .or(root.get("duration").read()?)
                 .unwrap_or(Nanos(60 * SECOND)),
             faults: Vec::new(),
-            clients: draw::clients(&cx, &topics, &config)?,
+            clients: draw::clients(&cx, &cluster, &topics, &config)?,
             topics,
             properties,
             cluster,

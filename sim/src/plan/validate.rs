@@ -6,17 +6,18 @@ use std::ops::RangeInclusive;
 use trialog_core::config::{Config, log, unknown};
 use trialog_core::wire::batch::Compression;
 
-use super::clients::{Group, GroupProtocol, allows_migration};
+use super::clients::{Group, GroupProtocol, allows_migration, offsets_expire};
 use super::cluster::MetadataVersion;
 use super::document::Field;
 use super::fault::partition_name;
 use super::{
-    CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, Properties, When,
-    is_node_specific,
+    CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, Properties,
+    TRANSACTION_TIMEOUT_MS_MAX, When, is_node_specific,
 };
 use crate::check::{TopicNo, Tp};
 use crate::client::admin::{EXTRA_TOPICS, NewTopic};
 use crate::client::group::fuzzer;
+use crate::client::pipeline::Pipeline;
 use crate::client::{MILLISECOND, Profile, consumer, producer};
 use crate::faults::{Fault, Scope};
 use crate::hardware::{DRIFT_PPM_MAX, SKEW_MS_MAX};
@@ -166,6 +167,9 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
     for (index, settings) in clients.groups.iter().enumerate() {
         group(&field.get("groups").at(index), settings, plan, config)?;
     }
+    for (index, settings) in clients.pipelines.iter().enumerate() {
+        pipeline(&field.get("pipelines").at(index), settings, plan, config)?;
+    }
     for (index, fuzzer) in clients.fuzzers.iter().enumerate() {
         let field = field.get("fuzzers").at(index);
         client(&field, fuzzer.id, fuzzer.connection, AGE_MAX)?;
@@ -301,6 +305,61 @@ fn group(field: &Field<'_>, group: &Group, plan: &Plan, config: &Config) -> Chec
             member.metadata_max_age,
             millis(100, 300_000),
         )?;
+    }
+    Ok(())
+}
+
+fn pipeline(field: &Field<'_>, pipeline: &Pipeline, plan: &Plan, config: &Config) -> Checked {
+    let brokers = plan.cluster.brokers;
+    field.within("partitions", pipeline.partitions, 1..=10)?;
+    field.within(
+        "replication_factor",
+        pipeline.replication_factor,
+        1..=brokers as i16,
+    )?;
+    let properties = top("properties");
+    for (name, most) in [
+        ("transaction.state.log.replication.factor", brokers as i64),
+        (
+            "transaction.state.log.num.partitions",
+            PARTITIONS_MAX.into(),
+        ),
+    ] {
+        properties.within(name, config.int(name), 1..=most)?;
+    }
+    let is_safe = !offsets_expire(config)
+        && config.flag("transaction.partition.verification.enable")
+        && !config.flag("unclean.leader.election.enable")
+        && !["flush.ms", "flush.messages"]
+            .iter()
+            .any(|name| super::draw::is_set_in(&plan.properties, name));
+    field.require(
+        "members",
+        is_safe,
+        "expected brokers that guarantee exactly-once processing: with partition verification and more than 30 minutes of offset retention, without log.flush.interval.* and unclean elections",
+    )?;
+    let version_max = match plan.cluster.metadata_version {
+        MetadataVersion::Latest => 2,
+        MetadataVersion::Kafka36 | MetadataVersion::Kafka39 => 1,
+    };
+    let timeout_ms_max = config
+        .int("transaction.max.timeout.ms")
+        .min(TRANSACTION_TIMEOUT_MS_MAX.into());
+    for (index, member) in pipeline.members.iter().enumerate() {
+        let field = field.get("members").at(index);
+        client(&field, member.id, member.connection, 0)?;
+        field.within(
+            "transaction_version",
+            member.transaction_version,
+            1..=version_max,
+        )?;
+        field.within(
+            "transaction_timeout_ms",
+            member.transaction_timeout_ms.into(),
+            1000..=timeout_ms_max,
+        )?;
+        field.within("interval", member.interval, millis(10, 2000))?;
+        field.within("rarity", member.rarity, 0..=1000)?;
     }
     Ok(())
 }

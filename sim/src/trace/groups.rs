@@ -66,6 +66,7 @@ impl Groups {
             TraceEvent::Metadata(_)
             | TraceEvent::TopicsDeleted(_)
             | TraceEvent::Appended { .. }
+            | TraceEvent::Marker { .. }
             | TraceEvent::Response(..) => return,
         };
         self.known.remove(partition);
@@ -86,6 +87,7 @@ impl Groups {
             Cause::Timer => "timer",
             Cause::Topics => "topic change",
             Cause::Loaded => "load",
+            Cause::Action => "action",
         };
         let groups = self.known.entry(partition).or_default();
         let described: BTreeMap<&Str, Group> = state

@@ -12,6 +12,7 @@ use crate::net::MachineId;
 impl World {
     pub(super) fn audit(&mut self) {
         self.checker.audit();
+        self.audit_marked_producers();
         for machine in 0..self.machines.len() {
             self.audit_machine(machine);
         }

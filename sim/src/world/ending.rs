@@ -171,7 +171,8 @@ impl World {
             .iter()
             .all(|(_, client)| client.rests(&self.checker))
             && self.down().is_none()
-            && self.under_replicated().is_none();
+            && self.under_replicated().is_none()
+            && self.unstable_partitions().is_empty();
         match self.phases.stage {
             Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
             Stage::Drain { .. } if resting && !self.phases.faults.is_empty() => {
@@ -197,6 +198,7 @@ impl World {
                     let who = late
                         .map(|client| &self.clients[client])
                         .map(|client| format!("{} ({})", client.name(), client.waits_for()));
+                    let who = self.open_transaction(&self.unstable_partitions()).or(who);
                     let down = self.down();
                     let who = who.or(down.map(|machine| format!("node {}", machine + 1)));
                     let who = who.or(self
@@ -269,6 +271,11 @@ impl World {
         self.phases.stage = Stage::LastRead {
             deadline: self.now + self.progress_within(),
         };
+        let clients = self.clients.iter();
+        let readers = clients.filter(|(_, client)| matches!(client, Client::TxnReader(_)));
+        for reader in Vec::from_iter(readers.map(|(id, _)| id)) {
+            self.restart_client(reader, false);
+        }
         let partitions = self.checker.final_partitions();
         for tp in &partitions {
             let topic =

@@ -12,6 +12,7 @@ use trialog_core::wire::batch::Compression;
 
 use super::clients::FIRST_PROBE;
 use super::node::newest;
+use super::transactions::Unstable;
 use super::{Event, Stage, World};
 use crate::check::{About, Invariant};
 use crate::client::probe::{Probe, Targets};
@@ -34,7 +35,8 @@ const BACKLOG_TIME_MAX: u64 = 20 * SECOND;
 enum Goal {
     /// There is an active controller, the nodes have its metadata, and leaders and ISRs match the set of working brokers.
     Converge,
-    /// Every partition that has enough working replicas serves a write and a read, or an offset commit.
+    /// Every partition that has enough working replicas serves a write and a read, or an offset commit. Open transactions
+    /// end, unless one of the partitions that they may depend on lacks replicas.
     Serve,
 }
 
@@ -58,6 +60,8 @@ pub(super) struct Liveness {
     nodes_converged: bool,
     /// Partitions that have not reached the goal. It only shrinks, so an admin's later changes add no demand.
     pending: Targets,
+    /// The partitions that had an open transaction when [`Goal::Serve`] began.
+    unstable: Unstable,
 }
 
 impl World {
@@ -95,6 +99,7 @@ impl World {
             metadata_end: None,
             nodes_converged: false,
             pending: Targets::new(),
+            unstable: Unstable::new(),
         });
     }
 
@@ -104,8 +109,10 @@ impl World {
             situation: state.situation(),
         });
         state.since = self.now;
+        state.unstable.clear();
         if state.goal == Goal::Serve {
             state.pending = self.all_partitions();
+            state.unstable = self.unstable_partitions();
             self.assign_probes(&state);
         }
         self.keep_checking(state);
@@ -128,11 +135,19 @@ impl World {
             state.since = self.now;
             return self.keep_checking(state);
         }
-        let Some((about, unmet)) = self.unmet(&mut state) else {
+        let unmet = self.unmet(&mut state);
+        let hanging = self.open_transaction(&state.unstable);
+        let hanging =
+            hanging.filter(|_| unmet.is_none() && self.can_end_transactions(&state.victims));
+        let extra_time = hanging.as_ref().map_or(0, |_| self.transaction_bound());
+        let hanging =
+            hanging.map(|transaction| (About::Node, format!("{transaction} has not ended")));
+        let Some((about, unmet)) = unmet.or(hanging) else {
             return self.goal_reached(state);
         };
         let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
-        if needs_replication && !state.pending.is_empty() && self.has_throttled_backlog(&state) {
+        let has_work = !state.pending.is_empty() || extra_time > 0;
+        if needs_replication && has_work && self.has_throttled_backlog(&state) {
             // No timeout bounds the time to catch up, so it does not count.
             state.since += CHECK_INTERVAL;
             state.backlog_time += CHECK_INTERVAL;
@@ -144,7 +159,7 @@ impl World {
             self.end_outage(&state);
             return self.end_liveness(false);
         }
-        let bound = self.bound(&state);
+        let bound = self.bound(&state) + extra_time;
         if self.now < state.since + bound {
             return self.keep_checking(state);
         }

@@ -16,6 +16,7 @@ mod node;
 mod queue;
 mod scenario;
 mod trace;
+mod transactions;
 
 use std::collections::BTreeMap;
 

@@ -336,6 +336,8 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::GroupFuzzer(_)
         | Client::Admin(_)
         | Client::Probe(_)
+        | Client::TxnWriter(_)
+        | Client::TxnReader(_)
         | Client::Stranger(_) => {
             unreachable!("the clients of a script are its callers")
         }

@@ -16,6 +16,7 @@ mod requests;
 mod simulation;
 mod steps;
 mod traffic;
+mod transactions;
 mod wire;
 
 use trialog_net::allocator::{self, Allocator};
@@ -52,13 +53,15 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 11] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 13] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
     ("lives", lives::measure),
     ("groups", groups::measure),
+    ("transactions-single", transactions::measure_single),
+    ("transactions-replicated", transactions::measure_replicated),
     ("metrics", metrics::measure),
     ("requests", requests::measure),
     ("simulation", simulation::measure),

@@ -16,10 +16,11 @@ pub fn versions_and_cluster(pair: &mut Pair) {
         |answer| {
             answer.api_keys.retain(|api| keys.contains(&api.api_key));
             answer.api_keys.sort_by_key(|api| api.api_key);
-            // Features that only the group, transaction and share coordinators serve.
-            answer
-                .supported_features
-                .retain(|f| ["metadata.version", "kraft.version"].contains(&f.name.as_str()));
+            // Features that only the group and share coordinators serve.
+            answer.supported_features.retain(|f| {
+                ["metadata.version", "kraft.version", "transaction.version"]
+                    .contains(&f.name.as_str())
+            });
             answer
                 .supported_features
                 .sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));

@@ -20,3 +20,4 @@ mod python;
 mod rdkafka;
 mod replication;
 mod stalled_directory;
+mod transactions;

@@ -8,4 +8,5 @@ mod features;
 mod golden;
 mod groups;
 mod status;
+mod transaction_coordinator;
 mod transactions;

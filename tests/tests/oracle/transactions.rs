@@ -1,5 +1,6 @@
 //! Transactions that Apache Kafka wrote: consumers see of them with us what they see there, and its tools end what hangs.
 
+use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
@@ -9,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use trialog_tests::broker::{self, Broker, Kind, Setup, finish, java, run};
+use trialog_tests::client::text;
 use trialog_tests::golden;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -119,6 +121,13 @@ fn consumers_see_what_apache_kafka_shows_and_its_tools_end_what_hangs() {
         assert_eq!(consume(&kafka, "read_committed"), before);
         let all = consume(&kafka, "read_uncommitted");
         assert_eq!(all.len(), 12 * 3 + 1);
+        // Without the coordinator's state, nothing ends the open transaction.
+        let state = TopicName(text("__transaction_state"));
+        let delete = DeleteTopicsRequest::default()
+            .with_topic_names(vec![state])
+            .with_timeout_ms(30_000);
+        let deleted = kafka.client().call(5, &delete).expect("a response");
+        assert_eq!(deleted.responses[0].error_code, 0);
         match killed {
             true => kafka.kill(),
             false => drop(kafka.stop()),

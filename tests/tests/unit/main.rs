@@ -29,4 +29,5 @@ mod sim_scenarios;
 mod sim_seeds;
 mod symlinks;
 mod tidy;
+mod transactions;
 mod versions;

@@ -158,6 +158,7 @@ fn every_version_that_is_advertised_does_its_work() {
     groups::configuration(&mut asker);
     replicas::moved(&mut asker);
     transactions::ended(&mut asker);
+    transactions::coordinated(&mut asker);
     delete_records(&mut asker);
     give_producer_ids(&mut asker);
     delete_topics(&mut asker);

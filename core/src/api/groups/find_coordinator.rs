@@ -1,13 +1,14 @@
-//! FindCoordinator, versions 0 to 6: the broker that leads the partition of `__consumer_offsets` that a group belongs to.
+//! FindCoordinator, versions 0 to 6: the broker that leads the partition of an internal topic that a group or a transactional id
+//! belongs to.
 //!
-//! The first request creates that topic. Transactions and share groups have no coordinator in this release.
+//! The first request creates that topic. Share groups have no coordinator in this release.
 
 use crate::api::cluster::leader::Leader;
 use crate::api::cluster::metadata::View;
 use crate::api::controller::auto_creation::AutoCreation;
 use crate::coordinator::partition_for;
 use crate::io::Cx;
-use crate::metadata::OFFSETS_TOPIC;
+use crate::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::mutant::Mutant;
 use crate::wire::find_coordinator_response::Coordinator;
 use crate::wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, Str};
@@ -15,9 +16,14 @@ use crate::wire::{ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, St
 /// The first version with a list of keys.
 const KEYS_SINCE: i16 = 4;
 
-/// `key_type`.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+/// The topic whose leaders coordinate keys of this type.
+fn topic_of(key_type: i8) -> Option<&'static str> {
+    match key_type {
+        0 => Some(OFFSETS_TOPIC),
+        1 => Some(TRANSACTIONS_TOPIC),
+        _ => None,
+    }
+}
 
 pub fn handle(
     cx: &mut Cx,
@@ -26,8 +32,10 @@ pub fn handle(
     view: View,
     creation: &mut AutoCreation,
 ) -> FindCoordinatorResponse {
-    if request.key_type == GROUP && view.image.topics.by_name(OFFSETS_TOPIC).is_none() {
-        creation.request(cx, view.config, view.image, vec![OFFSETS_TOPIC.into()]);
+    if let Some(topic) = topic_of(request.key_type)
+        && view.image.topics.by_name(topic).is_none()
+    {
+        creation.request(cx, view.config, view.image, vec![topic.into()]);
     }
     if version >= KEYS_SINCE {
         let keys = request.coordinator_keys.iter();
@@ -63,18 +71,10 @@ fn coordinator_of(view: View, key: &Str, request: &FindCoordinatorRequest) -> Co
         error_message: Some(message.into()),
         ..Default::default()
     };
-    match request.key_type {
-        GROUP => {}
-        // Any other code would make clients retry until their timeout.
-        TRANSACTION => {
-            return none(
-                ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-                "This release has no transactions.",
-            );
-        }
-        _ => return none(ErrorCode::INVALID_REQUEST, "There is no such coordinator."),
-    }
-    let topic = view.image.topics.by_name(OFFSETS_TOPIC);
+    let Some(topic) = topic_of(request.key_type) else {
+        return none(ErrorCode::INVALID_REQUEST, "There is no such coordinator.");
+    };
+    let topic = view.image.topics.by_name(topic);
     let Some((id, partitions)) = topic.map(|topic| (topic.id, topic.partitions.len())) else {
         return none(
             ErrorCode::COORDINATOR_NOT_AVAILABLE,

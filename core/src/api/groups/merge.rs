@@ -1,6 +1,6 @@
 //! Merges the coordinator's responses for the parts of a request into the response of its API and version.
 
-use super::split::Shape;
+use super::split::{Shape, txn_offset_commit_error};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::group::Response;
@@ -8,9 +8,12 @@ use crate::io::Cx;
 use crate::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
+use crate::wire::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
 use crate::wire::{
     ConsumerGroupDescribeResponse, DeleteGroupsResponse, DescribeGroupsResponse, ErrorCode,
-    ListGroupsResponse, OffsetFetchResponse, Str,
+    ListGroupsResponse, OffsetCommitResponse, OffsetFetchResponse, Str, TxnOffsetCommitResponse,
 };
 
 /// The first version in which JoinGroup returns null for no protocol, rather than an empty name.
@@ -86,6 +89,10 @@ pub(super) fn respond(
             };
             conns.respond(cx, ctx, &response);
         }
+        Shape::TxnOffsetCommit => {
+            let commit = all!(OffsetCommit).pop().unwrap_or_default();
+            conns.respond(cx, ctx, &txn_offset_commit(commit, ctx.version));
+        }
         Shape::LegacyOffsetFetch(requested) => {
             let group = all!(OffsetFetch).pop().unwrap_or_default();
             conns.respond(cx, ctx, &legacy_offset_fetch(group, requested));
@@ -117,6 +124,27 @@ fn respond_single(cx: &mut Cx, conns: &mut Connections, ctx: &RequestContext, re
         | Response::ConsumerGroupDescribe(_)
         | Response::DeleteGroup(_)
         | Response::ListGroups(_) => {}
+    }
+}
+
+fn txn_offset_commit(commit: OffsetCommitResponse, version: i16) -> TxnOffsetCommitResponse {
+    let topics = commit.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter();
+        let partitions = partitions.map(|partition| TxnOffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: txn_offset_commit_error(version, partition.error_code),
+            ..Default::default()
+        });
+        TxnOffsetCommitResponseTopic {
+            partitions: partitions.collect(),
+            name: topic.name,
+            topic_id: topic.topic_id,
+            ..Default::default()
+        }
+    });
+    TxnOffsetCommitResponse {
+        topics: topics.collect(),
+        ..Default::default()
     }
 }
 

@@ -1,12 +1,14 @@
 //! Splits the request of each group API into one coordinator request per group.
 
 use crate::group::Request;
+use crate::ids::ProducerId;
+use crate::wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::wire::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest,
-    DescribeGroupsRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    DescribeGroupsRequest, ErrorCode, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, Str,
-    SyncGroupRequest,
+    SyncGroupRequest, TxnOffsetCommitRequest,
 };
 
 /// The first version in which OffsetFetch has a list of groups.
@@ -43,6 +45,7 @@ pub(super) enum Shape {
     DeleteGroups,
     ListGroups,
     OffsetFetch,
+    TxnOffsetCommit,
     /// OffsetFetch before version 8. Before version 2 it lists the requested partitions, which carry an error of the group.
     LegacyOffsetFetch(Option<Vec<(Str, Vec<i32>)>>),
 }
@@ -76,6 +79,49 @@ single_group! {
     offset_commit: OffsetCommitRequest => OffsetCommit,
     offset_delete: OffsetDeleteRequest => OffsetDelete,
     consumer_heartbeat: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeat,
+}
+
+/// The coordinator takes it in the form of an OffsetCommit.
+pub fn txn_offset_commit(request: TxnOffsetCommitRequest) -> Split {
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        let partitions = partitions.map(|partition| OffsetCommitRequestPartition {
+            partition_index: partition.partition_index,
+            committed_offset: partition.committed_offset,
+            committed_leader_epoch: partition.committed_leader_epoch,
+            committed_metadata: partition.committed_metadata,
+            ..Default::default()
+        });
+        OffsetCommitRequestTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
+    let commit = OffsetCommitRequest {
+        group_id: request.group_id.clone(),
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    let producer = (ProducerId(request.producer_id), request.producer_epoch);
+    let part = Request::TxnOffsetCommit { commit, producer };
+    Split::new(Shape::TxnOffsetCommit, [(request.group_id, part)])
+}
+
+/// Replaces an error that a version of TxnOffsetCommit does not have.
+pub fn txn_offset_commit_error(version: i16, error: ErrorCode) -> ErrorCode {
+    match (version, error) {
+        // KAFKA-7296.
+        (..2, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        (..6, ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH) => {
+            ErrorCode::ILLEGAL_GENERATION
+        }
+        _ => error,
+    }
 }
 
 pub fn describe(request: DescribeGroupsRequest) -> Split {

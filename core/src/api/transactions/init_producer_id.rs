@@ -1,16 +1,19 @@
 //! InitProducerId: ids for idempotent producers (KIP-98), from blocks that the controller allocates (KIP-730).
 //!
-//! A transactional id gets NOT_COORDINATOR, as from any broker that leads no partition of the transaction log.
+//! The transaction coordinator decides on a request with a transactional id, and takes its ids from the same block.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::split::is_valid_id;
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::api::controller::Purpose;
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
+use crate::coordinator::Waiter;
+use crate::ids::ProducerId;
 use crate::io::Cx;
 use crate::metadata::Image;
 use crate::mutant::Mutant;
@@ -30,13 +33,24 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 pub struct ProducerIds {
     /// The unused ids. Their allocation is committed, so no other broker or incarnation can have them.
     block: Range<i64>,
-    /// Requests with their deadlines and validation results, oldest first. Only a mutant lets an invalid one wait.
-    waiting: VecDeque<(Instant, RequestContext, Result<(), ErrorCode>)>,
+    /// Claims with their deadlines, oldest first.
+    waiting: VecDeque<(Instant, Claim)>,
+    /// The results of [`ProducerIds::reserve`].
+    reserved: VecDeque<(Waiter, Option<ProducerId>)>,
     is_allocating: bool,
     retry_at: Instant,
 }
 
+/// Who waits for an id.
+#[derive(Clone, Debug)]
+enum Claim {
+    /// A request and its validation result. Only a mutant lets an invalid one wait.
+    Client(RequestContext, Result<(), ErrorCode>),
+    Coordinator(Waiter),
+}
+
 impl ProducerIds {
+    /// Returns the context of a valid request with a transactional id, and responds to any other.
     pub fn handle(
         &mut self,
         cx: &mut Cx,
@@ -44,15 +58,45 @@ impl ProducerIds {
         config: &Config,
         ctx: RequestContext,
         request: &InitProducerIdRequest,
-    ) {
+    ) -> Option<RequestContext> {
         let valid = validate(request, config.int("transaction.max.timeout.ms"));
+        if valid.is_ok() && request.transactional_id.is_some() {
+            return Some(ctx);
+        }
         if self.block.is_empty()
             && (valid.is_ok() || cx.mutants.has(Mutant::AwaitIdsBeforeValidation))
         {
             self.waiting
-                .push_back((cx.now.mono + WAIT_TIMEOUT, ctx, valid));
+                .push_back((cx.now.mono + WAIT_TIMEOUT, Claim::Client(ctx, valid)));
         } else {
             conns.respond(cx, &ctx, &self.response(valid));
+        }
+        None
+    }
+
+    /// Takes an id for the transaction coordinator, which may leave it unused. The result comes from [`ProducerIds::next_reserved`].
+    pub fn reserve(&mut self, now: Instant, waiter: Waiter) {
+        match self.block.next() {
+            Some(id) => self.reserved.push_back((waiter, Some(ProducerId(id)))),
+            None => self
+                .waiting
+                .push_back((now + WAIT_TIMEOUT, Claim::Coordinator(waiter))),
+        }
+    }
+
+    /// The next reservation, without an id if none was allocated in time.
+    pub fn next_reserved(&mut self) -> Option<(Waiter, Option<ProducerId>)> {
+        self.reserved.pop_front()
+    }
+
+    /// Serves a claim from the block, or fails it if that is empty.
+    fn settle(&mut self, cx: &mut Cx, conns: &mut Connections, claim: Claim) {
+        match claim {
+            Claim::Client(ctx, valid) => conns.respond(cx, &ctx, &self.response(valid)),
+            Claim::Coordinator(waiter) => {
+                let id = self.block.next().map(ProducerId);
+                self.reserved.push_back((waiter, id));
+            }
         }
     }
 
@@ -110,31 +154,28 @@ impl ProducerIds {
             self.retry_at = cx.now.mono + RETRY_BACKOFF;
         }
         while !self.block.is_empty()
-            && let Some((_, ctx, valid)) = self.waiting.pop_front()
+            && let Some((_, claim)) = self.waiting.pop_front()
         {
-            conns.respond(cx, &ctx, &self.response(valid));
+            self.settle(cx, conns, claim);
         }
     }
 
     /// Fails the requests that have waited too long.
     pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections) {
         let now = cx.now.mono;
-        while let Some((_, ctx, valid)) =
-            self.waiting.pop_front_if(|(deadline, ..)| *deadline <= now)
-        {
+        while let Some((_, claim)) = self.waiting.pop_front_if(|(deadline, _)| *deadline <= now) {
             if cx.mutants.has(Mutant::AwaitProducerIdsForever) {
-                self.waiting.push_back((now + WAIT_TIMEOUT, ctx, valid));
+                self.waiting.push_back((now + WAIT_TIMEOUT, claim));
             } else {
-                conns.respond(
-                    cx,
-                    &ctx,
-                    &self.response(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
-                );
+                self.settle(cx, conns, claim);
             }
         }
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
+        if !self.reserved.is_empty() {
+            return Some(Instant(0));
+        }
         let &(deadline, ..) = self.waiting.front()?;
         Some(if self.is_allocating {
             deadline
@@ -151,11 +192,11 @@ fn validate(request: &InitProducerIdRequest, timeout_ms_max: i64) -> Result<(), 
     }
     match request.transactional_id.as_deref() {
         None => Ok(()),
-        Some("") => Err(ErrorCode::INVALID_REQUEST),
+        Some(id) if !is_valid_id(id) => Err(ErrorCode::INVALID_REQUEST),
         Some(_) if timeout_ms < 1 || timeout_ms > timeout_ms_max => {
             Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)
         }
-        Some(_) => Err(ErrorCode::NOT_COORDINATOR),
+        Some(_) => Ok(()),
     }
 }
 
@@ -167,7 +208,7 @@ mod tests {
     fn only_valid_requests_use_up_an_id() {
         let cases = [
             (Some(""), 1, -1, -1, ErrorCode::INVALID_REQUEST),
-            (Some("t"), 1000, -1, -1, ErrorCode::NOT_COORDINATOR),
+            (Some("t"), 1000, -1, -1, ErrorCode::NONE),
             (
                 Some("t"),
                 1001,

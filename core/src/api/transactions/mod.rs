@@ -1,6 +1,9 @@
-//! APIs for idempotent and transactional producers. There is no transaction coordinator in this release.
+//! APIs for idempotent and transactional producers.
 
+pub mod coordinator;
 pub mod describe_producers;
 pub mod init_producer_id;
-pub mod list_transactions;
+mod merge;
+pub mod split;
+pub mod txn_offset_commit;
 pub mod write_txn_markers;

@@ -20,6 +20,7 @@ use crate::partition::append::{Refusal, append};
 use crate::partition::{Acks, LocalLogs, Waiter};
 use crate::situation::Situation;
 use crate::time::{Instant, WallMs};
+use crate::txn::TopicPartition;
 use crate::wire::batch::{
     ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, BatchOptions, NO_SEQUENCE, RecordToWrite,
     encode_batch,
@@ -61,7 +62,6 @@ impl MarkerWrites {
             open: BTreeMap::new(),
         };
         for marker in request.markers {
-            let batch = batch_of(&marker, cx.now.wall);
             let mut result = WritableTxnMarkerResult {
                 producer_id: marker.producer_id,
                 ..Default::default()
@@ -69,8 +69,8 @@ impl MarkerWrites {
             for (topic, partitions) in named(&marker) {
                 let mut results = Vec::with_capacity(partitions.len());
                 for index in partitions {
-                    let version = marker.transaction_version;
-                    let written = write_marker(cx, logs, groups, &topic, index, version, &batch);
+                    let written =
+                        write_marker(cx, logs, groups, &marker, &(topic.clone(), index.0));
                     let error_code = match written {
                         Ok((log, end)) if await_marker(cx, logs, log, end, id) => {
                             let markers = wait.response.markers.len();
@@ -189,16 +189,16 @@ impl MarkerWrites {
 }
 
 /// Appends a marker to a partition. Returns the log and the offset after the marker.
-fn write_marker(
+pub fn write_marker(
     cx: &mut Cx,
     logs: &mut LocalLogs,
     groups: &mut Coordinator<Groups>,
-    topic: &Str,
-    index: PartitionIndex,
-    version: i8,
-    batch: &ValidBatch,
+    marker: &WritableTxnMarker,
+    (topic, index): &TopicPartition,
 ) -> Result<(LogId, Offset), ErrorCode> {
-    let log = logs.log_of(topic, index)?;
+    let log = logs.log_of(topic, PartitionIndex(*index))?;
+    let batch = batch_of(marker, cx.now.wall);
+    let version = marker.transaction_version;
     let origin = Origin::Marker { version };
     let appended = append(
         cx,
@@ -207,7 +207,7 @@ fn write_marker(
         log,
         Acks::All,
         origin,
-        Ok(batch.clone()),
+        Ok(batch),
     );
     let appended = appended.map_err(|error| match error {
         Refusal::Unusable(error) | Refusal::Batch(error) => error,
@@ -215,10 +215,8 @@ fn write_marker(
         Refusal::Log(error) => ErrorCode(error.code()),
     })?;
     let end = appended.last.next();
-    if let Some(marker) = batch.marker {
-        let producer = batch.header.producer_id;
-        groups.transaction_ended(log, end, producer, marker.commit);
-    }
+    let (producer, commit) = (ProducerId(marker.producer_id), marker.transaction_result);
+    groups.transaction_ended(cx, logs, (log, end), producer, commit);
     Ok((log, end))
 }
 

@@ -59,17 +59,17 @@ fn a_start_waits_for_the_logs_and_refuses_levels_that_it_lacks() {
         ("metadata.version", 30),
         ("group.version", 1),
         ("share.version", 1),
-        ("transaction.version", 2),
+        ("streams.version", 1),
     ]);
     let refused = controller
         .startup(&me(1), &levels, Offset(0), true, &mut Mutants::default())
         .expect_err("levels that are not implemented");
     assert!(
-        refused.contains("implement: share.version=1, transaction.version=2"),
+        refused.contains("implement: share.version=1, streams.version=1"),
         "{refused}"
     );
     assert!(
-        refused.ends_with("--feature share.version=0 --feature transaction.version=0"),
+        refused.ends_with("--feature share.version=0 --feature streams.version=0"),
         "{refused}"
     );
     let no_level = bootstrap(&[("group.version", 0)]);

@@ -284,7 +284,7 @@ impl Groups {
 
 /// An expression that matches whole names of topics. Its syntax is that of RE2, as in Apache Kafka; `\p{…}` has no meaning here, as
 /// topics have ASCII names.
-fn compile(expression: &str) -> Result<Regex, String> {
+pub(crate) fn compile(expression: &str) -> Result<Regex, String> {
     let expression = unquoted(expression);
     let build = |text: &str| {
         build(text, COMPILED_BYTES_MAX).map_err(|error| {
@@ -297,12 +297,6 @@ fn compile(expression: &str) -> Result<Regex, String> {
     // On its own first: the group around it must not close what it leaves open.
     build(&expression)?;
     build(&format!(r"\A(?:{expression})\z"))
-}
-
-/// Is it a regular expression that can be used?
-#[must_use]
-pub fn is_expression(text: &str) -> bool {
-    compile(text).is_ok()
 }
 
 fn build(text: &str, bytes_max: usize) -> Result<Regex, regex::Error> {

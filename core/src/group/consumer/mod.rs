@@ -36,7 +36,7 @@ use expressions::Expressions;
 use member::{Member, MemberState};
 use topics::Topics;
 
-pub use expressions::is_expression;
+pub(crate) use expressions::compile as compile_expression;
 pub use timers::Awaited;
 
 /// A topic's id and a partition's number.

@@ -1,10 +1,10 @@
-//! OffsetCommit: which partitions exist, whether the member may commit, and the records.
+//! OffsetCommit and TxnOffsetCommit: which partitions exist, whether the member may commit, and the records.
 
 use std::collections::BTreeMap;
 
 use super::super::{Asked, Group, Groups, Response, Turn};
 use super::{NO_EXPIRY, key, version};
-use crate::ids::Uuid;
+use crate::ids::{ProducerId, Uuid};
 use crate::metadata::{Image, Topic};
 use crate::mutant::Mutant;
 use crate::wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -17,6 +17,8 @@ use crate::wire::{ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetCo
 const TOPIC_IDS: i16 = 10;
 /// From this version on clients know the error GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND: i16 = 9;
+/// From this version on, TxnOffsetCommit names topics by id and has the error codes of OffsetCommit (KIP-1319).
+const TRANSACTIONAL_TOPIC_IDS: i16 = 6;
 /// A commit whose records would take more than about so many bytes is refused, as by Kafka: each partition repeats the group's name.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
 /// The client leaves it to the broker how long offsets are kept.
@@ -113,6 +115,25 @@ fn answer(
 }
 
 impl Groups {
+    /// Writes offsets that count once the transaction of `producer` commits.
+    pub(in super::super) fn commit_transactional_offsets(
+        &mut self,
+        turn: &mut Turn,
+        asked: Asked,
+        request: OffsetCommitRequest,
+        producer: (ProducerId, i16),
+    ) {
+        let version = match asked.version >= TRANSACTIONAL_TOPIC_IDS {
+            true => TOPIC_IDS,
+            false => GROUP_ID_NOT_FOUND,
+        };
+        turn.producer = Some(producer);
+        self.commit_offsets(turn, Asked { version, ..asked }, request);
+        if turn.mutants.has(Mutant::PreferTransactionalOffset) {
+            self.offsets.postdate(producer.0);
+        }
+    }
+
     pub(in super::super) fn commit_offsets(
         &mut self,
         turn: &mut Turn,
@@ -164,11 +185,27 @@ impl Groups {
         let member = &request.member_id;
         let instance = request.group_instance_id.as_deref();
         let generation = request.generation_id_or_member_epoch;
+        let is_transactional = turn.producer.is_some();
         match self.groups.get(&request.group_id) {
+            // Producers from before KIP-447 do not name a member.
+            _ if is_transactional
+                && generation == -1
+                && member.is_empty()
+                && instance.is_none() =>
+            {
+                Ok(())
+            }
             // Who manages its partitions by itself needs no group: one of offsets alone comes with the first.
             None if generation < 0 => Ok(()),
             None if version >= GROUP_ID_NOT_FOUND => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
+            // A producer's commit is no sign of life of its consumer, and need not wait for the assignment.
+            Some(Group::Classic(group)) if is_transactional => {
+                match group.check_commit(member, instance, generation, version) {
+                    Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
+                    checked => checked,
+                }
+            }
             Some(Group::Classic(group)) => {
                 let checked = group.check_commit(member, instance, generation, version);
                 let rule = Mutant::AcceptCommitOfFormerMember;

@@ -174,6 +174,19 @@ impl Offsets {
         }
     }
 
+    /// For a mutant: makes the pending offsets of `producer` look newer than the next plain commits.
+    fn postdate(&mut self, producer: ProducerId) {
+        for (group, topic, partition) in self.transactions.get(&producer).into_iter().flatten() {
+            if let Some(pending) = self
+                .pending
+                .entry(group, topic, *partition)
+                .get_mut(&producer)
+            {
+                pending.nth = self.replayed + 1_000;
+            }
+        }
+    }
+
     /// Has `group` an offset in the partition?
     #[must_use]
     pub fn has_committed(&self, group: &str, topic: &str, partition: i32) -> bool {

@@ -22,8 +22,8 @@ const FILE: &str = "trialog-reserve";
 const RETRY_INTERVAL_MS: u64 = 1000;
 /// The reserve is exhausted if operations are waiting for space at this many retries in a row.
 const RETRIES_MAX: u8 = 2;
-/// The topic whose batches may use a quarter of the reserve.
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The batches of these topics and all transaction markers may use a quarter of the reserve.
+const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 /// Bytes charged to such a batch for its index entries and its frontier record.
 const BATCH_OVERHEAD: u64 = 256;
 
@@ -99,15 +99,17 @@ impl Reserve {
         origin: Origin,
         bytes: usize,
     ) -> Result<(), AppendError> {
-        let Some(message) = self
-            .rejection
-            .as_ref()
-            .filter(|_| origin != Origin::Coordinator)
-        else {
+        let Some(message) = &self.rejection else {
             return Ok(());
         };
+        let holds_state = COORDINATOR_TOPICS
+            .iter()
+            .any(|name| log.identity().topic == *name);
+        if origin == Origin::Coordinator && !holds_state {
+            return Ok(());
+        }
         let lent_bytes = self.lent_bytes + bytes as u64 + BATCH_OVERHEAD;
-        if log.identity().topic != OFFSETS_TOPIC
+        if !(holds_state || matches!(origin, Origin::Marker { .. }))
             || self.write_failed
             || lent_bytes > io.config.reserve_bytes / 4
         {

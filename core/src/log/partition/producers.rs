@@ -58,6 +58,8 @@ pub struct Producer {
     batches: VecDeque<ProducedBatch>,
     /// The last batches of earlier leader epochs that have left `batches`, oldest first. Not in snapshots.
     inherited: VecDeque<ProducedBatch>,
+    /// See [`ProducerState::last_marker`]. Not in snapshots.
+    last_marker: Option<Offset>,
 }
 
 impl Default for Producer {
@@ -69,6 +71,7 @@ impl Default for Producer {
             transaction: None,
             batches: VecDeque::new(),
             inherited: VecDeque::new(),
+            last_marker: None,
         }
     }
 }
@@ -76,6 +79,18 @@ impl Default for Producer {
 impl Producer {
     fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(NO_SEQUENCE, |b| b.last_sequence)
+    }
+
+    fn state(&self, id: ProducerId) -> ProducerState {
+        ProducerState {
+            id,
+            epoch: self.epoch,
+            last_sequence: self.last_sequence(),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: self.coordinator_epoch,
+            transaction: self.transaction,
+            last_marker: self.last_marker,
+        }
     }
 
     fn remember(&mut self, batch: ProducedBatch) {
@@ -143,21 +158,28 @@ impl Producers {
         header: &BatchHeader,
         marker: Option<EndMarker>,
         origin: Origin,
+        mutants: &mut Mutants,
     ) -> Result<Option<ProducedBatch>, AppendError> {
         let Some(known) = self.producers.get(&header.producer_id) else {
             return Ok(None);
         };
-        if origin == Origin::Client && header.producer_epoch == known.epoch {
+        if origin == Origin::Client {
             let duplicate = known.batches.iter().chain(&known.inherited).find(|batch| {
                 batch.first_sequence() == header.base_sequence
                     && batch.last_sequence == header.last_sequence()
             });
-            if let Some(duplicate) = duplicate {
+            if let Some(duplicate) = duplicate
+                && (header.producer_epoch == known.epoch
+                    || (header.is_transactional() && mutants.has(Mutant::DeduplicateAcrossEpochs)))
+                && !mutants.has(Mutant::RejectRetriedBatch)
+            {
                 return Ok(Some(*duplicate));
             }
         }
+        // A coordinator repeats a marker after a failover or a lost response, and the first one has set the epoch (KAFKA-19999).
+        let may_repeat = known.transaction.is_none();
         let least = match origin {
-            Origin::Marker { version } if version >= MARKER_HAS_NEXT_EPOCH => {
+            Origin::Marker { version } if version >= MARKER_HAS_NEXT_EPOCH && !may_repeat => {
                 known.epoch.saturating_add(1)
             }
             _ => known.epoch,
@@ -205,14 +227,13 @@ impl Producers {
 
     /// Every producer that is known, by id.
     pub fn states(&self) -> impl Iterator<Item = ProducerState> {
-        self.producers.iter().map(|(id, producer)| ProducerState {
-            id: *id,
-            epoch: producer.epoch,
-            last_sequence: producer.last_sequence(),
-            last_timestamp: producer.last_timestamp,
-            coordinator_epoch: producer.coordinator_epoch,
-            transaction: producer.transaction,
-        })
+        self.producers
+            .iter()
+            .map(|(id, producer)| producer.state(*id))
+    }
+
+    pub fn state(&self, id: ProducerId) -> Option<ProducerState> {
+        Some(self.producers.get(&id)?.state(id))
     }
 
     /// Applies a batch at offset `base`. Returns its undo record, and the transaction that it aborts.
@@ -228,6 +249,11 @@ impl Producers {
             return (undo, None);
         }
         let producer = self.producers.entry(id).or_default();
+        let ends_older_epoch =
+            producer.transaction.is_some() && producer.epoch < header.producer_epoch;
+        if marker.is_some() && !ends_older_epoch {
+            producer.last_marker = Some(base);
+        }
         producer.enter_epoch(header.producer_epoch);
         producer.last_timestamp = header.max_timestamp;
         if let Some(marker) = marker {
@@ -290,10 +316,17 @@ impl Producers {
         self.producers.retain(|_, producer| {
             let is_recent = |time: i64| now_ms.saturating_sub(time) < expiration_ms;
             let latest = producer.last_timestamp;
+            // A marker is activity too: its coordinator epoch must stay known (KAFKA-9144).
+            let last_batch = || is_recent(producer.batches.back().map_or(0, |b| b.timestamp));
+            let is_active = mutants.instead(
+                Mutant::ExpireProducerDespiteMarker,
+                is_recent(latest),
+                last_batch,
+            );
             let first = producer.batches.front();
             let first = || is_recent(first.map_or(latest, |batch| batch.timestamp));
             let rule = Mutant::ExpireBusyProducer;
-            producer.transaction.is_some() || mutants.instead(rule, is_recent(latest), first)
+            producer.transaction.is_some() || mutants.instead(rule, is_active, first)
         });
     }
 
@@ -430,7 +463,7 @@ mod tests {
 
     fn client(producers: &Producers, header: &BatchHeader) -> Result<Option<i64>, i16> {
         producers
-            .check(header, None, Origin::Client)
+            .check(header, None, Origin::Client, &mut Mutants::default())
             .map(|duplicate| duplicate.map(|d| d.base().0))
             .map_err(|error| error.code())
     }

@@ -117,7 +117,9 @@ impl Writer {
                 sequence,
                 last: NO_SEQUENCE,
             }),
-            false => data.producers.check(header, append.batch.marker, origin),
+            false => data
+                .producers
+                .check(header, append.batch.marker, origin, cx.mutants),
         };
         match checked {
             Ok(None) => {}

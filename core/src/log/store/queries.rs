@@ -99,6 +99,12 @@ impl LogStore {
         self.logs.get(id).into_iter().flat_map(Log::producers)
     }
 
+    /// The state of one producer, if the log knows it.
+    #[must_use]
+    pub fn producer(&self, id: LogId, producer: ProducerId) -> Option<ProducerState> {
+        self.logs.get(id)?.producer(producer)
+    }
+
     /// The metadata snapshots, including incomplete ones, that were in a log's directory at startup.
     pub fn snapshot_names(&self, id: LogId) -> Vec<Name> {
         self.logs

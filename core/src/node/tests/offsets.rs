@@ -188,7 +188,7 @@ fn lose(world: &mut World) {
     let log = log(world);
     let node = &mut world.node;
     let end = node.store.view(log).expect("a log").end;
-    let (groups, mut around) = (&mut node.groups, logs!(node));
+    let (groups, mut around) = (&mut node.coordinators.groups, logs!(node));
     let mut cx = Cx {
         now: world.now,
         out: &mut Effects::default(),

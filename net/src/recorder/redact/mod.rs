@@ -152,7 +152,7 @@ impl Redactor {
                 }
             }
             Facts::Mapped(Err(_)) | Facts::Cleaned(Err(_)) => {}
-            // Only `__consumer_offsets` is unpacked, and the group coordinator needs its records.
+            // Only the topics of coordinators are unpacked, and a replay needs their records.
             Facts::Unpacked(_) | Facts::Validated(Err(_)) | Facts::Found(_) => {}
         }
     }

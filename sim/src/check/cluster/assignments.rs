@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{ConnId, NodeId};
-use trialog_core::metadata::{OFFSETS_TOPIC, Partition};
+use trialog_core::metadata::{OFFSETS_TOPIC, Partition, TRANSACTIONS_TOPIC};
 use trialog_core::wire::{
     AlterPartitionReassignmentsRequest, ApiKey, CreatePartitionsRequest, CreateTopicsRequest,
     ElectLeadersRequest, Request, Str,
@@ -148,6 +148,9 @@ impl AdminRequests {
         let configured = |property| usize::try_from(cx.machine.property(property)).unwrap_or(0);
         if *name == OFFSETS_TOPIC {
             return vec![configured("offsets.topic.replication.factor")];
+        }
+        if *name == TRANSACTIONS_TOPIC {
+            return vec![configured("transaction.state.log.replication.factor")];
         }
         let default = configured("default.replication.factor");
         let topics = self

@@ -172,16 +172,24 @@ impl IsrModel {
         let Some(response) = reply.decode::<ProduceRequest>() else {
             return Ok(());
         };
-        let acks = reply
-            .call
-            .decode::<ProduceRequest>()
-            .map_or(0, |request| request.acks);
+        let request = reply.call.decode::<ProduceRequest>();
+        let acks = request.as_ref().map_or(0, |request| request.acks);
+        let is_transactional = request.is_some_and(|request| request.transactional_id.is_some());
         for topic in response.responses {
             let topics = &cx.node.image().topics;
             let Some(known) = topics.by_name(&topic.name).or(topics.by_id(topic.topic_id)) else {
                 continue;
             };
             for result in topic.partition_responses {
+                // Kafka's `ReplicaManager.handleProduceAppend` reports an unavailable transaction coordinator with this code too.
+                // Responses before version 8 have no message that tells the two apart.
+                let message = result.error_message.as_ref();
+                if is_transactional
+                    && result.error_code == ErrorCode::NOT_ENOUGH_REPLICAS
+                    && message.is_none_or(|text| text.contains("transaction coordinator"))
+                {
+                    continue;
+                }
                 let quorum = self
                     .leaders
                     .get(&(known.id, result.index))

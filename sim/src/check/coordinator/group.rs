@@ -11,7 +11,7 @@ use super::classic::{Classic, State};
 use super::consumer::{self, Consumer, STATIC_LEAVE_EPOCH};
 use super::context::{Context, require};
 use super::migration;
-use super::offsets::StoredOffset;
+use super::offsets::{PendingOffset, StoredOffset};
 use super::outcome::{ByPartition, Description, Outcome};
 
 #[derive(Clone, Debug, Default)]
@@ -26,6 +26,8 @@ pub(super) enum Kind {
 pub(super) struct Group {
     pub kind: Kind,
     pub offsets: ByPartition<StoredOffset>,
+    /// The offsets of open transactions, in the order of their records.
+    pub pending: Vec<PendingOffset>,
 }
 
 impl Group {
@@ -71,8 +73,15 @@ impl Group {
             Request::ConsumerGroupHeartbeat(request) => {
                 self.consumer_heartbeat(cx, from, request)?
             }
-            Request::OffsetCommit(request) => self.commit(cx, from.version, request),
-            Request::OffsetFetch { group, .. } => self.fetch(cx, from.version, group)?,
+            Request::OffsetCommit(request) => self.commit(cx, from.version, request, None),
+            Request::TxnOffsetCommit { commit, producer } => {
+                // Version 6 names topics by id, as OffsetCommit does from version 10 on.
+                let version = if from.version < 6 { 9 } else { 10 };
+                self.commit(cx, version, commit, Some(producer.0))
+            }
+            Request::OffsetFetch { group, .. } => {
+                self.stable(self.fetch(cx, from.version, group)?)
+            }
             Request::OffsetDelete(request) => {
                 has_id.and_then(|()| self.delete_offsets(cx, request))?
             }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::ids::{LeaderEpoch, Offset, ProducerId};
 use trialog_core::wire::Str;
 
 use super::group::Group;
@@ -44,6 +44,29 @@ impl History {
             changed,
         });
         Some(self.batches.len() - 1)
+    }
+
+    /// Appends the marker of a transaction.
+    pub(super) fn append_marker(
+        &mut self,
+        previous: Version,
+        (epoch, end): (LeaderEpoch, Offset),
+        producer: ProducerId,
+        commit: bool,
+    ) -> Version {
+        let mut changed = Vec::new();
+        for (name, group) in self.groups(previous) {
+            if group
+                .pending
+                .iter()
+                .any(|offset| offset.producer == producer)
+            {
+                let mut group = group.clone();
+                group.end_transaction(producer, commit);
+                changed.push((name.clone(), group));
+            }
+        }
+        self.append(previous, epoch, end, changed)
     }
 
     /// The version of a log whose last batch has this epoch and end. After a lost append the newest such batch counts.

@@ -3,7 +3,8 @@
 //! The input is each coordinator's trace. From the requests, the metadata and the node's clocks, the model predicts every response, and
 //! the members, epochs and offsets of each group after each turn. So it notices harm that clients recover from, such as a needless
 //! eviction or rebalance. Deadlines are exact: a node must neither act before one nor sleep past it. The model shares only message
-//! types with the node, and carries its own state across failovers. It does not cover transactional offsets or limits in bytes.
+//! types with the node, and carries its own state across failovers. It does not cover limits in bytes, or the
+//! transactional commits of group members.
 
 mod assignment;
 mod classic;
@@ -241,6 +242,27 @@ impl NodeModel {
             TraceEvent::Appended { partition, end } => {
                 if let Some(shard) = self.shards.get_mut(&partition) {
                     shard.appended(histories.entry(partition).or_default(), end);
+                }
+            }
+            TraceEvent::Marker {
+                partition,
+                previous_epoch,
+                epoch,
+                end,
+                producer,
+                commit,
+            } => {
+                let history = histories.entry(partition).or_default();
+                let previous = history.find(previous_epoch, Offset(end.0 - 1));
+                let previous = previous.ok_or_else(|| {
+                    wrong(
+                        partition,
+                        "has a marker after a batch that no coordinator appended",
+                    )
+                })?;
+                let version = history.append_marker(previous, (epoch, end), producer, commit);
+                if let Some(shard) = self.shards.get_mut(&partition) {
+                    shard.marked(version, end, producer, commit);
                 }
             }
             TraceEvent::AppendFailed { partition, from } => {

@@ -1,6 +1,6 @@
 //! The model of a group's committed offsets: commits, fetches, deletion and expiry. KIP-211, KIP-496.
 
-use trialog_core::ids::Uuid;
+use trialog_core::ids::{ProducerId, Uuid};
 use trialog_core::metadata::Topic;
 use trialog_core::wire::offset_fetch_request::OffsetFetchRequestGroup;
 use trialog_core::wire::{ErrorCode, OffsetCommitRequest, OffsetDeleteRequest, Str};
@@ -22,12 +22,52 @@ pub(super) struct StoredOffset {
     expires_at_ms: Option<i64>,
 }
 
+/// An offset that counts if its transaction commits.
+#[derive(Clone, Debug)]
+pub(super) struct PendingOffset {
+    pub producer: ProducerId,
+    key: (Str, i32),
+    /// `None` once an offset with a later record counts (KAFKA-14505).
+    offset: Option<StoredOffset>,
+}
+
 impl Group {
+    /// Applies a marker.
+    pub(super) fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
+        while let Some(at) = self.pending.iter().position(|p| p.producer == producer) {
+            let PendingOffset { key, offset, .. } = self.pending.remove(at);
+            if let Some(offset) = offset.filter(|_| commit) {
+                self.store(key, offset, at);
+            }
+        }
+    }
+
+    /// Stores an offset whose record follows those of the first `earlier` pending offsets.
+    fn store(&mut self, key: (Str, i32), offset: StoredOffset, earlier: usize) {
+        for pending in self.pending[..earlier].iter_mut().filter(|p| p.key == key) {
+            pending.offset = None;
+        }
+        self.offsets.insert(key, offset);
+    }
+
+    /// Applies `require_stable` to the response of an OffsetFetch.
+    pub(super) fn stable(&self, mut fetched: Outcome) -> Outcome {
+        if let Outcome::Offsets(offsets) = &mut fetched {
+            for pending in &self.pending {
+                let entry = offsets.entry(pending.key.clone());
+                entry.and_modify(|offset| *offset = Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+            }
+        }
+        fetched
+    }
+
+    /// `producer` is set for a TxnOffsetCommit, which the simulated clients send only for groups without members.
     pub(super) fn commit(
         &mut self,
         cx: &mut Context,
         version: i16,
         request: &OffsetCommitRequest,
+        producer: Option<ProducerId>,
     ) -> Outcome {
         let (mut unknown, mut known, mut writes) =
             (ByPartition::new(), ByPartition::new(), ByPartition::new());
@@ -84,7 +124,16 @@ impl Group {
             Ok(()) if writes.is_empty() => {}
             Ok(()) => {
                 cx.must_write = true;
-                self.offsets.extend(writes);
+                for (key, offset) in writes {
+                    match producer {
+                        Some(producer) => self.pending.push(PendingOffset {
+                            producer,
+                            key,
+                            offset: Some(offset),
+                        }),
+                        None => self.store(key, offset, self.pending.len()),
+                    }
+                }
                 if matches!(self.kind, Kind::Absent) {
                     self.kind = Kind::Classic(Classic::default());
                 }
@@ -194,12 +243,13 @@ impl Group {
             _ => None,
         };
         let retention_ms = cx.config.int("offsets.retention.minutes") * 60_000;
-        self.offsets.retain(|(topic, _), offset| {
+        self.offsets.retain(|key @ (topic, _), offset| {
             let default_ms = empty_since_ms.unwrap_or(offset.committed_at_ms) + retention_ms;
             cx.now.wall.0 < offset.expires_at_ms.unwrap_or(default_ms)
                 || is_subscribed(&self.kind, topic)
+                || self.pending.iter().any(|pending| pending.key == *key)
         });
-        if self.offsets.is_empty() && self.is_empty() {
+        if self.offsets.is_empty() && self.pending.is_empty() && self.is_empty() {
             self.kind = Kind::Absent;
         }
     }

@@ -116,6 +116,7 @@ pub(super) fn classify(request: &Request) -> (ApiKey, bool) {
         Request::LeaveGroup(_) => (ApiKey::LeaveGroup, false),
         Request::ConsumerGroupHeartbeat(_) => (ApiKey::ConsumerGroupHeartbeat, false),
         Request::OffsetCommit(_) => (ApiKey::OffsetCommit, false),
+        Request::TxnOffsetCommit { .. } => (ApiKey::TxnOffsetCommit, false),
         Request::OffsetDelete(_) => (ApiKey::OffsetDelete, false),
         Request::DeleteGroup(_) => (ApiKey::DeleteGroups, false),
         Request::OffsetFetch { require_stable, .. } => (ApiKey::OffsetFetch, !require_stable),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_core::coordinator::Cause;
 use trialog_core::group::{Asked, Request, Response};
-use trialog_core::ids::{LeaderEpoch, LogId, Offset};
+use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 use trialog_core::time::Instant;
 use trialog_core::wire::{ErrorCode, Str};
 
@@ -72,6 +72,23 @@ impl Shard {
         self.end = end;
     }
 
+    /// A marker was appended, which gave the log this version.
+    pub(super) fn marked(
+        &mut self,
+        version: Version,
+        end: Offset,
+        producer: ProducerId,
+        commit: bool,
+    ) {
+        if self.phase == Phase::Loading {
+            return;
+        }
+        (self.version, self.end) = (version, end);
+        for group in self.groups.values_mut() {
+            group.end_transaction(producer, commit);
+        }
+    }
+
     pub(super) fn append_failed(&mut self, history: &History, from: Offset) {
         self.version = history.rewind(self.version, from);
         if self.phase == Phase::Serving {
@@ -125,7 +142,7 @@ impl Shard {
                         group.racks.may_rehash = true;
                     }
                 }
-                Cause::Request => {}
+                Cause::Request | Cause::Action => {}
             }
             if expires && !matches!(group.kind, Kind::Absent) {
                 group.expire_offsets(cx);

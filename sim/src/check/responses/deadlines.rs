@@ -12,6 +12,8 @@ const DISK_TIMEOUT: u64 = 5 * SECOND;
 const FORWARD_ATTEMPT: u64 = 10 * SECOND;
 /// InitProducerId waits this long for a block of producer ids.
 const PRODUCER_IDS_TIMEOUT: u64 = 2 * SECOND;
+/// A write is verified at most this often: again whenever a marker overtakes the verification.
+const VERIFICATIONS: u64 = 4;
 
 /// What a request may wait for. Times are in nanoseconds.
 enum Wait {
@@ -28,11 +30,24 @@ pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
 }
 
 fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
+    let commit = || nanos(sight.property("offsets.commit.timeout.ms"));
+    // The transaction coordinator first waits for the markers of the previous transaction.
+    let decision =
+        || nanos(sight.property("add.partitions.to.txn.retry.backoff.max.ms")) + commit();
+    let verification = || VERIFICATIONS * (decision() + SECOND);
     match (&request.ask, request.api) {
         (Ask::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
         (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
         (Ask::Topics(_) | Ask::DeleteRecords(_), _) if !is_cluster => Wait::Timeout(DISK_TIMEOUT),
         _ if !is_cluster => Wait::Timeout(0),
+        (Ask::Produce(produce), _) if produce.is_transactional => {
+            Wait::Timeout(produce.timeout.max(DISK_TIMEOUT + verification()))
+        }
+        (Ask::InitTransactions, _) | (_, ApiKey::EndTxn) => {
+            Wait::Timeout(PRODUCER_IDS_TIMEOUT + decision())
+        }
+        (_, ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn) => Wait::Timeout(decision()),
+        (_, ApiKey::TxnOffsetCommit) => Wait::Timeout(verification() + commit()),
         (Ask::Produce(produce), _) if produce.awaits_commit => Wait::Timeout(produce.timeout),
         (Ask::Produce(produce), _) => Wait::Timeout(DISK_TIMEOUT.min(produce.timeout / 2)),
         (Ask::DeleteRecords(deletion), _) => {
@@ -51,7 +66,7 @@ fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
             | ApiKey::DeleteGroups
             | ApiKey::ConsumerGroupHeartbeat
             | ApiKey::ConsumerGroupDescribe,
-        ) => Wait::Timeout(nanos(sight.property("offsets.commit.timeout.ms"))),
+        ) => Wait::Timeout(commit()),
         (_, ApiKey::InitProducerId) => Wait::Controller(PRODUCER_IDS_TIMEOUT),
         (
             _,

@@ -26,6 +26,8 @@ pub(super) struct Want {
 pub(super) struct Ask {
     /// The node id and broker epoch of a follower.
     follower: Option<(i32, i64)>,
+    /// `read_committed`: an open transaction may hold back committed records.
+    is_isolated: bool,
     session: i32,
     epoch: i32,
     max_wait: i32,
@@ -70,6 +72,7 @@ impl Ask {
         let node = body.replica_id.max(body.replica_state.replica_id);
         Ask {
             follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
+            is_isolated: body.isolation_level == 1,
             session: body.session_id,
             epoch: body.session_epoch,
             max_wait: body.max_wait_ms,
@@ -274,6 +277,10 @@ impl Checker {
         want: Want,
         sight: &Sight<'_>,
     ) -> Option<u64> {
+        let topic = sight.image.topics.by_id(log.topic);
+        if ask.is_isolated && topic.is_some_and(|topic| topic.name.starts_with("pipeline-")) {
+            return None;
+        }
         if let Some(term) = self.term(request, log, sight) {
             return match ask.follower {
                 Some(_) => term.written.passed(want.offset),

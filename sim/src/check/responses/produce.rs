@@ -18,6 +18,8 @@ use crate::net::MachineId;
 pub(super) struct Produce {
     /// `acks=all`.
     pub(super) awaits_commit: bool,
+    /// It may have to wait for the transaction coordinator.
+    pub(super) is_transactional: bool,
     /// In nanoseconds.
     pub(super) timeout: u64,
     batches: BTreeMap<(Named, i32), Bytes>,
@@ -41,6 +43,7 @@ impl Produce {
         });
         Produce {
             awaits_commit: request.acks == -1,
+            is_transactional: request.transactional_id.is_some(),
             timeout: nanos(request.timeout_ms),
             batches: batches.collect(),
         }

@@ -3,15 +3,6 @@
 //! Unlike the other clients, a probe is built from the state of an idle node and reaches it without delay. So it can be off by exactly one
 //! epoch, and its response can be compared exactly. The group APIs have their own client.
 
-/// A message with these fields, and the defaults for all others.
-macro_rules! message {
-    ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
-        #[allow(clippy::needless_update)]
-        let message = trialog_core::wire::$($path)::+ { $($field $(: $value)?,)* ..Default::default() };
-        message
-    }};
-}
-
 mod admin;
 mod brokers;
 mod describe;

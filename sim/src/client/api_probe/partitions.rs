@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_core::ids::PartitionIndex;
-use trialog_core::metadata::{OFFSETS_TOPIC, Topic};
+use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_core::partition::Partition;
 use trialog_core::wire::ErrorCode;
 use trialog_core::wire::batch::Compression;
@@ -167,6 +167,10 @@ fn misdirected_read(target: &mut Target<'_>) -> Option<Probe> {
     })
 }
 
+fn is_internal(topic: &str) -> bool {
+    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
+}
+
 fn misdirected_write(target: &mut Target<'_>) -> Option<Probe> {
     let Misdirected {
         topic,
@@ -174,7 +178,7 @@ fn misdirected_write(target: &mut Target<'_>) -> Option<Probe> {
         case,
         code,
         ..
-    } = misdirected(target, false).filter(|wrong| wrong.topic.name != OFFSETS_TOPIC)?;
+    } = misdirected(target, false).filter(|wrong| !is_internal(&wrong.topic.name))?;
     let name = topic.name.clone();
     if index == UNKNOWN_PARTITION && target.below(2) == 0 {
         let topics = vec![message!(
@@ -272,7 +276,7 @@ fn invalid_produce(target: &mut Target<'_>) -> Option<Probe> {
     };
     let mut batch = records::batch(&[record], None, Compression::None).to_vec();
     let (acks, case, code) = match target.below(2) {
-        _ if replica.topic == OFFSETS_TOPIC => {
+        _ if is_internal(&replica.topic) => {
             (1, "an internal topic", ErrorCode::INVALID_TOPIC_EXCEPTION)
         }
         0 => (2, "acks=2", ErrorCode::INVALID_REQUIRED_ACKS),

@@ -7,15 +7,16 @@ use trialog_core::wire::batch::Compression;
 
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
-use super::{Context, Ids, connection, groups};
+use super::{Context, Ids, connection, groups, pipelines};
 use crate::check::{TopicNo, Tp};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
 use crate::client::{MILLISECOND, SECOND, consumer, producer};
-use crate::plan::PlanError;
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
+use crate::plan::cluster::MetadataVersion;
 use crate::plan::document::Field;
 use crate::plan::validate::{AGE_MAX, producer_age_max};
+use crate::plan::{Cluster, PlanError};
 use crate::text::{self, Nanos};
 
 /// This producer is idempotent and busy, so that every seed checks the strongest guarantee.
@@ -26,6 +27,7 @@ const CLOCK_ERRORS_MS: [i64; 3] = [-12 * 3_600_000, 20 * 60_000, 48 * 3_600_000]
 
 pub(in crate::plan) fn clients(
     cx: &Context<'_>,
+    cluster: &Cluster,
     topics: &[NewTopic],
     config: &Config,
 ) -> Result<Clients, PlanError> {
@@ -34,6 +36,7 @@ pub(in crate::plan) fn clients(
         "producers",
         "consumers",
         "groups",
+        "pipelines",
         "admin",
         "fuzzers",
         "malformed",
@@ -65,7 +68,11 @@ pub(in crate::plan) fn clients(
         cx.draws("probes", 0).pick(&[0, 100, 400, 400])
     };
     let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
-    let members = each(&groups, |group| group.get("members").items(0))?.concat();
+    // A copier would repeat its input after its offsets have expired.
+    let has_pipeline = !cx.is_custom() && !offsets_expire(config);
+    let pipelines = list("pipelines", if has_pipeline { &[0, 1] } else { &[0] })?;
+    let members = |owners| each(owners, |owner| owner.get("members").items(0));
+    let members = [members(&groups)?, members(&pipelines)?].concat().concat();
     let mut ids = Ids::new(
         [&producers, &consumers, &members, &fuzzers, &malformed]
             .into_iter()
@@ -110,6 +117,8 @@ pub(in crate::plan) fn clients(
         producer.trimmed_topics.retain(|id| !is_compact_only(id));
     }
     let mut group_ids = Ids::new(&groups)?;
+    let mut pipeline_ids = Ids::new(&pipelines)?;
+    let has_epoch_bumps = cluster.metadata_version == MetadataVersion::Latest;
     Ok(Clients {
         producers,
         consumers: each(&consumers, |item| {
@@ -117,6 +126,10 @@ pub(in crate::plan) fn clients(
         })?,
         groups: each(&groups, |item| {
             groups::group(cx, item, group_ids.of(item, 0), &mut ids, &kept, config)
+        })?,
+        pipelines: each(&pipelines, |item| {
+            let id = pipeline_ids.of(item, 0);
+            pipelines::pipeline(cx, item, id, &mut ids, config, has_epoch_bumps)
         })?,
         fuzzers: each(&fuzzers, |item| {
             item.over(groups::fuzzer(cx, ids.of(item, 60), &all), &[])

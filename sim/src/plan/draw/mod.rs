@@ -3,6 +3,7 @@
 mod clients;
 mod faults;
 mod groups;
+mod pipelines;
 mod properties;
 mod topics;
 
@@ -16,7 +17,7 @@ use crate::client::{MILLISECOND, Profile, SECOND};
 use crate::hardware::Hardware;
 pub(super) use clients::clients;
 pub(super) use faults::faults;
-pub(super) use properties::{is_set_in, properties};
+pub(super) use properties::{is_set_in, producers_expire, properties};
 pub(super) use topics::topics;
 
 /// What the user has fixed.
@@ -159,6 +160,7 @@ fn sizes(mut draws: Draws) -> Sizes {
         metadata_records: draws.pick(&[deployed.metadata_records, 1, 3]),
         appends: draws.pick(&[deployed.appends, 1, 2]),
         recovery_snapshot_bytes: draws.pick(&[deployed.recovery_snapshot_bytes, 4000, 1000]),
+        producer_epochs: draws.pick(&[deployed.producer_epochs, 2, 5, 20]),
     }
 }
 

@@ -24,7 +24,7 @@ pub(in crate::plan) fn is_set_in(properties: &Properties, name: &str) -> bool {
 }
 
 /// Do idle producers expire within a run? Then no clock may be wrong, or retries would become duplicates.
-pub(super) fn producers_expire(properties: &Properties) -> bool {
+pub(in crate::plan) fn producers_expire(properties: &Properties) -> bool {
     let expiration = properties
         .get("producer.id.expiration.ms")
         .and_then(|ms| ms.parse::<u64>().ok());
@@ -75,6 +75,9 @@ impl Drawn<'_> {
             "offsets.topic.replication.factor",
             &[cluster.brokers.min(3)],
         );
+        self.set("transaction.state.log.num.partitions", &[1, 3]);
+        let replicas = cluster.brokers.min(3);
+        self.set("transaction.state.log.replication.factor", &[replicas]);
         self.set("offset.metadata.max.bytes", &[METADATA_MAX_BYTES]);
         self.set("group.min.session.timeout.ms", &[1000]);
         // These must be consistent with each other.
@@ -150,6 +153,21 @@ impl Drawn<'_> {
     fn coordinator(&mut self) {
         self.set("group.initial.rebalance.delay.ms", &[0, 300, 3000]);
         self.set("offsets.commit.timeout.ms", &[1000, 5000]);
+        self.set(
+            "add.partitions.to.txn.retry.backoff.max.ms",
+            &[0, 100, 1000],
+        );
+        self.set(
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            &[500, 2000],
+        );
+        if self.one_in(4, "transactional id expiry") {
+            self.set("transactional.id.expiration.ms", &[5000]);
+            self.set(
+                "transaction.remove.expired.transaction.cleanup.interval.ms",
+                &[1000],
+            );
+        }
         self.set("group.consumer.assignment.interval.ms", &[0, 1000]);
         self.set(
             "group.consumer.assignors",

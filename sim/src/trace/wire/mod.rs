@@ -4,6 +4,7 @@ mod admin;
 mod cluster;
 mod groups;
 mod records;
+mod transactions;
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -67,6 +68,12 @@ impl Exchange<'_> {
             ApiKey::OffsetFetch => groups::fetch_offsets(self),
             ApiKey::OffsetDelete => groups::delete_offsets(self),
             ApiKey::DeleteGroups => groups::delete(self),
+            ApiKey::InitProducerId => transactions::init(self),
+            ApiKey::AddPartitionsToTxn => transactions::add_partitions(self),
+            ApiKey::AddOffsetsToTxn => transactions::add_offsets(self),
+            ApiKey::TxnOffsetCommit => transactions::commit_offsets(self),
+            ApiKey::EndTxn => transactions::end(self),
+            ApiKey::WriteTxnMarkers => transactions::markers(self),
             ApiKey::CreateTopics => admin::create_topics(self),
             ApiKey::DeleteTopics => admin::delete_topics(self),
             ApiKey::CreatePartitions => admin::create_partitions(self),

@@ -1,12 +1,14 @@
-//! What tools ask about transactions, on a node that has none: a marker ends one that is not open.
+//! Transactions in every version, and what tools request about them.
 
 use trialog_core::wire::{
-    DescribeProducersRequest, ErrorCode, ListTransactionsRequest, WriteTxnMarkersRequest,
+    ApiKey, DescribeProducersRequest, ErrorCode, ListTransactionsRequest, WriteTxnMarkersRequest,
     describe_producers_request, write_txn_markers_request,
 };
+use trialog_tests::transactional::Transactional;
 
 use super::{Asker, made};
 
+/// A marker ends a transaction that is not open.
 pub fn ended(asker: &mut Asker) {
     let id = 70_000;
     let topic = || made(7).into();
@@ -59,6 +61,50 @@ pub fn ended(asker: &mut Asker) {
                 (answer.error_code, answer.transaction_states.len()),
                 (ErrorCode::NONE, 0)
             );
+        },
+    );
+}
+
+/// Each version of each API is part of a transaction that commits an offset.
+pub fn coordinated(asker: &mut Asker) {
+    const OK: ErrorCode = ErrorCode::NONE;
+    let broker = format!("127.0.0.1:{}", asker.port);
+    let mut client = Transactional::connect(&broker, "versions", &made(7));
+    assert_eq!(
+        (client.stable_offset(), client.init(4, false)),
+        (Ok(-1), OK)
+    );
+    for round in 0..=6 {
+        let mut version = |api: ApiKey| {
+            let version = round.min(asker.advertised[&api.code()].1);
+            asker.asked.insert((api.code(), version));
+            version
+        };
+        assert_eq!(
+            client.add_partition(version(ApiKey::AddPartitionsToTxn), 1, false),
+            OK
+        );
+        assert_eq!(client.add_offsets(version(ApiKey::AddOffsetsToTxn)), OK);
+        assert_eq!(
+            client.commit_offset(version(ApiKey::TxnOffsetCommit), round.into(), -1),
+            OK
+        );
+        assert_eq!(
+            client.stable_offset(),
+            Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
+        );
+        assert_eq!(client.end(version(ApiKey::EndTxn), true), OK);
+        assert_eq!(version(ApiKey::DescribeTransactions), 0);
+        assert_eq!(client.describe().transaction_state, "CompleteCommit");
+        assert_eq!(client.stable_offset(), Ok(round.into()));
+    }
+    asker.each_of_ours(
+        |_| ListTransactionsRequest::default(),
+        |_, response| {
+            let [listed] = &response.transaction_states[..] else {
+                panic!("{response:?}");
+            };
+            assert_eq!(listed.producer_id, client.producer.0);
         },
     );
 }

@@ -7,7 +7,7 @@ use crate::io::{Cx, Room};
 use crate::log::{ReadId, ReadOutcome, Records};
 use crate::mutant::Mutant;
 use crate::partition::LocalLogs;
-use crate::partition::read::{Ask, read};
+use crate::partition::read::{Ask, Isolation, read};
 use crate::wire::{ErrorCode, Parts, Str};
 
 #[derive(Clone, Debug)]
@@ -88,6 +88,18 @@ impl Slot {
         self.result.records = Parts::new();
     }
 
+    /// How far this read may go. A transaction may have begun since an earlier read of the same fetch found none (KAFKA-9807).
+    fn isolation(&self, cx: &mut Cx, reader: Reader) -> Isolation {
+        let earlier = &self.result;
+        let was_stable = reader.reads_committed_only()
+            && earlier.high_watermark.0 >= 0
+            && earlier.high_watermark == earlier.last_stable_offset;
+        match was_stable && cx.mutants.has(Mutant::TrustEarlierStability) {
+            true => Isolation::HighWatermark,
+            false => reader.isolation(),
+        }
+    }
+
     /// Reads the partition. Returns the disk read that must complete first, if any.
     pub fn read(
         &mut self,
@@ -109,7 +121,7 @@ impl Slot {
             at_least_one,
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,
-            isolation: reader.isolation(),
+            isolation: self.isolation(cx, reader),
             any_replica: reader.takes_any_replica(),
         };
         match read(cx, logs.store, logs.partitions, log, query) {

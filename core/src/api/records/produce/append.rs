@@ -74,16 +74,15 @@ impl Outcome {
     }
 }
 
-/// Appends a batch, or rejects it. With `verifies`, a coordinator must know the batch's transaction.
+/// Appends a batch, or rejects it.
 pub(super) fn append_batch(
     cx: &mut Cx,
     logs: &mut LocalLogs,
     log: LogId,
     checked: Result<ValidBatch, RecordsFault>,
     acks: Acks,
-    verifies: bool,
 ) -> State {
-    match try_append(cx, logs, log, checked, acks, verifies) {
+    match try_append(cx, logs, log, checked, acks) {
         Ok(state) => state,
         Err(outcome) => State::Done(*outcome),
     }
@@ -95,7 +94,6 @@ fn try_append(
     log: LogId,
     checked: Result<ValidBatch, RecordsFault>,
     acks: Acks,
-    verifies: bool,
 ) -> Result<State, Box<Outcome>> {
     // Kafka rejects these before it checks the partition.
     if let Err(fault) = &checked
@@ -119,16 +117,7 @@ fn try_append(
         )));
     }
     let log_start = logs.view(log).map_or(Offset(-1), |view| view.start);
-    // There is no transaction coordinator. Kafka returns this retriable code when it cannot reach one.
-    let checked = checked
-        .map_err(|fault| Outcome::invalid(fault, log_start))
-        .and_then(|batch| match verifies && batch.header.is_transactional() {
-            false => Ok(batch),
-            true => Err(Outcome::because(
-                ErrorCode::NOT_ENOUGH_REPLICAS,
-                "this release does not support transactional writes",
-            )),
-        });
+    let checked = checked.map_err(|fault| Outcome::invalid(fault, log_start));
     let (bytes, records) = checked.as_ref().map_or((0, 0), |batch| {
         (
             batch.header.size() as u64,

@@ -6,6 +6,7 @@
 mod append;
 mod request;
 mod response;
+mod transactional;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,6 +16,7 @@ use request::{PendingProduce, Validation};
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
+use crate::coordinator;
 use crate::ids::{ConnId, LogId, Offset, RequestId};
 use crate::io::{Cx, Room, Token};
 use crate::log::Sizes;
@@ -24,6 +26,7 @@ use crate::partition::{Acks, LocalLogs, Waiter};
 use crate::pending::Pending;
 use crate::situation::Situation;
 use crate::time::Instant;
+use crate::txn::verification::{Rejections, Verification};
 use crate::wire::{ErrorCode, ProduceRequest};
 use crate::work::Facts;
 
@@ -40,6 +43,8 @@ pub struct Produces {
     resumable: VecDeque<ConnId>,
     /// Connections whose first request waits for a log to be created.
     opening: BTreeSet<(LogId, ConnId)>,
+    /// Verifications for the node to start. Each holds up its connection, so that batches keep their order.
+    verifications: VecDeque<(coordinator::Waiter, Verification)>,
 }
 
 impl Default for Produces {
@@ -51,6 +56,7 @@ impl Default for Produces {
             queues: BTreeMap::new(),
             resumable: VecDeque::new(),
             opening: BTreeSet::new(),
+            verifications: VecDeque::new(),
         }
     }
 }
@@ -122,7 +128,7 @@ impl Produces {
                 .requests
                 .get_mut(id)
                 .expect("queued requests are pending");
-            if produce.unchecked > 0 {
+            if produce.unchecked > 0 || produce.is_verifying() {
                 return;
             }
             if let Some(log) = produce.awaited_log.take() {
@@ -139,7 +145,10 @@ impl Produces {
                 let deadline = produce.logs_deadline;
                 return self.requests.set_deadline(id, Some(deadline));
             }
-            produce.append_chunk(cx, logs, self.appends_per_step);
+            if let Some(verification) = produce.append_chunk(cx, logs, self.appends_per_step) {
+                self.verifications.push_back(verification);
+                return self.requests.set_deadline(id, None);
+            }
             if !produce.is_appended() {
                 self.requests.set_deadline(id, None);
                 return self.resumable.push_back(conn);
@@ -151,6 +160,26 @@ impl Produces {
                 Some(produce) => response::send(cx, conns, logs, produce),
                 None => self.requests.set_deadline(id, deadline),
             }
+        }
+    }
+
+    pub fn next_verification(&mut self) -> Option<(coordinator::Waiter, Verification)> {
+        self.verifications.pop_front()
+    }
+
+    /// Takes the result of a verification. Ignores one that is for somebody else.
+    pub fn on_verified(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        id: RequestId,
+        rejections: &Rejections,
+    ) {
+        if let Some(produce) = self.requests.get_mut(id) {
+            produce.on_verified(logs, rejections);
+            let conn = produce.ctx.conn;
+            self.append_in_order(cx, conns, logs, conn);
         }
     }
 

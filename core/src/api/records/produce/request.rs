@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::append::{Outcome, State, append_batch};
+use super::transactional::Transaction;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
 use crate::controller::is_internal_topic;
@@ -14,6 +15,7 @@ use crate::partition::{Acks, LocalLogs, Waiter};
 use crate::pending::Pending;
 use crate::situation::Situation;
 use crate::time::Instant;
+use crate::txn::verification::{Guard, Verification};
 use crate::wire::batch::{BatchHeader, Compression};
 use crate::wire::{ErrorCode, ProduceRequest, Str};
 use crate::work::{Job, RecordsFault, RecordsFaultKind};
@@ -22,8 +24,6 @@ use crate::work::{Job, RecordsFault, RecordsFaultKind};
 const ADMIN_CLIENT: &str = "__admin_client";
 /// The first version in which a batch may be compressed with zstd. KIP-110.
 const ZSTD_SINCE: i16 = 7;
-/// The first version in which the broker adds a partition to its transaction, so the coordinator is always involved. KIP-890.
-const ADDS_PARTITIONS_SINCE: i16 = 12;
 /// The first version that names topics by id. KIP-516.
 pub(super) const TOPIC_IDS_SINCE: i16 = 13;
 /// A batch this many times smaller than its frame is copied, because a slice in the log's cache keeps the entire frame alive.
@@ -39,6 +39,8 @@ pub(super) struct PendingProduce {
     pub logs_deadline: Instant,
     /// The log whose creation it waits for.
     pub awaited_log: Option<LogId>,
+    /// Set if the request has a transactional id.
+    pub transaction: Option<Transaction>,
     pub topics: Vec<Topic>,
     pub slots: Vec<Slot>,
     /// The number of slots that are being validated.
@@ -66,6 +68,8 @@ pub(super) struct Slot {
     pub index: PartitionIndex,
     pub log: Option<LogId>,
     pub state: State,
+    /// Set when the verification of a transactional batch begins.
+    pub guard: Option<Guard>,
 }
 
 /// The slot that a validation job belongs to.
@@ -93,6 +97,7 @@ impl PendingProduce {
             deadline: cx.now.mono + timeout,
             logs_deadline: cx.now.mono + NEW_LOG_TIMEOUT.min(timeout / 2),
             awaited_log: None,
+            transaction: (request.transactional_id.clone()).map(|id| Transaction::new(id, version)),
             topics: Vec::with_capacity(request.topic_data.len()),
             slots: Vec::new(),
             unchecked: 0,
@@ -137,6 +142,7 @@ impl PendingProduce {
                     index,
                     log: target.ok(),
                     state,
+                    guard: None,
                 });
             }
         }
@@ -215,18 +221,21 @@ impl PendingProduce {
         self.is_complete()
     }
 
-    /// Appends the batches of up to `limit` further slots.
-    pub fn append_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs, limit: usize) {
+    /// Appends the batches of up to `limit` further slots. Stops at one that needs a verification, and returns that.
+    pub fn append_chunk(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        limit: usize,
+    ) -> Option<(crate::coordinator::Waiter, Verification)> {
         let mut left = limit;
-        let verifies = self.ctx.version >= ADDS_PARTITIONS_SINCE
-            || logs
-                .config
-                .flag("transaction.partition.verification.enable");
-        for (at, slot) in self.slots.iter_mut().enumerate().skip(self.appended) {
-            if left == 0 {
-                return;
+        while left > 0 && !self.is_appended() {
+            if let Some(verification) = self.verify_next(cx, logs) {
+                return Some(verification);
             }
+            let at = self.appended;
             self.appended += 1;
+            let slot = &mut self.slots[at];
             let (State::Checked(checked), Some(log)) = (&mut slot.state, slot.log) else {
                 continue;
             };
@@ -237,7 +246,7 @@ impl PendingProduce {
                 records: Vec::new(),
             };
             let checked = std::mem::replace(checked.as_mut(), Err(placeholder));
-            slot.state = append_batch(cx, logs, log, checked, self.acks, verifies);
+            slot.state = append_batch(cx, logs, log, checked, self.acks);
             if let State::Appended { end, .. } = slot.state
                 && let Some(partition) = logs.partitions.of_mut(log)
                 && partition.await_acks(self.acks, end, Waiter::Request(self.ctx.id), cx.mutants)
@@ -248,6 +257,7 @@ impl PendingProduce {
                 slot.state = State::Done(result.clone());
             }
         }
+        None
     }
 
     pub fn describe(&self, out: &mut Situation) {

@@ -140,6 +140,10 @@ impl Log {
         self.data.producers.states()
     }
 
+    pub fn producer(&self, id: ProducerId) -> Option<ProducerState> {
+        self.data.producers.state(id)
+    }
+
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         self.data.last_stable_offset(high_watermark)
     }

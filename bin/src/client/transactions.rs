@@ -1,0 +1,147 @@
+//! The transactions that are open in partitions, and two ways to abort one. KIP-664.
+
+use std::collections::BTreeSet;
+
+use trialog_core::wire::describe_producers_request::TopicRequest;
+use trialog_core::wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use trialog_core::wire::{
+    DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest, ErrorCode,
+    FindCoordinatorRequest, InitProducerIdRequest, Str, WriteTxnMarkersRequest,
+};
+
+use super::error::{Error, Result};
+use super::topic_partition::by_topic;
+use super::{Client, TopicPartition, address};
+
+/// `key_type` of FindCoordinator.
+const TRANSACTION: i8 = 1;
+
+/// A transaction as a partition knows it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenTransaction {
+    pub partition: TopicPartition,
+    pub start_offset: i64,
+    pub producer_id: i64,
+    producer_epoch: i32,
+    coordinator_epoch: i32,
+}
+
+pub fn describe_producers(partitions: &[TopicPartition]) -> DescribeProducersRequest {
+    let topic = |name, partition_indexes| TopicRequest {
+        name,
+        partition_indexes,
+        ..Default::default()
+    };
+    DescribeProducersRequest {
+        topics: by_topic(partitions, |partition| partition.index, topic),
+        ..Default::default()
+    }
+}
+
+pub fn open_transactions(response: &DescribeProducersResponse) -> BTreeSet<OpenTransaction> {
+    let mut open = BTreeSet::new();
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            let producers = partition.active_producers.iter();
+            let producers = producers.filter(|producer| producer.current_txn_start_offset >= 0);
+            open.extend(producers.map(|producer| OpenTransaction {
+                partition: TopicPartition::new(&topic.name, partition.partition_index),
+                start_offset: producer.current_txn_start_offset,
+                producer_id: producer.producer_id,
+                producer_epoch: producer.producer_epoch,
+                coordinator_epoch: producer.coordinator_epoch,
+            }));
+        }
+    }
+    open
+}
+
+/// Writes an abort marker to one partition, past any coordinator.
+pub fn abort_in_partition(
+    client: &mut Client,
+    partition: &TopicPartition,
+    start_offset: i64,
+) -> Result<()> {
+    let action = format!("abort the transaction at offset {start_offset} of {partition}");
+    let mut was_found = false;
+    client.retry(|client| {
+        let mut routes = client.route(vec![partition.clone()])?;
+        let Some((leader, partitions)) = routes.by_leader.pop_first() else {
+            return Err(routes.error.unwrap_or_else(|| Error::omitted(partition)));
+        };
+        let described = client.call(&leader, &describe_producers(&partitions))?;
+        for result in described.topics.iter().flat_map(|topic| &topic.partitions) {
+            Error::check(result.error_code, result.error_message.as_ref(), &action)?;
+        }
+        let mut open = open_transactions(&described).into_iter();
+        let Some(open) = open.find(|open| open.start_offset == start_offset) else {
+            return match was_found {
+                // An earlier attempt has written the marker.
+                true => Ok(()),
+                false => Err(Error::fatal(format_args!(
+                    "cannot {action}: none is open there"
+                ))),
+            };
+        };
+        was_found = true;
+        let marker = WritableTxnMarker {
+            producer_id: open.producer_id,
+            producer_epoch: i16::try_from(open.producer_epoch).unwrap_or(i16::MAX),
+            coordinator_epoch: open.coordinator_epoch.max(0),
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic {
+                name: partition.topic.clone(),
+                partition_indexes: vec![partition.index],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let request = WriteTxnMarkersRequest {
+            markers: vec![marker],
+            ..Default::default()
+        };
+        let markers = client.call(&leader, &request)?.markers;
+        let topics = markers.iter().flat_map(|marker| &marker.topics);
+        let result = topics.flat_map(|topic| &topic.partitions).next();
+        let result = result.ok_or_else(|| Error::omitted(partition))?;
+        Error::check(result.error_code, None, &action)
+    })
+}
+
+/// Fences the producer of a transactional id. The coordinator aborts its transaction, unless the commit is already decided.
+pub fn fence(client: &mut Client, id: &Str) -> Result<()> {
+    let action = format!("fence transactional id {id}");
+    client.retry(|client| {
+        let found = client.call_any(&FindCoordinatorRequest {
+            key: id.clone(),
+            key_type: TRANSACTION,
+            ..Default::default()
+        })?;
+        Error::check(found.error_code, found.error_message.as_ref(), &action)?;
+        let coordinator = address(&found.host, found.port);
+        // InitProducerId would create a misspelt id.
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![id.clone()],
+            ..Default::default()
+        };
+        let state = client
+            .call(&coordinator, &request)?
+            .transaction_states
+            .pop();
+        let state = state.ok_or_else(|| Error::omitted(id))?;
+        let is_unknown = state.error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND;
+        let detail = is_unknown.then_some(Str::from_static("it does not exist"));
+        Error::check(state.error_code, detail.as_ref(), &action)?;
+        let request = InitProducerIdRequest {
+            transactional_id: Some(id.clone()),
+            // The next producer sets its own.
+            transaction_timeout_ms: 1,
+            ..Default::default()
+        };
+        Error::check(
+            client.call(&coordinator, &request)?.error_code,
+            None,
+            &action,
+        )
+    })
+}

@@ -1,0 +1,226 @@
+//! Finds the transactions that block `read_committed` consumers: those that no coordinator knows, and those that have been open for long.
+//!
+//! The partitions are described before and after the coordinators. A transaction that is open both times was open in between, so a
+//! coordinator that does not list it will never end it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use trialog_core::metadata::TRANSACTIONS_TOPIC;
+use trialog_core::wire::{DescribeTransactionsRequest, ErrorCode, ListTransactionsRequest, Str};
+
+use super::cluster::{Problem, address};
+use super::{Probes, Responses, TIMEOUT};
+use crate::client::transactions::{OpenTransaction, describe_producers, open_transactions};
+use crate::client::{Connection, TopicPartition, partitions_of};
+
+/// The default `transaction.timeout.ms`. Some applications keep transactions open for longer, so that is not a problem in itself.
+const LONG_MS: i64 = 60_000;
+const PARTITIONS_PER_REQUEST: usize = 500;
+
+/// A transaction that blocks the readers of one partition.
+#[derive(Serialize)]
+pub struct Blocking {
+    pub topic: String,
+    pub partition: i32,
+    /// Readers get no record from this offset on.
+    pub start_offset: i64,
+    pub producer_id: i64,
+    /// `None` if no coordinator knows the transaction: it hangs.
+    pub transactional_id: Option<String>,
+    /// The command that ends it.
+    pub command: String,
+}
+
+/// A reachable broker, and the partitions that it leads.
+struct Broker {
+    connection: Connection,
+    leads: Vec<TopicPartition>,
+}
+
+/// What the coordinators say of a producer's transaction in a partition.
+struct Known {
+    transactional_id: Str,
+    is_long: bool,
+}
+
+/// Returns nothing while a coordinator is unavailable, because any transaction may be one of its own.
+pub fn find(responses: &Responses, probes: &Probes) -> Vec<Blocking> {
+    let mut brokers = connect(responses, probes);
+    let before = describe_partitions(&mut brokers);
+    if before.is_empty() {
+        return Vec::new();
+    }
+    let topics = responses.metadata.topics.iter();
+    let state = topics.filter(|topic| topic.name.as_deref() == Some(TRANSACTIONS_TOPIC));
+    let mut coordinators = state.flat_map(|topic| &topic.partitions);
+    if !coordinators.all(|partition| brokers.contains_key(&partition.leader_id)) {
+        return Vec::new();
+    }
+    let Some(known) = describe_coordinators(&mut brokers) else {
+        return Vec::new();
+    };
+    let after = describe_partitions(&mut brokers);
+    let blocking = before.intersection(&after).filter_map(|open| {
+        match known.get(&(open.producer_id, open.partition.clone())) {
+            Some(known) if !known.is_long => None,
+            known => Some(Blocking::new(
+                open,
+                known.map(|known| &known.transactional_id),
+            )),
+        }
+    });
+    blocking.collect()
+}
+
+fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
+    let mut brokers = BTreeMap::new();
+    for broker in &responses.cluster.brokers {
+        if probes.get(&broker.broker_id).is_some_and(Result::is_ok)
+            && !broker.is_fenced
+            && let Ok(connection) = Connection::open(&address(broker), TIMEOUT)
+        {
+            let leads = Vec::new();
+            brokers.insert(broker.broker_id, Broker { connection, leads });
+        }
+    }
+    for topic in &responses.metadata.topics {
+        for (partition, state) in partitions_of(topic).into_iter().zip(&topic.partitions) {
+            if let Some(leader) = brokers.get_mut(&state.leader_id) {
+                leader.leads.push(partition);
+            }
+        }
+    }
+    brokers
+}
+
+fn describe_partitions(brokers: &mut BTreeMap<i32, Broker>) -> BTreeSet<OpenTransaction> {
+    let mut open = BTreeSet::new();
+    for Broker { connection, leads } in brokers.values_mut() {
+        let requests = leads.chunks(PARTITIONS_PER_REQUEST).map(describe_producers);
+        for response in requests.map_while(|request| connection.call(&request).ok()) {
+            open.extend(open_transactions(&response));
+        }
+    }
+    open
+}
+
+/// The unfinished transactions by producer id and partition; `None` if the list is incomplete.
+fn describe_coordinators(
+    brokers: &mut BTreeMap<i32, Broker>,
+) -> Option<BTreeMap<(i64, TopicPartition), Known>> {
+    let mut known = BTreeMap::new();
+    for Broker { connection, .. } in brokers.values_mut() {
+        let mut list = |duration_filter| {
+            let request = ListTransactionsRequest {
+                state_filters: ["Ongoing", "PrepareCommit", "PrepareAbort"]
+                    .map(Str::from)
+                    .into(),
+                duration_filter,
+                ..Default::default()
+            };
+            let response = connection.call(&request).ok();
+            let listed = response.filter(|response| response.error_code == ErrorCode::NONE)?;
+            let ids = listed.transaction_states.into_iter();
+            Some(Vec::from_iter(ids.map(|state| state.transactional_id)))
+        };
+        let transactional_ids = list(-1)?;
+        // Kafka has this filter from 3.8 on.
+        let long = BTreeSet::from_iter(list(LONG_MS).unwrap_or_default());
+        let request = DescribeTransactionsRequest {
+            transactional_ids,
+            ..Default::default()
+        };
+        for state in connection.call(&request).ok()?.transaction_states {
+            if state.error_code != ErrorCode::NONE {
+                return None;
+            }
+            for topic in &state.topics {
+                for index in &topic.partitions {
+                    let entry = Known {
+                        transactional_id: state.transactional_id.clone(),
+                        is_long: long.contains(&state.transactional_id),
+                    };
+                    let partition = TopicPartition::new(&topic.topic, *index);
+                    known.insert((state.producer_id, partition), entry);
+                }
+            }
+        }
+    }
+    Some(known)
+}
+
+/// Quotes a name for a POSIX shell, unless that is needless.
+fn quoted(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let word = match name.chars().all(is_plain) {
+        true => name.to_owned(),
+        false => format!("'{}'", name.replace('\'', r"'\''")),
+    };
+    match name.starts_with('-') {
+        true => format!("-- {word}"),
+        false => word,
+    }
+}
+
+impl Blocking {
+    fn new(open: &OpenTransaction, transactional_id: Option<&Str>) -> Blocking {
+        let (TopicPartition { topic, index }, start_offset) = (&open.partition, open.start_offset);
+        Blocking {
+            topic: topic.to_string(),
+            partition: *index,
+            start_offset,
+            producer_id: open.producer_id,
+            transactional_id: transactional_id.map(ToString::to_string),
+            command: match transactional_id {
+                Some(id) => format!("trialog transaction fence {}", quoted(id)),
+                None => format!(
+                    "trialog transaction abort --partition {index} --start-offset {start_offset} {}",
+                    quoted(topic)
+                ),
+            },
+        }
+    }
+
+    /// The text for people. Only a hanging transaction counts as a problem of the cluster.
+    pub fn describe(&self) -> Problem {
+        let (topic, partition, offset) = (&self.topic, self.partition, self.start_offset);
+        let effect = match topic.as_str() {
+            trialog_core::metadata::OFFSETS_TOPIC => {
+                format!(
+                    "keeps consumers from fetching the offsets that it wrote to {topic}-{partition}"
+                )
+            }
+            _ => {
+                format!("blocks read_committed consumers of {topic}-{partition} at offset {offset}")
+            }
+        };
+        let (what, advice) = match &self.transactional_id {
+            Some(id) => (
+                format!("The transaction of {id} has been open for over a minute, and {effect}."),
+                "It is aborted at its timeout. If its producer is gone, end it now with",
+            ),
+            None => (
+                format!(
+                    "A hanging transaction of producer {} {effect}.",
+                    self.producer_id
+                ),
+                "No coordinator will end it. Abort it with",
+            ),
+        };
+        let to_do = format!("{advice}: {}", self.command);
+        Problem { what, to_do }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_argument_of_the_printed_command() {
+        assert_eq!(quoted("app-1.x_y"), "app-1.x_y");
+        assert_eq!(quoted("a'; $(b)"), r"'a'\''; $(b)'");
+        assert_eq!(quoted("--help"), "-- --help");
+    }
+}

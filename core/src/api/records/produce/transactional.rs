@@ -1,0 +1,185 @@
+//! Holds the transactional batches of a Produce request until their coordinator has verified them (KIP-890).
+
+use std::collections::BTreeSet;
+
+use super::append::{Outcome, State};
+use super::request::{PendingProduce, Slot};
+use crate::api::transactions::split::is_valid_id;
+use crate::coordinator::Waiter;
+use crate::ids::{LogId, Offset};
+use crate::io::Cx;
+use crate::partition::LocalLogs;
+use crate::txn::verification::{self, Admission, Protocol, ROUNDS_MAX, Rejections, Verification};
+use crate::txn::{Producer, TopicPartition};
+use crate::wire::batch::BatchHeader;
+use crate::wire::{ErrorCode, Str};
+
+/// The verification state of a request with a transactional id.
+#[derive(Clone, Debug)]
+pub(super) struct Transaction {
+    id: Str,
+    protocol: Protocol,
+    rounds: u32,
+    /// The slots of the verification in progress, with their partitions.
+    awaited: Vec<(usize, TopicPartition)>,
+}
+
+impl Transaction {
+    pub fn new(id: Str, produce_version: i16) -> Transaction {
+        Transaction {
+            id,
+            protocol: match produce_version {
+                ..=10 => Protocol::Legacy,
+                11 => Protocol::Verify,
+                _ => Protocol::Add,
+            },
+            rounds: 0,
+            awaited: Vec::new(),
+        }
+    }
+
+    /// Decides on a slot; `None` unless it has a valid transactional batch.
+    fn admission(&self, cx: &mut Cx, logs: &LocalLogs, slot: &Slot) -> Option<Admission> {
+        let (log, header) = slot.transactional_batch()?;
+        let (producer, protocol) = (producer_of(&header), self.protocol);
+        let guard = slot.guard;
+        Some(verification::admit(
+            logs, log, producer, protocol, guard, cx.mutants,
+        ))
+    }
+}
+
+fn producer_of(header: &BatchHeader) -> Producer {
+    Producer::new(header.producer_id.0, header.producer_epoch)
+}
+
+impl Slot {
+    fn transactional_batch(&self) -> Option<(LogId, BatchHeader)> {
+        let State::Checked(checked) = &self.state else {
+            return None;
+        };
+        let header = checked.as_ref().as_ref().ok()?.header;
+        header.is_transactional().then_some((self.log?, header))
+    }
+
+    /// The log must not accept a later batch of a new producer before the retry of this one.
+    fn reject(&mut self, logs: &mut LocalLogs, outcome: Outcome) {
+        if let Some((log, header)) = self.transactional_batch() {
+            logs.store.note_rejected(log, &header);
+        }
+        self.state = State::Done(outcome);
+    }
+}
+
+impl PendingProduce {
+    pub fn is_verifying(&self) -> bool {
+        let transaction = self.transaction.as_ref();
+        transaction.is_some_and(|transaction| !transaction.awaited.is_empty())
+    }
+
+    /// Checks the next slot before its append, and may reject it. If it must wait, returns the verification for it and for the later slots
+    /// of its producer.
+    pub fn verify_next(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+    ) -> Option<(Waiter, Verification)> {
+        let transaction = self.transaction.as_mut()?;
+        let slot = &mut self.slots[self.appended];
+        let (log, header) = slot.transactional_batch()?;
+        let rejection = match transaction.admission(cx, logs, slot)? {
+            // The log itself rejects an old epoch.
+            Admission::Append | Admission::Fenced => {
+                // Sequences restart with each epoch, so a first batch with another one has overtaken its predecessor.
+                let is_early = slot.guard.is_some()
+                    && transaction.protocol == Protocol::Add
+                    && header.base_sequence != 0
+                    && logs.store.producer(log, header.producer_id).is_none()
+                    && logs
+                        .partitions
+                        .of(log)
+                        .is_some_and(|replica| replica.usable(None).is_ok());
+                if !is_early {
+                    return None;
+                }
+                let why = "the first batch of a transaction must have sequence 0";
+                Outcome {
+                    log_start: logs.view(log).map_or(Offset(-1), |view| view.start),
+                    ..Outcome::because(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, why)
+                }
+            }
+            Admission::Verify(_) if !is_valid_id(&transaction.id) => {
+                Outcome::failed(ErrorCode::INVALID_REQUEST)
+            }
+            Admission::Verify(_) if transaction.rounds == ROUNDS_MAX => {
+                failure(ErrorCode::COORDINATOR_NOT_AVAILABLE, transaction.protocol)
+            }
+            Admission::Verify(_) => return Some(self.verification(cx, logs, producer_of(&header))),
+        };
+        slot.reject(logs, rejection);
+        None
+    }
+
+    fn verification(
+        &mut self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        producer: Producer,
+    ) -> (Waiter, Verification) {
+        let transaction = self.transaction.as_mut().expect("a transactional request");
+        for (at, slot) in self.slots.iter_mut().enumerate().skip(self.appended) {
+            if let Some((log, header)) = slot.transactional_batch()
+                && producer_of(&header) == producer
+                && let Some(Admission::Verify(guard)) = transaction.admission(cx, logs, slot)
+                && let Some(replica) = logs.partitions.of(log)
+            {
+                slot.guard = Some(guard);
+                let partition = (replica.topic.clone(), slot.index.0);
+                transaction.awaited.push((at, partition));
+            }
+        }
+        let waiter = Waiter {
+            request: self.ctx.id,
+            part: transaction.rounds,
+        };
+        transaction.rounds += 1;
+        let partitions = transaction.awaited.iter().map(|(_, partition)| partition);
+        let what = Verification {
+            transactional_id: transaction.id.clone(),
+            producer,
+            partitions: BTreeSet::from_iter(partitions.cloned()),
+            protocol: transaction.protocol,
+        };
+        (waiter, what)
+    }
+
+    pub fn on_verified(&mut self, logs: &mut LocalLogs, rejections: &Rejections) {
+        let Some(transaction) = &mut self.transaction else {
+            return;
+        };
+        for (at, partition) in std::mem::take(&mut transaction.awaited) {
+            if let Some(error) = rejections.get(&partition) {
+                self.slots[at].reject(logs, failure(*error, transaction.protocol));
+            }
+        }
+    }
+}
+
+/// Producers do not expect coordinator errors from a Produce. They retry NOT_ENOUGH_REPLICAS without refreshing their metadata.
+fn failure(error: ErrorCode, protocol: Protocol) -> Outcome {
+    match error {
+        ErrorCode::CONCURRENT_TRANSACTIONS if protocol == Protocol::Add => Outcome::failed(error),
+        ErrorCode::CONCURRENT_TRANSACTIONS
+        | ErrorCode::NETWORK_EXCEPTION
+        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::NOT_COORDINATOR => Outcome::because(
+            ErrorCode::NOT_ENOUGH_REPLICAS,
+            format!("the transaction coordinator could not verify the partition: {error}"),
+        ),
+        ErrorCode::INVALID_TXN_STATE => {
+            Outcome::because(error, "the partition is not part of the transaction")
+        }
+        error => Outcome::failed(error),
+    }
+}

@@ -1,0 +1,58 @@
+//! Draws transactional pipelines.
+
+use trialog_core::config::Config;
+
+use super::{Context, Ids, connection};
+use crate::client::MILLISECOND;
+use crate::client::pipeline::{Member, Pipeline, Role};
+use crate::plan::PlanError;
+use crate::plan::document::Field;
+use crate::text::Nanos;
+
+/// The roles of the members that a plan does not list.
+const ROLES: [Role; 5] = [
+    Role::Source,
+    Role::Copier,
+    Role::Reader,
+    Role::Copier,
+    Role::Source,
+];
+
+/// `has_epoch_bumps`: the cluster is at transaction version 2.
+pub(super) fn pipeline(
+    cx: &Context<'_>,
+    item: &Field<'_>,
+    id: u64,
+    client_ids: &mut Ids,
+    config: &Config,
+    has_epoch_bumps: bool,
+) -> Result<Pipeline, PlanError> {
+    let mut draws = cx.draws("pipeline", id);
+    let drawn = Pipeline {
+        id: id as u32,
+        partitions: draws.pick(&[1, 2, 3]),
+        replication_factor: config.int("transaction.state.log.replication.factor") as i16,
+        members: Vec::new(),
+    };
+    let mut pipeline = item.over(drawn, &["members"])?;
+    let members = item.get("members").items(draws.pick(&[3, 4, 5]))?;
+    for (item, role) in members.iter().zip(ROLES.into_iter().cycle()) {
+        let id = client_ids.of(item, 80);
+        let mut draws = cx.draws("client", id);
+        let drawn = Member {
+            id: id as usize,
+            role,
+            transaction_version: if has_epoch_bumps {
+                draws.pick(&[1, 2])
+            } else {
+                1
+            },
+            transaction_timeout_ms: draws.pick(&[2000, 5000, 10_000]),
+            interval: Nanos(draws.pick(&[150, 400, 1000]) * MILLISECOND),
+            rarity: draws.pick(&[4, 10, 30]),
+            connection: connection(&mut draws, 0),
+        };
+        pipeline.members.push(item.over(drawn, &[])?);
+    }
+    Ok(pipeline)
+}

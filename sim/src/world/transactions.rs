@@ -1,0 +1,114 @@
+//! Checks on the partition leaders that transactions end, and that their producers stay known.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{Offset, PartitionIndex, ProducerId};
+use trialog_core::metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
+use trialog_core::node::Node;
+use trialog_core::partition::Partition;
+
+use super::World;
+use super::node::newest;
+use crate::check::Invariant;
+use crate::client::probe::PartitionId;
+use crate::client::{MILLISECOND, SECOND};
+use crate::machine::machine_of;
+use crate::net::MachineId;
+use crate::plan::TRANSACTION_TIMEOUT_MS_MAX;
+
+/// No two clocks of a run are this far apart.
+const CLOCK_ERROR_MS: i64 = 12 * 3_600_000;
+
+/// Partitions with an open transaction, each with its high watermark at that time.
+pub(super) type Unstable = BTreeMap<PartitionId, Offset>;
+
+/// The topics that transactions depend on.
+fn topics(image: &Image) -> impl Iterator<Item = &Topic> {
+    let topics = image.topics.iter();
+    topics.filter(|topic| {
+        topic.name.starts_with("pipeline-")
+            || [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic.name.as_str())
+    })
+}
+
+impl World {
+    /// The leader of a partition by the newest metadata, if it serves the partition.
+    fn led_replica(&self, (topic, index): PartitionId) -> Option<(&Node, &Partition)> {
+        let leader = newest(&self.machines)?
+            .topics
+            .partition(topic, index)?
+            .leader;
+        let node = self.machines.get(machine_of(leader.0)?)?.node()?;
+        let replica = node.partitions().find(topic, PartitionIndex(index))?;
+        replica.usable(None).ok().map(|()| (node, replica))
+    }
+
+    fn last_stable_offset(&self, id: PartitionId) -> Option<(Offset, Offset)> {
+        let (node, replica) = self.led_replica(id)?;
+        let committed = replica.high_watermark();
+        let stable = node.store().last_stable_offset(replica.log, committed);
+        Some((stable, committed))
+    }
+
+    pub(super) fn unstable_partitions(&self) -> Unstable {
+        let topics = newest(&self.machines).into_iter().flat_map(topics);
+        let ids = topics.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)));
+        let unstable = ids.filter_map(|id| {
+            let (stable, committed) = self.last_stable_offset(id)?;
+            (stable < committed).then_some((id, committed))
+        });
+        unstable.collect()
+    }
+
+    /// Describes a transaction that was open in `unstable` and still is.
+    pub(super) fn open_transaction(&self, unstable: &Unstable) -> Option<String> {
+        unstable.iter().find_map(|(id, end)| {
+            let (stable, _) = self.last_stable_offset(*id)?;
+            let name = &newest(&self.machines)?.topics.by_id(id.0)?.name;
+            (stable < *end)
+                .then(|| format!("the transaction at offset {stable} of {name}-{}", id.1))
+        })
+    }
+
+    /// Can every transaction end without the `victims`?
+    pub(super) fn can_end_transactions(&self, victims: &[MachineId]) -> bool {
+        let works = |id: &i32| machine_of(*id).is_some_and(|at| !victims.contains(&at));
+        let mut topics = newest(&self.machines).into_iter().flat_map(topics);
+        topics.all(|topic| {
+            topic.partitions.iter().all(|(index, partition)| {
+                let leader = self.led_replica((topic.id, *index));
+                partition.isr.iter().all(works)
+                    && leader.is_some_and(|(_, replica)| replica.has_enough_replicas())
+            })
+        })
+    }
+
+    /// How long an open transaction may take to end: it times out, and a request with its marker may time out once.
+    pub(super) fn transaction_bound(&self) -> u64 {
+        u64::from(TRANSACTION_TIMEOUT_MS_MAX.unsigned_abs()) * MILLISECOND
+            + self.timeout("transaction.abort.timed.out.transaction.cleanup.interval.ms")
+            + self.timeout("request.timeout.ms")
+            + 2 * SECOND
+    }
+
+    /// A leader must know the producer of a recent marker. Otherwise it would accept a marker from an earlier coordinator (KAFKA-9144).
+    pub(super) fn audit_marked_producers(&mut self) {
+        let age_ms = self.machines[0].property("producer.id.expiration.ms") - CLOCK_ERROR_MS;
+        let mut markers = self.checker.recent_markers(age_ms);
+        let forgotten = markers.find(|(stream, producer_id, offset)| {
+            let topic = newest(&self.machines).and_then(|image| image.topics.id(&stream.topic()));
+            let leader = topic.and_then(|topic| self.led_replica((topic, stream.index)));
+            leader.is_some_and(|(node, replica)| {
+                let producer = node.store().producer(replica.log, ProducerId(*producer_id));
+                replica.high_watermark().0 > *offset && producer.is_none()
+            })
+        });
+        drop(markers);
+        if let Some((stream, producer_id, offset)) = forgotten {
+            let message = format!(
+                "the leader of {stream} has expired producer {producer_id}, although its marker at offset {offset} is recent"
+            );
+            self.checker.violate(Invariant::Fencing, message);
+        }
+    }
+}
