@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use trialog_core::metadata::OFFSETS_TOPIC;
+use trialog_core::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_core::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -158,7 +158,7 @@ pub struct Admin {
     topics: Vec<NewTopic>,
     /// The partitions whose records it may delete.
     trims: Vec<Tp>,
-    /// It has yet to give the offsets topic small segments.
+    /// It has yet to give the coordinators' topics small segments.
     shrinks_offsets: bool,
     session: Session<Asked>,
     tasks: VecDeque<Task>,
@@ -470,11 +470,12 @@ impl Admin {
                 self.session.request(cx, &body, asked)
             }
             Task::ShrinkOffsets => {
-                let body = alteration(
-                    OFFSETS_TOPIC.to_owned(),
-                    "internal.segment.bytes",
-                    Some("5000"),
-                );
+                let small = |topic: &str| {
+                    alteration(topic.to_owned(), "internal.segment.bytes", Some("5000"))
+                };
+                let mut body = small(OFFSETS_TOPIC);
+                // Only the first result counts, because most runs have no transaction log.
+                body.resources.extend(small(TRANSACTIONS_TOPIC).resources);
                 self.session.request(cx, &body, asked)
             }
             Task::Move(name, topic, index, replicas) => {

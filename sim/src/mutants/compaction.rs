@@ -26,10 +26,10 @@ bank! {
     DropFirstBatchOfEpoch: on 1 [Derived, InconsistentOffset],
 
     /// An aborted record enters the key map, and replaces a committed value.
-    MapAbortedRecords: on 1 [Lost] missed "no simulated transaction writes to a compacted topic; the log's unit tests catch it",
+    MapAbortedRecords: on 1 [Lost] missed "simulated transactions never write a key twice; the log's unit tests catch it",
 
     /// A transaction marker and its index entry are removed while its records stay. (KAFKA-13727, KAFKA-14055.)
-    RemoveMarkerBeforeRecords: on 1 [Lost] missed "no simulated transaction writes to a compacted topic; the log's unit tests catch it",
+    RemoveMarkerBeforeRecords: on 1 [Atomicity, ExactlyOnce, Progress, Replay, GroupModel],
 
     /// A follower appends across a gap without recording it. After a crash, recovery truncates synced records at the gap.
     ReplicateGapUnrecorded: on 3 [Derived, Lost, Progress],

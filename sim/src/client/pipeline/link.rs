@@ -168,7 +168,16 @@ impl Link {
             "1"
         };
         let configs = [
-            ("cleanup.policy", "delete"),
+            (
+                "cleanup.policy",
+                if pipeline.compacted {
+                    "compact"
+                } else {
+                    "delete"
+                },
+            ),
+            ("delete.retention.ms", "2000"),
+            ("min.cleanable.dirty.ratio", "0.1"),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),
             ("internal.segment.bytes", "4000"),

@@ -26,6 +26,8 @@ pub struct Pipeline {
     pub partitions: i32,
     /// The replication factor of each topic.
     pub replication_factor: i16,
+    /// The topics are compacted. Keys are unique, so the cleaner removes only aborted records and markers.
+    pub compacted: bool,
     /// Its clients.
     pub members: Vec<Member>,
 }

@@ -29,11 +29,14 @@ pub(super) fn batch(
     sequence: i32,
     now_ms: i64,
 ) -> Bytes {
-    let records = records.iter().map(|record| RecordToWrite {
-        timestamp: now_ms,
-        key: None,
-        value: Some(format!("{}/{}", record.transaction, record.nth).into()),
-        headers: Vec::new(),
+    let records = records.iter().map(|record| {
+        let name = Bytes::from(format!("{}/{}", record.transaction, record.nth));
+        RecordToWrite {
+            timestamp: now_ms,
+            key: Some(name.clone()),
+            value: Some(name),
+            headers: Vec::new(),
+        }
     });
     let options = BatchOptions {
         attributes: ATTRIBUTE_TRANSACTIONAL,
@@ -97,6 +100,10 @@ pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) 
         while let Some(begun) = aborted.pop_if(|transaction| transaction.first_offset < next) {
             aborting.insert(begun.producer_id);
         }
+        // Compaction has emptied this batch.
+        if header.count == 0 {
+            continue;
+        }
         if header.is_control() {
             aborting.remove(&producer_id);
             let (offset, timestamp) = (header.base_offset.0, header.max_timestamp);
@@ -104,8 +111,7 @@ pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) 
                 .marker_read(stream, producer_id, offset, timestamp);
         } else if !aborting.contains(&producer_id) {
             let values = records::values(&view).unwrap_or_default();
-            let values = (header.base_offset.0..).zip(values);
-            visible.extend(values.filter_map(|(offset, (_, value))| {
+            visible.extend(values.into_iter().filter_map(|(offset, value)| {
                 Some((offset, identify(&value).filter(|_| offset >= from)?))
             }));
         }

@@ -32,6 +32,7 @@ pub(super) fn pipeline(
         id: id as u32,
         partitions: draws.pick(&[1, 2, 3]),
         replication_factor: config.int("transaction.state.log.replication.factor") as i16,
+        compacted: draws.one_in(2),
         members: Vec::new(),
     };
     let mut pipeline = item.over(drawn, &["members"])?;

@@ -88,16 +88,13 @@ impl Slot {
         self.result.records = Parts::new();
     }
 
-    /// How far this read may go. A transaction may have begun since an earlier read of the same fetch found none (KAFKA-9807).
-    fn isolation(&self, cx: &mut Cx, reader: Reader) -> Isolation {
+    /// A transaction may have begun since an earlier read of the same fetch found none, so only a mutant trusts that read (KAFKA-9807).
+    fn trusts_stability(&self, cx: &mut Cx, reader: Reader) -> bool {
         let earlier = &self.result;
-        let was_stable = reader.reads_committed_only()
+        reader.reads_committed_only()
             && earlier.high_watermark.0 >= 0
-            && earlier.high_watermark == earlier.last_stable_offset;
-        match was_stable && cx.mutants.has(Mutant::TrustEarlierStability) {
-            true => Isolation::HighWatermark,
-            false => reader.isolation(),
-        }
+            && earlier.high_watermark == earlier.last_stable_offset
+            && cx.mutants.has(Mutant::TrustEarlierStability)
     }
 
     /// Reads the partition. Returns the disk read that must complete first, if any.
@@ -114,6 +111,7 @@ impl Slot {
         let max_bytes = left.min(i64::from(position.max_bytes));
         let wanted = u64::try_from(max_bytes).unwrap_or(0);
         (self.bytes, self.readable) = (0, 0);
+        let is_stable = self.trusts_stability(cx, reader);
         let query = Ask {
             room: Room::Api,
             from: position.offset,
@@ -121,7 +119,10 @@ impl Slot {
             at_least_one,
             current_epoch: position.current_leader_epoch,
             last_epoch: position.last_fetched_epoch,
-            isolation: self.isolation(cx, reader),
+            isolation: match is_stable {
+                true => Isolation::HighWatermark,
+                false => reader.isolation(),
+            },
             any_replica: reader.takes_any_replica(),
         };
         match read(cx, logs.store, logs.partitions, log, query) {
@@ -135,7 +136,10 @@ impl Slot {
                 let end = || logs.store.view(log).map_or(committed, |view| view.end);
                 let reported = cx.mutants.instead(Mutant::TellLogEnd, committed, end);
                 self.result.high_watermark = reported;
-                self.result.last_stable_offset = found.last_stable_offset;
+                self.result.last_stable_offset = match is_stable {
+                    true => committed,
+                    false => found.last_stable_offset,
+                };
                 self.result.log_start = found.log_start;
                 self.result.diverging = found.diverging;
                 self.result.records = Parts::new();
