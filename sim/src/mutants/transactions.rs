@@ -9,7 +9,7 @@ bank! {
     SkipVerification: on 1 [Atomicity, ExactlyOnce, Progress],
 
     /// A leader appends a verified write although a marker has arrived since the verification began. (KAFKA-14884.)
-    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress],
+    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress] missed "a marker must overtake the coordinator's response to a verification",
 
     /// The coordinator aborts a transaction without fencing its producer, which goes on and commits the rest. (KAFKA-5231, KAFKA-6119.)
     AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol],
@@ -45,7 +45,7 @@ bank! {
     ForgetMarkersAtLoad: on 1 [Progress],
 
     /// The coordinator takes a partition without a leader for deleted, and skips its marker.
-    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress],
+    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress] missed "a partition must have no leader when its marker is due, while the coordinator can still commit",
 
     /// An abandoned transaction is never aborted.
     NeverTimeOutTransactions: on 1 [Progress],
