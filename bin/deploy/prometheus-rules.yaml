@@ -54,7 +54,7 @@ groups:
           description: "Writes with acks=all fail. `trialog status` names the missing replicas."
 
       - alert: TrialogTransactionBlocksReaders
-        expr: trialog_partition_blocked_offset >= 0 and changes(trialog_partition_blocked_offset[2m]) == 0
+        expr: changes(trialog_partition_blocked_offset[2m]) + (trialog_partition_blocked_offset < bool 0) == 0
         for: 18m
         labels: {severity: warning}
         annotations:

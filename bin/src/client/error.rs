@@ -76,7 +76,7 @@ impl Error {
 fn explanation(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE => {
-            "the group has no coordinator; a new cluster needs offsets.topic.replication.factor brokers"
+            "there is no coordinator; a new cluster needs offsets.topic.replication.factor brokers for groups, and transaction.state.log.replication.factor for transactions"
         }
         ErrorCode::GROUP_ID_NOT_FOUND => "the group does not exist",
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {

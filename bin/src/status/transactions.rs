@@ -57,10 +57,21 @@ pub fn find(responses: &Responses, probes: &Probes) -> Vec<Blocking> {
     if !coordinators.all(|partition| brokers.contains_key(&partition.leader_id)) {
         return Vec::new();
     }
-    let Some(known) = describe_coordinators(&mut brokers) else {
+    let Some(mut known) = describe_coordinators(&mut brokers) else {
         return Vec::new();
     };
-    let after = describe_partitions(&mut brokers);
+    let mut after = describe_partitions(&mut brokers);
+    // No broker lists the transactions of a coordinator that is moving, so a hanging one must be missing twice.
+    let is_unknown =
+        |open: &OpenTransaction| !known.contains_key(&(open.producer_id, open.partition.clone()));
+    if before.intersection(&after).any(is_unknown) {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        let Some(again) = describe_coordinators(&mut brokers) else {
+            return Vec::new();
+        };
+        known.extend(again);
+        after = describe_partitions(&mut brokers);
+    }
     let blocking = before.intersection(&after).filter_map(|open| {
         match known.get(&(open.producer_id, open.partition.clone())) {
             Some(known) if !known.is_long => None,
@@ -198,7 +209,7 @@ impl Blocking {
         let (what, advice) = match &self.transactional_id {
             Some(id) => (
                 format!("The transaction of {id} has been open for over a minute, and {effect}."),
-                "It is aborted at its timeout. If its producer is gone, end it now with",
+                "If it is decided, it ends once all its partitions are writable. Otherwise it is aborted at its timeout. If its producer is gone, end it now with",
             ),
             None => (
                 format!(

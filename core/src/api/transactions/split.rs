@@ -97,13 +97,21 @@ pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &
         }],
     };
     let (mut parts, mut named) = (Vec::new(), Vec::new());
+    // One unknown partition fails a request. Reporting millions of them would take far more memory than the request.
+    let mut unknown_left = 1000_usize;
     for transaction in transactions {
         let id = transaction.transactional_id;
         let producer = Producer::new(transaction.producer_id, transaction.producer_epoch);
         let mut partitions = BTreeSet::new();
         for topic in transaction.topics {
-            let indexes = topic.partitions.iter();
-            partitions.extend(indexes.map(|index| (topic.name.clone(), *index)));
+            let known = image.topics.by_name(&topic.name);
+            for index in topic.partitions {
+                let exists = known.is_some_and(|known| known.partitions.contains_key(&index));
+                if exists || unknown_left > 0 {
+                    unknown_left -= usize::from(!exists);
+                    partitions.insert((topic.name.clone(), index));
+                }
+            }
         }
         named.push((id.clone(), partitions.clone()));
         parts.push(match check_partitions(&partitions, from_broker, image) {
@@ -208,9 +216,10 @@ pub fn list(request: ListTransactionsRequest) -> Split {
         |name: &Str| !known.contains(&name.as_str()) && !TRANSIENT_STATES.contains(&name.as_str());
     let pattern = request.transactional_id_pattern;
     let pattern = pattern.filter(|pattern| !pattern.is_empty());
-    let (part, pattern) = match pattern.map(|text| compile_expression(&text)).transpose() {
+    let compile = |text: Str| (text.len() <= 4096).then(|| compile_expression(&text).ok())?;
+    let (part, pattern) = match pattern.map(|text| compile(text).ok_or(())).transpose() {
         Ok(pattern) => (Part::Ask(Request::List(filter)), pattern),
-        Err(_) => (Part::Done(Err(ErrorCode::INVALID_REGULAR_EXPRESSION)), None),
+        Err(()) => (Part::Done(Err(ErrorCode::INVALID_REGULAR_EXPRESSION)), None),
     };
     let shape = Shape::List {
         unknown_states: names.into_iter().filter(is_unknown).collect(),

@@ -43,7 +43,11 @@ impl World {
             .iter()
             .enumerate()
             .filter(|(at, _)| *at != machine);
+        // A backup that is older than `delete.retention.ms` lacks tombstones of `__consumer_offsets` that no replica has any more.
+        // Kafka's `Cleaner.shouldRetainRecord` considers only the delete horizon, so deleted members would return there too.
+        let keeps_tombstones = victim.property("log.cleaner.delete.retention.ms") >= 3_600_000;
         let is_possible = self.is_cluster
+            && (fault == Fault::DisksWiped || keeps_tombstones)
             && victim.roles().broker
             && victim.serves()
             && !victim.has_disk_failure
