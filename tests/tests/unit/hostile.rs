@@ -33,7 +33,9 @@ fn broker(properties: &[(&str, &str)]) -> (Home, Broker) {
     let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let home = tempfile::tempdir().expect("a home");
     let setup = properties.iter().fold(
-        Setup::new(Kind::Trialog, home.path(), &home.path().join("data")),
+        // The allocator keeps freed memory for a while, so the RSS would depend on how fast connections are replaced.
+        Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+            .with_variable("MIMALLOC_PURGE_DELAY", "0"),
         |setup, (name, value)| setup.with(name, value),
     );
     setup.format();
