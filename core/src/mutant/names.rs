@@ -227,6 +227,7 @@ define! {
     RemoveMarkerBeforeRecords,
     ReplicateGapUnrecorded,
     CleanBeforeGapsRecorded,
+    CleanAboveCheckpoint,
     SwapUnsyncedSegment,
     RemoveSegmentsBeforeSwap,
     KeepSegmentsOfInterruptedSwap,

@@ -37,6 +37,9 @@ bank! {
     /// A pass leaves gaps without recording them. After a crash, recovery may take one for damage.
     CleanBeforeGapsRecorded: on 1 [Derived, Lost, Progress],
 
+    /// A pass does not wait for a checkpoint of the high watermark. After a crash, a leader's high watermark lies in a gap.
+    CleanAboveCheckpoint: on 3 [Late] missed "it takes over a hundred seeds; the log's unit tests crash after each step of a pass",
+
     /// The new segment replaces the old ones before its contents are synced.
     SwapUnsyncedSegment: on 1 [Derived, Damaged, Lost, Unsynced, Progress],
 

@@ -342,6 +342,33 @@ fn crashes_in_a_merge(mutants: Mutants) {
 }
 
 #[test]
+fn after_a_crash_the_high_watermark_covers_the_records_that_replaced_others() {
+    let scenario = |mutants| {
+        let mut cleaned = 0;
+        for steps in (0..).step_by(3) {
+            let mut log = Fixture::new(0, mutants);
+            log.put(None, &[("a".to_owned(), false)]);
+            log.roll();
+            let latest = log.end();
+            log.put(None, &[("a".to_owned(), false)]);
+            log.roll();
+            let is_complete = log.clean_for(steps);
+            log.id = log.world.restart(true);
+            if count_keyed(&log.read()) == 1 {
+                cleaned += 1;
+                assert!(log.world.store.view(log.id).expect("a log").high_watermark > latest);
+            }
+            if is_complete {
+                break;
+            }
+        }
+        assert!(cleaned > 5, "{cleaned}");
+    };
+    scenario(Mutants::NONE);
+    assert!(goes_wrong(Mutant::CleanAboveCheckpoint, scenario));
+}
+
+#[test]
 fn a_tombstone_stays_for_its_retention_and_until_every_replica_has_it() {
     let mut log = Fixture::new(0, Mutants::NONE);
     log.put(None, &[("a".to_owned(), false), ("a".to_owned(), true)]);

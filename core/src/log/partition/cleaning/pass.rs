@@ -3,7 +3,8 @@
 use crate::event::{CleanerEvent, Event};
 use crate::ids::Offset;
 use crate::io::{Cx, Token};
-use crate::log::disk::{DiskResult, Io, LogOp, Timer};
+use crate::log::disk::{DiskResult, Io, LogOp, Signal, Timer};
+use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::names::{LOG, file_name};
 use crate::log::partition::contents::Contents;
 use crate::log::partition::segment_reader::{Block, SegmentReader};
@@ -46,6 +47,8 @@ enum Waiting {
     Job(Token),
     /// The throttle's timer.
     Timer(Instant),
+    /// The checkpointed high watermark must reach this offset.
+    Checkpoint(Offset),
     /// `trialog-gaps` must permit the gaps that this pass makes.
     Gaps,
     /// A plan that completes the new segment or writes one of its indexes.
@@ -62,6 +65,8 @@ pub enum CleaningInput {
     /// A plan of the pass has ended. The error is a message for the operator.
     Plan(Result<(), String>),
     Timer,
+    /// A checkpoint of the high watermark is durable.
+    Checkpointed,
     GapsRecorded,
     /// No read uses the log's files.
     ReadersDone,
@@ -175,6 +180,7 @@ impl Pass {
             (CleaningInput::Plan(result), _) => self.on_plan(cx, io, data, result),
             (CleaningInput::Job(_), Waiting::Job(_))
             | (CleaningInput::Timer, Waiting::Timer(_))
+            | (CleaningInput::Checkpointed, Waiting::Checkpoint(_))
             | (CleaningInput::GapsRecorded, Waiting::Gaps)
             | (CleaningInput::ReadersDone, Waiting::Readers)
                 if self.is_cancelled =>
@@ -183,6 +189,12 @@ impl Pass {
             }
             (CleaningInput::Job(result), Waiting::Job(_)) => self.on_job(cx, io, data, result),
             (CleaningInput::Timer, Waiting::Timer(_)) => self.read(cx, io, data),
+            // A cancelled pass may have requested an earlier checkpoint.
+            (CleaningInput::Checkpointed, Waiting::Checkpoint(offset))
+                if data.checkpointed.or_zero(CheckpointKind::HighWatermarks) >= offset =>
+            {
+                self.start_group(cx, io, data)
+            }
             (CleaningInput::GapsRecorded, Waiting::Gaps) => self.start_group(cx, io, data),
             (CleaningInput::ReadersDone, Waiting::Readers) => {
                 if let (Some(output), Some(rules)) = (&self.output, &mut self.rules) {
@@ -195,6 +207,7 @@ impl Pass {
             (
                 CleaningInput::Job(_)
                 | CleaningInput::Timer
+                | CleaningInput::Checkpointed
                 | CleaningInput::GapsRecorded
                 | CleaningInput::ReadersDone,
                 _,
@@ -208,7 +221,7 @@ impl Pass {
             Waiting::Disk | Waiting::Finishing | Waiting::Swap => return Ok(()),
             Waiting::Job(token) => io.ops.cancel_job(token),
             Waiting::Timer(at) => _ = io.schedule.timers.remove(&(at, Timer::Throttle(data.id()))),
-            Waiting::Gaps | Waiting::Readers => {}
+            Waiting::Checkpoint(_) | Waiting::Gaps | Waiting::Readers => {}
         }
         Err(Outcome::Skipped)
     }
@@ -387,7 +400,14 @@ impl Pass {
         let last_batches = std::mem::take(&mut self.mapper.last_batches);
         self.rules = Some(Rules::new(mapped, self.replicated, last_batches));
         self.source = data.oldest_base();
-        self.start_group(cx, io, data)
+        if cx.mutants.has(Mutant::CleanAboveCheckpoint) {
+            return self.start_group(cx, io, data);
+        }
+        // After a crash, the high watermark starts at its checkpoint. It must not hide the records that have replaced earlier ones.
+        let (dir, kind) = (data.folder().dir, CheckpointKind::HighWatermarks);
+        io.signal(Signal::WriteCheckpoint(dir, kind, data.id()));
+        self.waiting = Waiting::Checkpoint(self.mapper.end.min(data.offsets.high_watermark));
+        Ok(())
     }
 
     fn start_group(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {

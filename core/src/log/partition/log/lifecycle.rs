@@ -201,6 +201,9 @@ impl Log {
             return;
         }
         self.recover(cx, io, RecoveryInput::CheckpointWritten(kind));
+        if kind == CheckpointKind::HighWatermarks {
+            self.advance_cleaning(cx, io, CleaningInput::Checkpointed);
+        }
         if kind == CheckpointKind::StartOffsets {
             // The start may have advanced since the file was built.
             let offsets = &mut self.data.offsets;
