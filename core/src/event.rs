@@ -10,6 +10,9 @@ pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use requests::{CompletedRequest, Flow};
 
+use std::time::Duration;
+
+use crate::config::quotas::QuotaKind;
 use crate::ids::{ConnId, Offset};
 use crate::mark::Mark;
 use crate::wire::Str;
@@ -51,6 +54,15 @@ pub enum Event {
         topic: Str,
         /// The direction.
         flow: Flow,
+    },
+    /// A quota delays a request or a new connection.
+    Throttled {
+        /// The connection.
+        conn: ConnId,
+        /// The quota that is exceeded.
+        quota: QuotaKind,
+        /// How long the client has to wait.
+        delay: Duration,
     },
     /// A change in the cluster.
     Cluster(ClusterEvent),
@@ -150,6 +162,11 @@ pub enum CloseWhy {
         of: Option<String>,
         /// How many there may be.
         limit: u32,
+    },
+    /// Connections arrive too fast.
+    ConnectionRate {
+        /// The limit is the `connection_creation_rate` of the address, not `max.connection.creation.rate`.
+        of_address: bool,
     },
     /// The active controller changed or cannot be reached, so the outcome of the request is unknown.
     NewController,

@@ -600,6 +600,8 @@ pub enum Wake {
     LogMaintenance,
     /// Connections are due for the idle check.
     IdleConnections,
+    /// A quota's delay is over, or its state is due for expiry.
+    Throttle,
     /// Producer ids are due for expiry.
     ProducerExpiry,
     /// Checkpoints are due.

@@ -25,6 +25,7 @@ pub mod partition;
 pub mod peer;
 pub mod pending;
 pub mod quorum;
+pub mod quota;
 pub mod rng;
 pub mod situation;
 pub mod time;

@@ -48,6 +48,7 @@ pub mod gauges;
 mod inspect;
 mod metadata;
 mod pipeline;
+mod quotas;
 mod transactions;
 mod wakeups;
 
@@ -657,6 +658,9 @@ impl Node {
             self.conns
                 .next_check()
                 .map(|at| (at, Wake::IdleConnections)),
+            self.conns
+                .next_throttle_expiry()
+                .map(|at| (at, Wake::Throttle)),
             session_expiry.map(|at| (at, Wake::Broker)),
             self.shutdown.map(Shutdown::next_wakeup),
         ];

@@ -90,6 +90,7 @@ macro_rules! error_fields {
 error_fields! {
     AddOffsetsToTxnRequest: [];
     AllocateProducerIdsRequest: [];
+    AlterClientQuotasRequest: [entries];
     AlterConfigsRequest: [responses];
     AlterPartitionRequest: [] [topics.partitions];
     AlterPartitionReassignmentsRequest: [] [responses.partitions];
@@ -105,6 +106,7 @@ error_fields! {
     DeleteGroupsRequest: [results];
     DeleteRecordsRequest: [topics.partitions];
     DeleteTopicsRequest: [responses];
+    DescribeClientQuotasRequest: [];
     DescribeClusterRequest: [];
     DescribeConfigsRequest: [results];
     DescribeGroupsRequest: [groups];

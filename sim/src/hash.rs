@@ -332,6 +332,7 @@ impl Roll {
             }
             CloseWhy::NewController => self.word(7),
             CloseWhy::Done => self.word(8),
+            CloseWhy::ConnectionRate { of_address } => self.word(20 + u64::from(*of_address)),
         }
     }
 

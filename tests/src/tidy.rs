@@ -37,7 +37,7 @@ pub const LAYERS: &[&[&str]] = &[
     &["controller_client"],
     &["group", "txn", "controller", "format"],
     &["coordinator"],
-    &["partition", "fetch"],
+    &["partition", "fetch", "quota"],
     &["quorum", "metadata"],
     &["log", "peer"],
     &["pending"],

@@ -5,6 +5,8 @@
 //! therefore use at most the budget plus one frame per connection. This module never decodes a body.
 
 mod completion;
+mod throttle_time;
+mod throttling;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -13,10 +15,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use completion::Response;
+pub use throttling::FetchAllowance;
+use throttling::Throttles;
 
 use super::connection_quotas::{Admission, ConnectionQuotas};
 use super::context::{Client, Incoming, Principal, RequestContext};
 use crate::config::Config;
+use crate::config::quotas::QuotaKind;
 use crate::event::Event;
 use crate::ids::{ConnId, ListenerId, RequestId};
 use crate::io::{CloseWhy, Cx, Effect, Effects};
@@ -84,6 +89,8 @@ struct Connection {
     paused: bool,
     /// It counts towards the connection limits. Until then it is paused.
     admitted: bool,
+    /// Its one ApiVersions request that no quota counts has been served.
+    has_versions: bool,
     /// When bytes last moved in either direction.
     active: Instant,
     /// Its key in [`Connections::checks`].
@@ -120,6 +127,7 @@ pub struct Connections {
     /// The number of queued requests.
     waiting: usize,
     quotas: ConnectionQuotas,
+    throttles: Throttles,
     /// Connections above the limits, in order of arrival for each listener.
     unadmitted: BTreeSet<(ListenerId, ConnId)>,
     /// Connections that sent a frame while the budget was exceeded. Each is paused until that ends or its own requests complete.
@@ -154,6 +162,7 @@ impl Connections {
             unsent: 0,
             waiting: 0,
             quotas: ConnectionQuotas::new(config),
+            throttles: Throttles::new(config),
             unadmitted: BTreeSet::new(),
             starved: BTreeSet::new(),
             checks: BTreeSet::new(),
@@ -192,6 +201,7 @@ impl Connections {
             unsent: 0,
             paused: false,
             admitted: false,
+            has_versions: false,
             active: now,
             check_at: now + self.limits.idle,
             gone: false,
@@ -200,7 +210,9 @@ impl Connections {
         self.connections.insert(conn, connection);
         let before = (listener, ConnId(0))..=(listener, conn);
         let before = self.unadmitted.range(before).count();
-        if before == 0 && self.quotas.has_capacity(listener) {
+        if self.exceeds_address_rate(now, conn, out) {
+            return;
+        } else if before == 0 && self.quotas.has_capacity(listener) {
             self.admit(now, conn, out);
         } else if before < self.quotas.backlog_max() {
             self.unadmitted.insert((listener, conn));
@@ -223,6 +235,8 @@ impl Connections {
         connection.active = now;
         connection.check_at = now + self.limits.idle;
         self.checks.insert((connection.check_at, conn));
+        let delay = self.quotas.charge_rates(now, connection.listener);
+        throttling::report(conn, QuotaKind::Connection, delay, out);
         match self.quotas.opened(connection.listener, &connection.peer) {
             Admission::Rejected(why) => return self.close(conn, why, out),
             Admission::Displaces => self.displace_one(out),
@@ -243,6 +257,10 @@ impl Connections {
     /// Applies new connection limits. Lower limits close no connection.
     pub fn reconfigure(&mut self, now: Instant, config: &Config, out: &mut Effects) {
         self.quotas.reconfigure(config);
+        self.admit_all_waiting(now, out);
+    }
+
+    fn admit_all_waiting(&mut self, now: Instant, out: &mut Effects) {
         let mut before = self.unadmitted.len() + 1;
         while self.unadmitted.len() < before {
             before = self.unadmitted.len();
@@ -331,6 +349,7 @@ impl Connections {
             self.quotas.closed(connection.listener, &connection.peer);
         }
         self.unadmitted.remove(&(connection.listener, conn));
+        self.throttles.release(conn);
         self.unsent -= std::mem::take(&mut connection.unsent);
         self.starved.remove(&conn);
         let started = connection
@@ -408,7 +427,8 @@ impl Connections {
 
     fn start_on(&mut self, cx: &mut Cx, conn: ConnId) -> Option<Incoming> {
         let connection = self.connections.get_mut(&conn)?;
-        if connection.closing || connection.unsent > UNSENT_MAX {
+        let is_throttled = self.throttles.holds(conn, connection.queued.len());
+        if connection.closing || connection.unsent > UNSENT_MAX || is_throttled {
             return None;
         }
         let (next, _) = connection.queued.front()?;
@@ -456,6 +476,7 @@ impl Connections {
             from_replica: false,
             envelope: None,
         };
+        self.charge_start(cx, &ctx);
         Some(Incoming { ctx, body, frame })
     }
 
@@ -478,7 +499,7 @@ impl Connections {
         } else {
             (PIPELINED_MAX, UNSENT_MAX)
         };
-        let waits = !connection.admitted;
+        let waits = !connection.admitted || self.throttles.holds(conn, connection.queued.len());
         let pause = waits || starved || pending >= pending_max || connection.unsent > unsent_max;
         if pause == connection.paused {
             return;
@@ -494,7 +515,8 @@ impl Connections {
 
     /// True if requests exceed their budget.
     fn is_full(&self) -> bool {
-        self.held > self.limits.request_bytes || self.waiting > self.limits.requests
+        let waiting = self.waiting.saturating_sub(self.throttles.queued);
+        self.held > self.limits.request_bytes || waiting > self.limits.requests
     }
 
     /// Resumes starved connections while requests are within their budget.
@@ -571,6 +593,7 @@ impl Connections {
 
     /// Adds the connections to the node's digest.
     pub fn describe(&self, out: &mut Situation) {
+        self.throttles.describe(out);
         out.count(self.connections.len());
         for (conn, connection) in &self.connections {
             out.connection(*conn);

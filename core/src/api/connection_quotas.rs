@@ -2,17 +2,22 @@
 //!
 //! Broker and controller listeners count separately. A connection above `max.connections` stays unread until another one ends, where Kafka
 //! would leave it unaccepted. At most `socket.listen.backlog.size` wait on each listener. A dedicated inter-broker listener is exempt from
-//! the total: its connection displaces the client that has been idle longest.
+//! the total: its connection displaces the client that has been idle longest. `max.connection.creation.rate` makes connections wait in the
+//! same way, with the same exemption.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::config::Config;
 use crate::config::connections::address;
+use crate::config::quotas::QuotaKind;
 use crate::ids::ListenerId;
 use crate::io::CloseWhy;
+use crate::quota::{Bucket, Limit, Rate};
+use crate::time::Instant;
 use crate::wire::{Reader, RequestHeader};
 
 /// What a listener is for.
@@ -93,6 +98,20 @@ pub struct ConnectionQuotas {
     listener_counts: Vec<u32>,
     /// Brokers', controllers'.
     totals: [u32; 2],
+    /// `max.connection.creation.rate` of all listeners, with the usage of brokers' and of controllers'.
+    total_rate: Option<Limit>,
+    total_buckets: [Bucket; 2],
+    /// In the order of `listeners`.
+    listener_rates: Vec<ListenerRate>,
+}
+
+/// The new connections of one listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ListenerRate {
+    limit: Option<Limit>,
+    bucket: Bucket,
+    /// The listener admits no connection before this time.
+    delayed_until: Option<Instant>,
 }
 
 impl ConnectionQuotas {
@@ -101,7 +120,20 @@ impl ConnectionQuotas {
     pub fn new(config: &Config) -> ConnectionQuotas {
         let number = |name| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
         let own = config.listeners().iter();
+        let limit = |listener| {
+            let rate = Rate::per_second(config.connection_creation_rate(listener)?);
+            let window = config.quota_window(QuotaKind::Connection);
+            Some(Limit { rate, window })
+        };
+        let listener_rates = own.clone().map(|listener| ListenerRate {
+            limit: limit(Some(listener)),
+            bucket: Bucket::default(),
+            delayed_until: None,
+        });
         ConnectionQuotas {
+            total_rate: limit(None),
+            total_buckets: Default::default(),
+            listener_rates: listener_rates.collect(),
             total_max: number("max.connections"),
             listener_max: own
                 .clone()
@@ -124,6 +156,47 @@ impl ConnectionQuotas {
         self.listener_max = new.listener_max;
         self.per_ip_max = new.per_ip_max;
         self.overrides = new.overrides;
+        self.total_rate = new.total_rate;
+        for (own, new) in self.listener_rates.iter_mut().zip(new.listener_rates) {
+            own.limit = new.limit;
+        }
+    }
+
+    /// Charges an admitted connection to the creation rates. Returns how long the next one on its listener has to wait.
+    pub(super) fn charge_rates(&mut self, now: Instant, listener: ListenerId) -> Duration {
+        let role = self.role(listener);
+        let Some(own) = self.listener_rates.get_mut(usize::from(listener.0)) else {
+            return Duration::ZERO;
+        };
+        let total = &mut self.total_buckets[usize::from(role == ListenerRole::Controller)];
+        let total_rate = self
+            .total_rate
+            .filter(|_| role != ListenerRole::InterBroker);
+        let delays = [(own.limit, &mut own.bucket), (total_rate, total)].map(|(limit, bucket)| {
+            limit.map_or(Duration::ZERO, |limit| bucket.charge(now, limit, 1))
+        });
+        let delay = delays[0].max(delays[1]);
+        own.delayed_until = (!delay.is_zero()).then(|| now + delay);
+        delay
+    }
+
+    /// Ends the listeners' delays that are over. True if there were any.
+    pub(super) fn end_delays(&mut self, now: Instant) -> bool {
+        let mut has_ended = false;
+        for rate in &mut self.listener_rates {
+            has_ended |= rate.delayed_until.take_if(|end| *end <= now).is_some();
+        }
+        has_ended
+    }
+
+    pub(super) fn next_delay_end(&self) -> Option<Instant> {
+        let rates = self.listener_rates.iter();
+        rates.filter_map(|rate| rate.delayed_until).min()
+    }
+
+    fn is_delayed(&self, listener: ListenerId) -> bool {
+        let rate = self.listener_rates.get(usize::from(listener.0));
+        rate.is_some_and(|rate| rate.delayed_until.is_some())
     }
 
     pub(super) fn listener_counts(&self) -> &[u32] {
@@ -152,7 +225,9 @@ impl ConnectionQuotas {
     #[must_use]
     pub fn has_capacity(&self, listener: ListenerId) -> bool {
         let here = self.listener_counts.get(usize::from(listener.0));
-        if here.is_some_and(|here| *here >= self.listener_max(listener)) {
+        if here.is_some_and(|here| *here >= self.listener_max(listener))
+            || self.is_delayed(listener)
+        {
             return false;
         }
         match self.role(listener) {
@@ -201,6 +276,9 @@ impl ConnectionQuotas {
     /// Why a connection at `listener` is closed when there are too many.
     #[must_use]
     pub fn too_many(&self, listener: ListenerId) -> CloseWhy {
+        if self.is_delayed(listener) {
+            return CloseWhy::ConnectionRate { of_address: false };
+        }
         CloseWhy::TooManyConnections {
             of: None,
             limit: self.total_max.min(self.listener_max(listener)),

@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::controller::Controller;
 use crate::event::{Event, Level};
 use crate::io::Cx;
-use crate::metadata::Image;
+use crate::metadata::{Image, quotas};
 use crate::partition::Replicas;
 
 /// True once this incarnation is unfenced and its partitions are open. The elections that a local controller holds after unfencing it
@@ -31,10 +31,13 @@ pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, 
         );
         cx.out.event(Event::Note { level, message });
     }
-    let quotas = image.quotas.len();
-    if quotas > 0 {
+    for name in image
+        .quotas
+        .keys()
+        .filter_map(|(entity, _)| quotas::host_name(entity))
+    {
         let message = format!(
-            "the metadata sets {quotas} client quotas, and this release enforces none: clients produce and fetch as fast as they can"
+            "the connection quota of {name} has no effect, because host names are not resolved. Set it for the IP address instead"
         );
         cx.out.event(Event::Note { level, message });
     }

@@ -24,11 +24,13 @@ pub fn of_listener(name: &str) -> String {
     )
 }
 
-/// Is it the name of `max.connections` for one listener?
+/// Is it the name of `max.connections` or `max.connection.creation.rate` for one listener?
 #[must_use]
 pub fn is_of_listener(property: &str) -> bool {
     let name = property.strip_prefix("listener.name.");
-    name.is_some_and(|name| name.ends_with(".max.connections"))
+    name.is_some_and(|name| {
+        name.ends_with(".max.connections") || name.ends_with(".max.connection.creation.rate")
+    })
 }
 
 /// Reads `host:count` items.

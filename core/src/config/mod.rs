@@ -11,6 +11,7 @@ pub mod listeners;
 pub mod log;
 mod offset_reset;
 pub mod properties;
+pub mod quotas;
 mod roles;
 pub mod table;
 pub mod unknown;
@@ -355,6 +356,7 @@ impl Config {
                 })?;
             }
         }
+        self.check_creation_rates()?;
         let names = connections::names(&self.max_connections_overrides);
         self.notes.extend(names.map(|name| {
             format!("{OVERRIDES}: the limit for {name} has no effect, because this release does not resolve host names here; use the IP address")
@@ -617,7 +619,7 @@ impl Config {
             ("authorizer.class.name", "no authorization"),
             ("create.topic.policy.class.name", "no policies"),
             ("alter.config.policy.class.name", "no policies"),
-            ("client.quota.callback.class", "no quotas"),
+            ("client.quota.callback.class", "no quota callbacks"),
         ] {
             require(self.text(name).is_empty(), name, &|| {
                 format!(

@@ -20,6 +20,7 @@ mod names;
 mod partitions;
 mod placement;
 mod producer_ids;
+mod quotas;
 mod racks;
 mod reassignments;
 mod resources;

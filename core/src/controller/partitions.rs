@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use super::creation::Growth;
 use super::placement::Placed;
 use super::topics::{names_once_and_more, timed_out};
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, quotas};
 use crate::ids::Uuid;
+use crate::quota::MutationBudget;
 use crate::rng::Rng;
 use crate::wire::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::create_partitions_response::CreatePartitionsTopicResult;
@@ -20,6 +21,7 @@ impl Controller {
         &mut self,
         request: &CreatePartitionsRequest,
         rng: &Rng,
+        budget: &mut MutationBudget,
     ) -> Outcome<CreatePartitionsResponse> {
         let (once, twice) = names_once_and_more(request.topics.iter().map(|topic| &topic.name));
         if timed_out(request.timeout_ms) && !once.is_empty() {
@@ -50,7 +52,9 @@ impl Controller {
             let records: usize = added.iter().map(Growth::records).sum();
             let room = REQUEST_RECORDS_MAX.saturating_sub(records);
             let outcome = self.added_partitions(topic, room, rng, &mut extra);
-            let outcome = outcome.map(|growth| added.push(growth));
+            let outcome = outcome.and_then(|growth| {
+                quotas::spend(budget, growth.placed.len()).map(|()| added.push(growth))
+            });
             results.push(result(&topic.name, outcome));
         }
         let records = if request.validate_only {

@@ -15,6 +15,7 @@ use super::*;
 use crate::config::{Listener, SecurityProtocol};
 use crate::ids::NodeId;
 use crate::metadata::Resource;
+use crate::quota::MutationBudget;
 use crate::rng::Rng;
 use crate::wire::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use crate::wire::create_topics_request::{
@@ -168,7 +169,9 @@ impl World {
             topics,
             ..Default::default()
         };
-        let outcome = self.controller.create_topics(&request, 7, &self.rng);
+        let outcome =
+            self.controller
+                .create_topics(&request, 7, &self.rng, &mut MutationBudget::unlimited());
         self.append(outcome.records);
         outcome.response
     }
@@ -196,7 +199,9 @@ impl World {
             timeout_ms: 1000,
             ..Default::default()
         };
-        let outcome = self.controller.delete_topics(&request, 6);
+        let outcome = self
+            .controller
+            .delete_topics(&request, 6, &mut MutationBudget::unlimited());
         self.append(outcome.records);
         let line = |topic: &crate::wire::delete_topics_response::DeletableTopicResult| {
             (
@@ -322,7 +327,7 @@ proptest! {
                 Step::Delete { name } => { world.delete(&[NAMES[name]]); }
                 Step::Grow { name, count } => {
                     let request = CreatePartitionsRequest { topics: vec![CreatePartitionsTopic { name: NAMES[name].into(), count, ..Default::default() }], timeout_ms: 1000, ..Default::default() };
-                    let outcome = world.controller.create_partitions(&request, &world.rng);
+                    let outcome = world.controller.create_partitions(&request, &world.rng, &mut MutationBudget::unlimited());
                     world.append(outcome.records);
                     world.create_further();
                 }

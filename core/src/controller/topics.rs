@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::creation::Growth;
 use super::names::{self, CLUSTER_METADATA};
 use super::placement::Placed;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, VersionedRecord, configs};
+use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, VersionedRecord, configs, quotas};
 use crate::config::log::{self, describe_topic};
 use crate::ids::{LeaderEpoch, NodeId, Uuid};
 use crate::metadata::{Partition, Resource, features};
+use crate::quota::MutationBudget;
 use crate::rng::{Purpose, Rng};
 use crate::wire::create_topics_request::CreatableTopic;
 use crate::wire::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -42,6 +43,7 @@ impl Controller {
         request: &CreateTopicsRequest,
         version: i16,
         rng: &Rng,
+        budget: &mut MutationBudget,
     ) -> Outcome<CreateTopicsResponse> {
         let (once, twice) = names_once_and_more(request.topics.iter().map(|topic| &topic.name));
         let wanted: Vec<&CreatableTopic> = request
@@ -71,7 +73,8 @@ impl Controller {
             .map(|topic| (topic, self.check_new_name(&topic.name)))
             .collect();
         for (topic, name) in checked {
-            match name.and_then(|()| self.new_topic(topic, rng, &mut placed)) {
+            let new = name.and_then(|()| self.new_topic(topic, rng, &mut placed));
+            match new.and_then(|new| quotas::spend(budget, new.growth.placed.len()).map(|()| new)) {
                 Ok(new) => {
                     results.push(self.created(topic, &new, version, &mut plain));
                     created.push(new.growth);
@@ -112,6 +115,7 @@ impl Controller {
         &mut self,
         request: &DeleteTopicsRequest,
         version: i16,
+        budget: &mut MutationBudget,
     ) -> Outcome<DeleteTopicsResponse> {
         if !self.config.flag("delete.topic.enable") {
             // Before version 3 clients do not know the code that says it.
@@ -130,11 +134,17 @@ impl Controller {
         let (known, mut results) = self.topics_to_delete(request);
         let mut records: Vec<VersionedRecord> = Vec::new();
         for (id, name) in known {
-            if records.len() == REQUEST_RECORDS_MAX {
+            let topic = self.image.topics.by_id(id);
+            let allowed = match records.len() {
+                REQUEST_RECORDS_MAX => Err(Refusal::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
+                _ => quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len())),
+            };
+            if let Err(refusal) = allowed {
                 results.push(DeletableTopicResult {
                     name: Some(name),
                     topic_id: id,
-                    error_code: ErrorCode::UNKNOWN_SERVER_ERROR,
+                    error_code: refusal.code,
+                    error_message: refusal.text(),
                     ..Default::default()
                 });
                 continue;

@@ -6,6 +6,7 @@ use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::mutant::Mutant;
 use crate::peer::{Answer, Ask};
+use crate::quota::MutationBudget;
 use crate::wire::{ApiKey, Message, response_frame};
 
 /// The unfinished requests, oldest first.
@@ -96,10 +97,12 @@ fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &Ask) -> Option<Call> 
         Ask::CreateTopics(_) if is_busy => Call::FAILED,
         _ if is_busy => return None,
         Ask::CreateTopics(request) => {
-            let outcome =
-                writer
-                    .controller
-                    .create_topics(request, api.latest_stable_version(), cx.rng);
+            let outcome = writer.controller.create_topics(
+                request,
+                api.latest_stable_version(),
+                cx.rng,
+                &mut MutationBudget::unlimited(),
+            );
             commit(cx, writer, api, &outcome)
         }
         Ask::AlterPartition(request) => {

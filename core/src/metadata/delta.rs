@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::quotas::QuotaEntity;
 use super::{Image, Partition, Resource, Topic};
 use crate::ids::Uuid;
+use crate::wire::Str;
 
 /// The changes since it was last taken. A topic that was created and removed in between is in `topics_removed` only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +27,8 @@ pub struct Delta {
     pub moved: Vec<(Vec<Uuid>, Vec<Uuid>)>,
     /// Resources whose properties changed.
     pub configs: BTreeSet<Resource>,
+    /// Client quotas that changed, by entity and key.
+    pub quotas: BTreeSet<(QuotaEntity, Str)>,
     /// Brokers or controllers registered, left, or changed.
     pub cluster: bool,
     /// Feature levels changed.
@@ -37,6 +41,7 @@ impl Delta {
     pub fn of_all(image: &Image) -> Delta {
         let mut delta = Delta {
             configs: image.configs.keys().cloned().collect(),
+            quotas: image.quotas.keys().cloned().collect(),
             cluster: true,
             features: true,
             ..Delta::default()
@@ -83,6 +88,9 @@ impl Delta {
         let all = before.configs.keys().chain(after.configs.keys());
         let changed = all.filter(|own| before.configs.get(*own) != after.configs.get(*own));
         delta.configs = changed.cloned().collect();
+        let all = before.quotas.keys().chain(after.quotas.keys());
+        let changed = all.filter(|own| before.quotas.get(*own) != after.quotas.get(*own));
+        delta.quotas = changed.cloned().collect();
         delta
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::features;
+use super::quotas::{self, QuotaEntity};
 use super::transaction::Transaction;
 use super::{Delta, Partition, Topic, Topics};
 use crate::config::Dynamic;
@@ -87,9 +88,6 @@ fn broken(message: impl Into<String>) -> ReplayError {
         message: message.into(),
     }
 }
-
-/// A quota's entity: types and names, in the order of the record.
-pub(super) type QuotaEntity = Vec<(Str, Option<Str>)>;
 
 /// The metadata at one offset of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -346,7 +344,7 @@ impl Image {
             MetadataRecord::RemoveDelegationToken(record) => {
                 self.tokens.remove(&record.token_id);
             }
-            MetadataRecord::ClientQuota(record) => self.set_quota(record),
+            MetadataRecord::ClientQuota(record) => self.set_quota(record, delta),
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
@@ -467,12 +465,11 @@ impl Image {
         Ok(())
     }
 
-    fn set_quota(&mut self, record: ClientQuotaRecord) {
-        let entity = record
-            .entity
-            .into_iter()
-            .map(|part| (part.entity_type, part.entity_name));
-        let at = (entity.collect(), record.key);
+    fn set_quota(&mut self, record: ClientQuotaRecord, delta: &mut Delta) {
+        let parts = record.entity.iter();
+        let entity = quotas::entity(parts.map(|part| (&part.entity_type, &part.entity_name)));
+        let at = (entity, record.key);
+        delta.quotas.insert(at.clone());
         if record.remove {
             self.quotas.remove(&at);
         } else {

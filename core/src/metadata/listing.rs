@@ -2,12 +2,9 @@
 //!
 //! The image must not change between the pieces of one listing: who lists it lets it rest until the end.
 
-use super::image::QuotaEntity;
-use super::{Image, Resource, features};
-use crate::wire::client_quota_record::EntityData;
+use super::{Image, Resource, features, quotas};
 use crate::wire::{
-    ClientQuotaRecord, ConfigRecord, F64Bits, FeatureLevelRecord, MetadataRecord,
-    ProducerIdsRecord, Str, TopicRecord,
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord, Str, TopicRecord,
 };
 
 /// How far a listing has come. The order is that of Kafka's snapshots.
@@ -139,7 +136,7 @@ impl Image {
         records.extend(
             self.quotas
                 .iter()
-                .map(|((entity, key), value)| quota_record(entity, key, *value).into()),
+                .map(|((entity, key), value)| quotas::record(entity, key, Some(*value)).into()),
         );
         if self.next_producer_id > 0 {
             let record = ProducerIdsRecord {
@@ -154,20 +151,5 @@ impl Image {
         records.extend(self.scram.values().cloned().map(MetadataRecord::from));
         records.extend(self.tokens.values().cloned().map(MetadataRecord::from));
         Listing::Done
-    }
-}
-
-fn quota_record(entity: &QuotaEntity, key: &Str, value: F64Bits) -> ClientQuotaRecord {
-    let part = |(kind, name): &(Str, Option<Str>)| EntityData {
-        entity_type: kind.clone(),
-        entity_name: name.clone(),
-        ..Default::default()
-    };
-    ClientQuotaRecord {
-        entity: entity.iter().map(part).collect(),
-        key: key.clone(),
-        value,
-        remove: false,
-        ..Default::default()
     }
 }

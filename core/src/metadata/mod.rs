@@ -8,6 +8,7 @@ pub mod delta;
 pub mod features;
 pub mod image;
 pub mod listing;
+pub mod quotas;
 pub mod topics;
 mod transaction;
 

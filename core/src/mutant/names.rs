@@ -78,6 +78,7 @@ define! {
     ForgetSpentBytes,
     ForgetUnserved,
     SleepThroughQuietPartition,
+    ForgetThrottledPartitions,
     WakeOneDeletion,
     KeepWaiterOfLostAppend,
     AcknowledgeDuplicateAtOnce,

@@ -5,7 +5,7 @@
 use super::Node;
 pub use crate::api::cluster::api_versions::served_versions;
 use crate::api::cluster::{api_versions, describe_cluster, describe_topic_partitions};
-use crate::api::configs::{alter, list_resources};
+use crate::api::configs::{alter, describe_quotas, list_resources};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
@@ -150,11 +150,13 @@ api_table! {
             Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
         IncrementalAlterConfigs(Both, ForwardWrite, alter::check_incremental(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle_incremental(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
+        DescribeClientQuotas(Broker, Local): describe_quotas::handle(&request, &node.image) => respond;
+        AlterClientQuotas(Both, ForwardWrite): Decision::admin(node.controller.alter_client_quotas(&request)) => commit;
 
         // Administration
-        CreateTopics(Both, ForwardWrite): Decision::new_topics(node.controller.create_topics(&request, ctx.version, cx.rng)) => commit;
-        CreatePartitions(Both, ForwardWrite): Decision::new_partitions(node.controller.create_partitions(&request, cx.rng)) => commit;
-        DeleteTopics(Both, ForwardWrite): Decision::admin(node.controller.delete_topics(&request, ctx.version)) => commit;
+        CreateTopics(Both, ForwardWrite): Decision::new_topics(node.create_topics(cx, &ctx, &request)) => commit;
+        CreatePartitions(Both, ForwardWrite): Decision::new_partitions(node.create_partitions(cx, &ctx, &request)) => commit;
+        DeleteTopics(Both, ForwardWrite): Decision::admin(node.delete_topics(cx, &ctx, &request)) => commit;
         ElectLeaders(Both, ForwardWrite): Decision::admin(node.controller.elect_leaders(&request)) => commit;
         AlterPartitionReassignments(Both, ForwardWrite): Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
         ListPartitionReassignments(Both, ForwardRead): list_partition_reassignments(&node.image, &request) => respond;
@@ -179,7 +181,7 @@ api_table! {
         DescribeQuorum(Both, ForwardRead): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
     }
     unsupported {
-        DescribeAcls CreateAcls DeleteAcls DescribeClientQuotas AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
+        DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
         ControllerRegistration UnregisterController AddRaftVoter RemoveRaftVoter UpdateRaftVoter

@@ -134,6 +134,7 @@ impl Node {
                 .configure_cleaner(cx.now.mono, (&self.config).into());
             self.conns.reconfigure(cx.now.mono, &self.config, cx.out);
         }
+        self.conns.update_quotas(cx.now.mono, &self.image, &delta);
         if self.phase == Phase::Ready {
             self.changes.report(cx, &self.image, &delta);
         }

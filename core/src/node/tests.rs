@@ -13,6 +13,7 @@ mod hostile;
 mod new_logs;
 mod offline;
 mod offsets;
+mod quotas;
 mod replication;
 mod stories;
 mod strays;

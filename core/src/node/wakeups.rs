@@ -236,6 +236,7 @@ impl Node {
         api.commits.new_logs.expire(cx, conns);
         api.metadata_fetch
             .expire(cx, conns, &mut self.quorum, &mut self.store);
+        conns.expire_throttles(cx.now.mono, cx.out);
         conns.check_idle(cx.now.mono, cx.out);
         while let Some(request) = self.api.forwards.next_retry(cx, &mut self.conns) {
             // Thousands may be due when this node becomes the controller, and the queue bounds how many one step decides.

@@ -105,6 +105,12 @@ impl EventLog {
         match event {
             Event::Mark(mark) => trace!(event = "mark", ?mark),
             Event::Traffic { .. } | Event::TrafficFailed { .. } => {}
+            Event::Throttled { conn, quota, delay } => debug!(
+                event = "throttled",
+                quota = quota.key(),
+                address = peer(*conn),
+                "Throttled connection {conn} for {delay:?}."
+            ),
             Event::RequestCompleted(request) => trace!(
                 target: "requests",
                 event = "request",
@@ -265,6 +271,13 @@ impl EventLog {
                 ConnectionWarning::LimitReached,
                 format_args!("Closed connection {conn} with {peer}: the limit of {limit} connections is reached. Raise max.connections, or close idle clients."),
             ),
+            CloseWhy::ConnectionRate { of_address } => {
+                let limit = if *of_address { "the connection_creation_rate quota of its address" } else { "max.connection.creation.rate" };
+                self.warn(
+                    ConnectionWarning::LimitReached,
+                    format_args!("Closed connection {conn} with {peer}: new connections exceed {limit}. Raise the limit, or make clients reuse their connections."),
+                )
+            }
             CloseWhy::Idle
             | CloseWhy::Shutdown
             | CloseWhy::AcksZeroFailed

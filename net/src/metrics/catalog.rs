@@ -8,6 +8,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use trialog_core::config::Config;
+use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::EvictionReason;
 use trialog_core::node::gauges::{
     DirectoryGauges, Gauges, LeaderGauges, OffsetGauges, ReplicaGauges,
@@ -33,6 +34,7 @@ impl Collector for Snapshot {
         let out = &mut Encoder(encoder);
         self.node(out)?;
         self.requests(out)?;
+        self.throttles(out)?;
         self.quorum(out)?;
         self.disks(out)?;
         if self.config.roles().controller {
@@ -95,6 +97,27 @@ impl Snapshot {
             "trialog_peer_failures_total",
             "Failed connections to other nodes.",
             self.counters.peer_failures,
+        )
+    }
+
+    fn throttles(&self, out: &mut Encoder) -> fmt::Result {
+        let kinds = QuotaKind::ALL.map(|kind| {
+            (
+                [("quota", Text(kind.key()))],
+                self.counters.throttles[kind as usize],
+            )
+        });
+        out.counters(
+            "trialog_throttled_total",
+            "Requests and new connections that exceeded a quota.",
+            kinds.iter().map(|(labels, (count, _))| (*labels, *count)),
+        )?;
+        out.counters(
+            "trialog_throttled_seconds_total",
+            "The sum of the delays that quotas imposed.",
+            kinds
+                .iter()
+                .map(|(labels, (_, sum))| (*labels, sum.as_secs_f64())),
         )
     }
 

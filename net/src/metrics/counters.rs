@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
     RebalanceReason,
@@ -33,6 +34,8 @@ pub struct Counters {
     pub other_topics: Option<TopicCounters>,
     pub replication_bytes_in: u64,
     pub replication_bytes_out: u64,
+    /// The number and the sum of delays, indexed by [`QuotaKind`].
+    pub throttles: [(u64, Duration); QuotaKind::ALL.len()],
     pub syncs: Histogram,
     pub cleaning_passes: u64,
     pub cleaned_bytes_before: u64,
@@ -133,6 +136,11 @@ impl Observer for SharedCounters {
                     ..Traffic::default()
                 },
             ),
+            Event::Throttled { quota, delay, .. } => {
+                let (count, sum) = &mut self.lock().throttles[*quota as usize];
+                *count += 1;
+                *sum = sum.saturating_add(*delay);
+            }
             Event::Cleaner(CleanerEvent::Cleaned {
                 bytes_before,
                 bytes_after,

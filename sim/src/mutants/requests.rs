@@ -35,6 +35,10 @@ bank! {
     /// look there either. The consumer misses the record until the next is written.
     SleepThroughQuietPartition: on 1 [Late],
 
+    /// A throttled fetch marks the changed partitions of its session as reported, although its response is empty. The consumer misses
+    /// their records until the next ones are written.
+    ForgetThrottledPartitions: on 1 [Late],
+
     /// When several clients wait for the deletion of records of a partition, one is answered. The others are told after their time
     /// that it has failed.
     WakeOneDeletion: on 1 []

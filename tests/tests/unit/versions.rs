@@ -4,6 +4,7 @@
 //! `TRIALOG_TARGET=kafka` holds Apache Kafka to the same.
 
 mod groups;
+mod quotas;
 mod replicas;
 mod transactions;
 
@@ -156,6 +157,7 @@ fn every_version_that_is_advertised_does_its_work() {
     groups::offsets(&mut asker);
     groups::consumer(&mut asker);
     groups::configuration(&mut asker);
+    quotas::set_and_described(&mut asker);
     replicas::moved(&mut asker);
     transactions::ended(&mut asker);
     transactions::coordinated(&mut asker);

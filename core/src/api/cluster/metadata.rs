@@ -349,6 +349,7 @@ mod tests {
     use crate::controller::{Controller, Registration};
     use crate::ids::Offset;
     use crate::mutant::Mutants;
+    use crate::quota::MutationBudget;
     use crate::rng::Rng;
     use crate::wire::create_topics_request::CreatableTopic;
     use crate::wire::{CreateTopicsRequest, DescribeClusterRequest, FeatureLevelRecord};
@@ -398,7 +399,12 @@ mod tests {
             topics: vec![topic("t", 2), topic("__consumer_offsets", 1)],
             ..Default::default()
         };
-        let created = controller.create_topics(&request, 7, &Rng::new([3; 32]));
+        let created = controller.create_topics(
+            &request,
+            7,
+            &Rng::new([3; 32]),
+            &mut MutationBudget::unlimited(),
+        );
         assert!(
             created
                 .response

@@ -3,4 +3,5 @@
 pub mod alter;
 mod describe;
 pub mod describe_chunks;
+pub mod describe_quotas;
 pub mod list_resources;

@@ -80,7 +80,8 @@ impl Connections {
     }
 
     /// Completes a request. Must be called exactly once for each, even if its client has disconnected.
-    pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, response: Response) {
+    pub fn complete(&mut self, cx: &mut Cx, ctx: &RequestContext, mut response: Response) {
+        self.charge_response(cx, ctx, &mut response);
         let response = response.wrap(cx, ctx);
         let (bytes, errors) = match &response {
             Response::Frame(frame, errors) => (frame.len(), *errors),

@@ -200,11 +200,15 @@ fn a_topic_gets_its_defaults_its_properties_and_both_directories() {
         },
         7,
         &world.rng,
+        &mut MutationBudget::unlimited(),
     );
     assert!(
         validated.records.is_empty() && validated.response.topics[0].error_code == ErrorCode::NONE
     );
-    let outcome = world.controller.create_topics(&request, 7, &world.rng);
+    let outcome =
+        world
+            .controller
+            .create_topics(&request, 7, &world.rng, &mut MutationBudget::unlimited());
     let kinds: Vec<i16> = outcome
         .records
         .iter()
@@ -261,7 +265,9 @@ fn topics_are_deleted_by_name_or_id() {
         timeout_ms: 1000,
         ..Default::default()
     };
-    let outcome = world.controller.delete_topics(&request, 6);
+    let outcome = world
+        .controller
+        .delete_topics(&request, 6, &mut MutationBudget::unlimited());
     world.append(outcome.records);
     let mut codes: Vec<(Option<&str>, ErrorCode)> = outcome
         .response
@@ -308,9 +314,12 @@ fn what_was_given_no_time_does_nothing() {
             ..Default::default()
         };
         let mut created = |names: &[&'static str]| {
-            let outcome = world
-                .controller
-                .create_topics(&create(names), 7, &world.rng);
+            let outcome = world.controller.create_topics(
+                &create(names),
+                7,
+                &world.rng,
+                &mut MutationBudget::unlimited(),
+            );
             assert!(outcome.records.is_empty());
             let told = outcome.response.topics.into_iter();
             let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
@@ -340,7 +349,11 @@ fn what_was_given_no_time_does_nothing() {
             ..Default::default()
         };
         let mut grown = |names: &[&'static str]| {
-            let outcome = world.controller.create_partitions(&grow(names), &world.rng);
+            let outcome = world.controller.create_partitions(
+                &grow(names),
+                &world.rng,
+                &mut MutationBudget::unlimited(),
+            );
             assert!(outcome.records.is_empty());
             let told = outcome.response.results.into_iter();
             let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
@@ -359,7 +372,10 @@ fn what_was_given_no_time_does_nothing() {
                 timeout_ms,
                 ..Default::default()
             };
-            let outcome = world.controller.delete_topics(&request, 6);
+            let outcome =
+                world
+                    .controller
+                    .delete_topics(&request, 6, &mut MutationBudget::unlimited());
             assert!(outcome.records.is_empty());
             let told = outcome.response.responses.into_iter();
             let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
@@ -398,7 +414,11 @@ fn partitions_are_added_and_never_taken() {
             timeout_ms: 1000,
             ..Default::default()
         };
-        let outcome = world.controller.create_partitions(&request, &world.rng);
+        let outcome = world.controller.create_partitions(
+            &request,
+            &world.rng,
+            &mut MutationBudget::unlimited(),
+        );
         world.append(outcome.records);
         let result = &outcome.response.results[0];
         (
@@ -495,7 +515,10 @@ fn directories_of_later_topics_of_a_request_know_of_the_earlier_ones() {
         timeout_ms: 1000,
         ..Default::default()
     };
-    let outcome = world.controller.create_partitions(&request, &world.rng);
+    let outcome =
+        world
+            .controller
+            .create_partitions(&request, &world.rng, &mut MutationBudget::unlimited());
     world.append(outcome.records);
     world.check();
     assert!(

@@ -143,13 +143,16 @@ fn a_controller_describes_what_a_broker_describes() {
     }
 }
 
-/// Nothing enforces them yet.
+/// Apache Kafka accepts such a quota.
 #[test]
-fn client_quotas_in_the_metadata_are_told_at_the_start() {
+fn a_quota_for_a_host_name_is_reported_at_the_start() {
     let mut world = World::ready();
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("1 client quotas"));
+    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("quota of app.example"));
     assert!(!world.events.iter().any(told));
-    let quota = (Vec::new(), "producer_byte_rate".into());
+    let quota = (
+        vec![("ip".into(), Some("app.example".into()))],
+        "connection_creation_rate".into(),
+    );
     world.node.image.quotas.insert(quota, F64Bits(0));
     world.node.phase = Phase::Starting;
     world.step(Input::Wakeup);

@@ -15,7 +15,7 @@ use reader::Reader;
 pub use request::PendingFetch;
 use slot::Slot;
 
-use crate::api::connection::Connections;
+use crate::api::connection::{Connections, FetchAllowance};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
 use crate::config::Config;
@@ -81,7 +81,20 @@ impl Fetches {
                 return None;
             }
         };
-        let mut fetch = PendingFetch::new(cx.now.mono, logs.config, ctx, session, reader, request);
+        let quota_bytes = match conns.fetch_allowance(cx.now.mono, &ctx) {
+            FetchAllowance::Bytes(bytes) => bytes,
+            FetchAllowance::Throttled(millis) => {
+                // The session has advanced, and its client learns nothing, so the partitions stay due.
+                if !cx.mutants.has(Mutant::ForgetThrottledPartitions) {
+                    self.sessions
+                        .give_back(session, positions.iter().map(|(key, _)| key));
+                }
+                conns.respond(cx, &ctx, &response::throttled(session.session(), millis));
+                return None;
+            }
+        };
+        let max_bytes = quota_bytes.min(logs.config.int("fetch.max.bytes"));
+        let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
         fetch.slots.reserve_exact(positions.len());
         let mut rejected = Vec::new();
         for (key, position) in positions {

@@ -6,7 +6,6 @@ use super::reader::Reader;
 use super::slot::Slot;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
-use crate::config::Config;
 use crate::fetch::session::{FetchContext, LOOKED_AT, NO_SESSION, SessionRequest};
 use crate::fetch::{FetchAsk, FetchKey, TopicRef};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
@@ -55,13 +54,13 @@ pub(super) struct Watch {
 impl PendingFetch {
     pub(super) fn new(
         now: Instant,
-        config: &Config,
+        max_bytes: i64,
         ctx: RequestContext,
         session: FetchContext,
         reader: Reader,
         request: &FetchRequest,
     ) -> PendingFetch {
-        let max_bytes = i64::from(request.max_bytes).min(config.int("fetch.max.bytes"));
+        let max_bytes = i64::from(request.max_bytes).min(max_bytes);
         let min_bytes = i64::from(request.min_bytes).min(max_bytes);
         PendingFetch {
             ctx,

@@ -4,6 +4,7 @@ use super::reader::Reader;
 use crate::api::cluster::leader::Leader;
 use crate::api::context::RequestContext;
 use crate::event::{Event, Flow};
+use crate::fetch::session::NO_SESSION;
 use crate::fetch::{FetchResult, TopicRef};
 use crate::ids::Uuid;
 use crate::io::Cx;
@@ -92,6 +93,14 @@ pub(super) fn failed(error_code: ErrorCode, session_id: i32) -> FetchResponse {
         error_code,
         session_id,
         ..Default::default()
+    }
+}
+
+/// An empty response. It continues a session, but creates none.
+pub(super) fn throttled(session: Option<i32>, throttle_time_ms: i32) -> FetchResponse {
+    FetchResponse {
+        throttle_time_ms,
+        ..failed(ErrorCode::NONE, session.unwrap_or(NO_SESSION))
     }
 }
 

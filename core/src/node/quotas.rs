@@ -1,0 +1,52 @@
+//! Runs the controller's topic changes within their client's `controller_mutation_rate`.
+
+use super::Node;
+use crate::api::context::RequestContext;
+use crate::controller::Outcome;
+use crate::io::Cx;
+use crate::wire::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse,
+};
+
+impl Node {
+    pub(super) fn create_topics(
+        &mut self,
+        cx: &Cx,
+        ctx: &RequestContext,
+        request: &CreateTopicsRequest,
+    ) -> Outcome<CreateTopicsResponse> {
+        let (mut outcome, millis) = self.conns.limit_mutations(cx.now.mono, ctx, |budget| {
+            self.controller
+                .create_topics(request, ctx.version, cx.rng, budget)
+        });
+        outcome.response.throttle_time_ms = millis;
+        outcome
+    }
+
+    pub(super) fn create_partitions(
+        &mut self,
+        cx: &Cx,
+        ctx: &RequestContext,
+        request: &CreatePartitionsRequest,
+    ) -> Outcome<CreatePartitionsResponse> {
+        let (mut outcome, millis) = self.conns.limit_mutations(cx.now.mono, ctx, |budget| {
+            self.controller.create_partitions(request, cx.rng, budget)
+        });
+        outcome.response.throttle_time_ms = millis;
+        outcome
+    }
+
+    pub(super) fn delete_topics(
+        &mut self,
+        cx: &Cx,
+        ctx: &RequestContext,
+        request: &DeleteTopicsRequest,
+    ) -> Outcome<DeleteTopicsResponse> {
+        let (mut outcome, millis) = self.conns.limit_mutations(cx.now.mono, ctx, |budget| {
+            self.controller.delete_topics(request, ctx.version, budget)
+        });
+        outcome.response.throttle_time_ms = millis;
+        outcome
+    }
+}

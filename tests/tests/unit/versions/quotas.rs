@@ -1,0 +1,55 @@
+//! The quota APIs.
+
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use trialog_tests::client::text;
+
+use super::Asker;
+
+/// Each version sets the quota of one client, and each version lists them all.
+pub(super) fn set_and_described(asker: &mut Asker) {
+    let request = |version: i16| {
+        let client = EntityData::default()
+            .with_entity_type(text("client-id"))
+            .with_entity_name(Some(text(&format!("limited-{version}"))));
+        let rate = OpData::default()
+            .with_key(text("producer_byte_rate"))
+            .with_value(1024.0);
+        let entry = EntryData::default()
+            .with_entity(vec![client])
+            .with_ops(vec![rate]);
+        AlterClientQuotasRequest::default().with_entries(vec![entry])
+    };
+    let mut count = 0;
+    asker.each(request, |_, response| {
+        assert_eq!(response.entries[0].error_code, 0);
+        count += 1;
+    });
+    // Apache Kafka's broker applies the metadata after its controller has responded.
+    let (all, deadline) = (
+        DescribeClientQuotasRequest::default(),
+        Instant::now() + Duration::from_secs(10),
+    );
+    while asker
+        .client
+        .call(1, &all)
+        .expect("a response")
+        .entries
+        .is_none_or(|entries| entries.len() < count)
+    {
+        assert!(Instant::now() < deadline, "the quotas never appeared");
+    }
+    asker.each(
+        |_| all.clone(),
+        |_, response| {
+            let entries = response.entries.expect("no error");
+            let values = entries.iter().flat_map(|entry| &entry.values);
+            assert_eq!(
+                Vec::from_iter(values.map(|rate| rate.value)),
+                vec![1024.0; count]
+            );
+        },
+    );
+}
