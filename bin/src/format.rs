@@ -8,9 +8,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::config::Config;
+use trialog_core::config::{Channel, Config};
 use trialog_core::format::{Format, FormatFile};
 use trialog_core::ids::Uuid;
+use trialog_core::metadata::scram_record;
+use trialog_core::sasl::{Mechanism, scram};
+use trialog_core::wire::UserScramCredentialRecord;
 
 use crate::exit::{self, Failure};
 use crate::properties::{Override, Properties};
@@ -40,6 +43,9 @@ pub struct Args {
     /// Set a feature level, such as metadata.version=25. Repeatable.
     #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
     features: Vec<(String, i16)>,
+    /// Give a new cluster a SCRAM credential: SCRAM-SHA-512=[name=admin,password=SECRET]. Pass the same on every controller. Repeatable.
+    #[arg(short = 'S', long, value_name = "MECHANISM=[name=…,password=…]")]
+    add_scram: Vec<String>,
     /// Override a property of the file or the environment. Repeatable.
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
@@ -67,6 +73,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .iter()
         .map(|(name, level)| (name.as_str(), *level))
         .collect();
+    let scram = scram_records(&config, &args.add_scram)?;
     let from_environment = environment_cluster_id();
     let stored = stored_cluster_id(&config);
     let requested = args.cluster_id.as_ref().or(from_environment.as_ref());
@@ -83,6 +90,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         args.standalone,
         args.ignore_formatted,
         &features,
+        &scram,
     )? {
         exit::print(outcome)?;
     }
@@ -96,6 +104,30 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Parses `--add-scram` here, because clap's error would repeat the password.
+fn scram_records(
+    config: &Config,
+    arguments: &[String],
+) -> Result<Vec<UserScramCredentialRecord>, Failure> {
+    let uses_scram =
+        |channel| matches!(config.channel_mechanism(channel), Some(Mechanism::Scram(_)));
+    if arguments.is_empty()
+        && config.roles().controller
+        && has_other_nodes(config)
+        && (uses_scram(Channel::Controller) || uses_scram(Channel::InterBroker))
+    {
+        exit::say(
+            "warning: the nodes log in to each other with SCRAM. A new cluster needs their credential from --add-scram.",
+        );
+    }
+    let record = |argument: &String| {
+        let (name, hash, credential) = scram::parse_argument(argument, &rand::random())
+            .map_err(|why| Failure::usage(format_args!("--add-scram: {why}.")))?;
+        Ok(scram_record(name.into(), hash, credential))
+    };
+    arguments.iter().map(record).collect()
+}
+
 /// Formats what is not formatted, for `trialog dev`.
 pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failure> {
     let all_formatted = config
@@ -104,7 +136,7 @@ pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failur
         .all(|dir| is_formatted(Path::new(dir)));
     if !all_formatted {
         let standalone = config.voters().is_empty();
-        format(config, cluster_id, standalone, true, &[])?;
+        format(config, cluster_id, standalone, true, &[], &[])?;
     }
     Ok(())
 }
@@ -129,7 +161,7 @@ pub fn on_first_start(config: &Config, has_file: bool) -> Result<(), Failure> {
         .any(|dir| is_formatted(Path::new(dir)));
     let is_alone = config.voters().len() == 1 && !has_other_nodes(config);
     if is_new && (requested.is_some() || (is_alone && !has_file)) {
-        for outcome in format(config, requested.as_deref(), false, false, &[])? {
+        for outcome in format(config, requested.as_deref(), false, false, &[], &[])? {
             tracing::info!("{outcome}");
         }
     }
@@ -228,6 +260,7 @@ fn format(
     standalone: bool,
     ignore_formatted: bool,
     features: &[(&str, i16)],
+    scram: &[UserScramCredentialRecord],
 ) -> Result<Vec<String>, Failure> {
     let dirs: Vec<&Path> = config.log_dirs().iter().map(Path::new).collect();
     if let Some(dir) = dirs
@@ -254,6 +287,7 @@ fn format(
     let files = Format {
         features,
         standalone,
+        scram,
         now_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
         ..Format::new(config, &cluster_id, &directory_ids)
     }
@@ -343,7 +377,7 @@ mod tests {
             command(&config, file, &[flag]),
             r"trialog format -c 'a b.properties' -X 'log.dirs=it'\''s'"
         );
-        format(&config, Some("own"), false, false, &[]).expect("formatted");
+        format(&config, Some("own"), false, false, &[], &[]).expect("formatted");
         fs::remove_dir_all(&two).expect("removed");
         assert_eq!(
             command(&config, Some(Path::new("server.properties")), &[]),
@@ -366,7 +400,7 @@ mod tests {
         let (one, two) = (home.path().join("deep/one"), home.path().join("two"));
         let (one, two) = (one.display().to_string(), two.display().to_string());
         let config = Config::single(1, &[&one, &two], &[]).expect("valid");
-        let outcomes = format(&config, Some("cluster"), false, false, &[]).expect("formatted");
+        let outcomes = format(&config, Some("cluster"), false, false, &[], &[]).expect("formatted");
         assert_eq!(outcomes.len(), 2);
         for dir in [&one, &two] {
             let mut names: Vec<String> = fs::read_dir(dir)
@@ -387,8 +421,8 @@ mod tests {
         assert!(text(&one).contains("cluster.id=cluster\n"));
         assert_ne!(text(&one), text(&two), "a directory id of its own each");
 
-        let again =
-            format(&config, Some("cluster"), false, false, &[]).expect_err("formatted already");
+        let again = format(&config, Some("cluster"), false, false, &[], &[])
+            .expect_err("formatted already");
         assert!(
             again.message.contains("--ignore-formatted"),
             "{}",
@@ -396,7 +430,7 @@ mod tests {
         );
         let before = text(&one);
         fs::remove_dir_all(&two).expect("removed");
-        format(&config, None, false, true, &[]).expect("the other one");
+        format(&config, None, false, true, &[], &[]).expect("the other one");
         assert_eq!(text(&one), before);
         assert!(text(&two).contains("cluster.id=cluster\n"));
     }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
-use trialog_core::config::Config;
+use trialog_core::config::{Config, SecurityProtocol};
 use trialog_core::io::ListenerBoot;
 use trialog_net::listen::Listen;
 
@@ -10,12 +10,15 @@ use crate::client::address;
 
 const ALL_INTERFACES: &str = "0.0.0.0";
 
-/// The sockets to bind. A listener without a host gets all interfaces with `bind_all`, and loopback otherwise.
+/// The sockets to bind. A listener without a host gets all interfaces if it has TLS or SASL or with `bind_all`, and loopback
+/// otherwise.
 pub fn to_bind(config: &Config, bind_all: bool) -> Vec<Listen> {
     let listens = config.listeners().iter().map(|listener| Listen {
         name: listener.name.clone(),
         host: match listener.host.as_str() {
-            "" if bind_all => ALL_INTERFACES.to_owned(),
+            "" if bind_all || listener.protocol != SecurityProtocol::Plaintext => {
+                ALL_INTERFACES.to_owned()
+            }
             host => host.to_owned(),
         },
         port: listener.port,

@@ -14,6 +14,7 @@ mod logging;
 mod output;
 mod properties;
 mod runtime;
+mod security;
 mod serve;
 mod signals;
 mod sim;

@@ -7,6 +7,7 @@ use trialog_core::config::{Config, cache};
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
+use trialog_net::sasl::SaslThreads;
 use trialog_net::tuning::Tuning;
 use trialog_net::work::Work;
 
@@ -76,7 +77,7 @@ pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
 }
 
 /// Starts the network and job threads.
-pub fn start_threads(tuning: &Tuning) -> Result<Threads, Failure> {
+pub fn start_threads(tuning: &Tuning, sasl: SaslThreads) -> Result<Threads, Failure> {
     let failed = |error| {
         Failure::failed(format_args!(
             "cannot start the network and worker threads: {error}. Check `ulimit -u` and `ulimit -n`."
@@ -84,6 +85,7 @@ pub fn start_threads(tuning: &Tuning) -> Result<Threads, Failure> {
     };
     let network = (tuning.network_threads > 0).then(|| network_runtime(tuning.network_threads));
     Ok(Threads {
+        sasl,
         network: network
             .transpose()
             .map_err(failed)?

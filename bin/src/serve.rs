@@ -24,7 +24,7 @@ use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::logging::LogFormat;
 use crate::runtime::{self, IoDriver};
-use crate::{format, listeners, signals};
+use crate::{format, listeners, security, signals};
 
 /// Frames that have begun to arrive may take so many bytes together, and more where the largest one asks for it.
 const FRAME_MEMORY_MIN: u64 = 256 << 20;
@@ -144,6 +144,10 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
 
 async fn node(serve: Serve) -> Result<(), Failure> {
     let config = runtime::fit_cache(serve.config)?;
+    if config.listeners().iter().any(|own| own.protocol.has_tls()) {
+        return Err(Failure::config("this build has no TLS."));
+    }
+    let sasl = security::start(&config)?;
     let mut roots = Vec::new();
     for (n, path) in (0..).zip(config.log_dirs()) {
         let root = PathBuf::from(path);
@@ -203,7 +207,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         },
         frame_memory_bytes,
         sockets: tuning.sockets,
-        threads: runtime::start_threads(&tuning)?,
+        threads: runtime::start_threads(&tuning, sasl)?,
         hooks: Hooks {
             witness,
             ready: Some(ready),

@@ -17,7 +17,7 @@ pub struct Args {
     /// Override a property of the file or the environment (where KAFKA_LOG_DIRS sets log.dirs). Repeatable.
     #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<Override>,
-    /// Bind listeners without a host, such as PLAINTEXT://:9092, to all interfaces, as Kafka does. Default: 127.0.0.1 only.
+    /// Bind PLAINTEXT listeners without a host, such as PLAINTEXT://:9092, to all interfaces, as Kafka does. Default: 127.0.0.1 only.
     #[arg(long, env = "TRIALOG_BIND_ALL", value_parser = clap::builder::BoolishValueParser::new())]
     bind_all: bool,
     #[command(flatten)]

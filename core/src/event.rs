@@ -3,11 +3,13 @@
 mod cleaner;
 mod cluster;
 mod groups;
+mod login;
 mod requests;
 
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
+pub use login::LoginEvent;
 pub use requests::{CompletedRequest, Flow};
 
 use std::time::Duration;
@@ -66,6 +68,8 @@ pub enum Event {
     },
     /// A change in the cluster.
     Cluster(ClusterEvent),
+    /// A SASL login has ended.
+    Login(LoginEvent),
     /// A cleaning pass has ended.
     Cleaner(CleanerEvent),
     /// A change in the group with this id.
@@ -150,6 +154,17 @@ pub enum CloseWhy {
     },
     /// No request for `connections.max.idle.ms`.
     Idle,
+    /// The client of a SASL listener sent a request before it had logged in.
+    NotAuthenticated {
+        /// The API key.
+        key: i16,
+    },
+    /// The login has failed, as [`LoginEvent::Failed`] has reported.
+    LoginFailed,
+    /// The login took too long.
+    LoginTimeout,
+    /// The client sent a request after its session had expired.
+    SessionExpired,
     /// The peer does not read its responses.
     Stalled,
     /// The node stops.

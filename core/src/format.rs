@@ -13,7 +13,9 @@ use crate::metadata::features;
 use crate::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
 use crate::quorum::{Checkpoint, KRAFT_VERSION_MAX, SnapshotId};
 use crate::wire::voters_record::{Endpoint, KRaftVersionFeature, Voter};
-use crate::wire::{FeatureLevelRecord, MetadataRecord, Str, VotersRecord};
+use crate::wire::{
+    FeatureLevelRecord, MetadataRecord, Str, UserScramCredentialRecord, VotersRecord,
+};
 
 /// One file of a formatted directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub struct Format<'a> {
     pub standalone: bool,
     /// The time that goes into the files, in ms.
     pub now_ms: i64,
+    /// The SCRAM credentials that a new cluster begins with.
+    pub scram: &'a [UserScramCredentialRecord],
 }
 
 impl<'a> Format<'a> {
@@ -54,6 +58,7 @@ impl<'a> Format<'a> {
             features: &[],
             standalone: false,
             now_ms: 0,
+            scram: &[],
         }
     }
 
@@ -155,6 +160,10 @@ impl<'a> Format<'a> {
                 ));
             }
         }
+        if !self.scram.is_empty() && level < features::SCRAM_FROM {
+            let needed = features::SCRAM_FROM;
+            return Err(format!("SCRAM needs metadata.version {needed} or higher"));
+        }
         let record = |name: &'static str, feature_level| {
             let record = FeatureLevelRecord {
                 name: name.into(),
@@ -177,6 +186,7 @@ impl<'a> Format<'a> {
         Ok(Checkpoint {
             records: std::iter::once(record(features::METADATA_VERSION, level))
                 .chain(others)
+                .chain(self.scram.iter().cloned().map(MetadataRecord::from))
                 .collect(),
             ..Checkpoint::default()
         })

@@ -27,6 +27,9 @@
 //! **Work.** [`Effect::Work`] is a pure job over payload bytes; the driver calls [`work::run`](crate::work::run), inline or on another
 //! thread, and returns the facts with [`Input::Worked`], in any order.
 //!
+//! **Security.** The driver runs TLS, and reports a client's certificate with [`Input::Certified`] before the connection's first frame. It
+//! also holds the secrets and the randomness of SASL: each [`Effect::Sasl`] gets one [`Input::Sasl`], even after the connection's `Closed`.
+//!
 //! **Time.** Each step is given [`Now`]. After each step the driver asks
 //! [`Node::next_wakeup`](crate::node::Node::next_wakeup) and sends [`Input::Wakeup`] then or soon after, unless another input came first and moved it.
 //!
@@ -36,10 +39,12 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_sasl::{Mechanism, Outcome, Step};
 
 pub use crate::event::CloseWhy;
 pub use crate::wire::Parts;
 
+use crate::config::Channel;
 use crate::event::Event;
 use crate::ids::{ConnId, DirId, FileId, ListenerId};
 use crate::mutant::Mutants;
@@ -69,6 +74,27 @@ pub enum Room {
     Follow,
     /// The transaction coordinator, and requests to other brokers for transactions.
     Transaction,
+}
+
+impl Room {
+    /// The kind of the connections that this module opens, and so their security settings.
+    #[must_use]
+    pub fn channel(self) -> Channel {
+        match self {
+            Room::Follow | Room::Transaction => Channel::InterBroker,
+            Room::Quorum | Room::Broker | Room::Forward => Channel::Controller,
+            Room::Log | Room::Api | Room::Group => unreachable!("{self:?} opens no connections"),
+        }
+    }
+}
+
+/// This node's side of a SASL exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaslRole {
+    /// It authenticates a client of a listener.
+    Server(ListenerId, Mechanism),
+    /// It logs in to another node.
+    Client(Channel),
 }
 
 /// Names one operation in flight. `slot` is reused, the pair (`slot`, `generation`) never.
@@ -111,7 +137,7 @@ pub struct LogDirBoot {
 pub struct ListenerBoot {
     /// `PLAINTEXT`, `CONTROLLER`, … as in `listeners`.
     pub name: String,
-    /// The host that it is bound to, as configured (empty: loopback, while there is no authentication).
+    /// The host that it is bound to, as configured (empty: loopback).
     pub host: String,
     /// The port that it is really bound to, never 0.
     pub port: u16,
@@ -130,6 +156,20 @@ pub enum Input {
         listener: ListenerId,
         /// The peer's address and port as text (`10.0.0.1:5000`, `[2001:db8::5]:5000`), for messages, quotas and ACLs.
         peer: String,
+    },
+    /// The client of an accepted connection has shown a trusted certificate.
+    Certified {
+        /// The connection.
+        conn: ConnId,
+        /// The user's name, after `ssl.principal.mapping.rules`.
+        principal: String,
+    },
+    /// The step of an [`Effect::Sasl`] is done.
+    Sasl {
+        /// The connection.
+        conn: ConnId,
+        /// The step's result.
+        outcome: Outcome,
     },
     /// The connection that [`Effect::Connect`] asked for is open.
     Connected {
@@ -195,6 +235,8 @@ pub enum ConnectError {
     TimedOut,
     /// The name has no address.
     Unresolved,
+    /// The TLS handshake failed.
+    Tls,
     /// Anything else.
     Other,
 }
@@ -215,7 +257,7 @@ pub enum CloseReason {
 /// What the driver must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Open a connection to a peer; answered by `Connected` or `ConnectFailed`.
+    /// Open a connection to a peer, with the TLS settings of the token's [`Room::channel`]; answered by `Connected` or `ConnectFailed`.
     Connect {
         /// For the answer.
         token: Token,
@@ -270,6 +312,15 @@ pub enum Effect {
         token: Token,
         /// What.
         job: Job,
+    },
+    /// Run one step of a SASL exchange; the result is [`Input::Sasl`]. A connection has at most one in flight.
+    Sasl {
+        /// The connection.
+        conn: ConnId,
+        /// Selects the credentials.
+        role: SaslRole,
+        /// The step's input.
+        step: Box<Step>,
     },
     /// The node has ended; the driver closes everything and stops.
     Halt {
@@ -598,7 +649,7 @@ pub enum Wake {
     SyncRound,
     /// A log is due for a time-based roll, flush or retention.
     LogMaintenance,
-    /// Connections are due for the idle check.
+    /// Connections are due for the idle check, or a login has reached its deadline.
     IdleConnections,
     /// A quota's delay is over, or its state is due for expiry.
     Throttle,

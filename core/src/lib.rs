@@ -16,6 +16,7 @@ pub mod fetch;
 pub mod format;
 pub mod group;
 pub mod io;
+pub mod keyring;
 pub mod log;
 pub mod mark;
 pub mod metadata;
@@ -32,4 +33,5 @@ pub mod time;
 pub mod txn;
 pub mod work;
 
+pub use trialog_sasl as sasl;
 pub use trialog_wire::{for_each_message, ids, wire};

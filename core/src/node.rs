@@ -58,6 +58,7 @@ use crate::api::Handlers;
 use crate::api::connection::{Connections, Serving};
 use crate::api::context::Incoming;
 use crate::api::controller::Purpose;
+use crate::api::sasl::Credentials;
 use crate::broker::{self, Broker, Shutdown, ShutdownStep};
 use crate::config::Config;
 use crate::controller::Controller;
@@ -222,7 +223,24 @@ impl Node {
                 conn,
                 listener,
                 peer,
-            } => self.conns.opened(now, conn, listener, peer, cx.out),
+            } => {
+                let login_limit = self.api.logins.opened(now, conn, listener);
+                self.conns
+                    .opened(now, conn, listener, peer, login_limit, cx.out);
+            }
+            Input::Certified { conn, principal } => self.conns.certified(conn, principal),
+            Input::Sasl { conn, outcome } => match self.outbound_owner(conn) {
+                Some(owner) => self.route_to_peers(cx, owner, PeerInput::Sasl(conn, outcome)),
+                None => {
+                    let credentials = Credentials {
+                        image: &self.image,
+                        is_starting: self.phase == Phase::Starting
+                            || self.image.metadata_version() == 0,
+                    };
+                    let logins = &mut self.api.logins;
+                    logins.on_outcome(cx, &mut self.conns, credentials, conn, outcome);
+                }
+            },
             Input::Frame { conn, frame } => match self.outbound_owner(conn) {
                 Some(owner) => self.route_to_peers(cx, owner, PeerInput::Frame(conn, frame)),
                 None => self.conns.frame(now, conn, frame, cx.out),
@@ -559,6 +577,9 @@ impl Node {
                 false => self.controller.is_active() || self.quorum.is_caught_up(),
             };
         if becomes_ready {
+            if let Err(message) = broker::check_stored_security(&self.file, &self.image) {
+                return self.halt(cx, Halt::Fatal(message));
+            }
             self.phase = Phase::Ready;
             self.conns.serving = Serving::AllListeners;
             let partitions = self.partitions.len() as u64;

@@ -20,6 +20,7 @@ pub mod machine;
 pub mod metrics;
 mod pool;
 pub mod recorder;
+pub mod sasl;
 pub mod socket;
 pub mod tuning;
 pub mod work;

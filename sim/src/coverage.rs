@@ -94,6 +94,7 @@ error_fields! {
     AlterConfigsRequest: [responses];
     AlterPartitionRequest: [] [topics.partitions];
     AlterPartitionReassignmentsRequest: [] [responses.partitions];
+    AlterUserScramCredentialsRequest: [results];
     ApiVersionsRequest: [];
     AssignReplicasToDirsRequest: [] [directories.topics.partitions];
     BeginQuorumEpochRequest: [] [topics.partitions];
@@ -115,6 +116,7 @@ error_fields! {
     DescribeQuorumRequest: [] [topics.partitions];
     DescribeTopicPartitionsRequest: [topics] [topics.partitions];
     DescribeTransactionsRequest: [transaction_states];
+    DescribeUserScramCredentialsRequest: [] [results];
     ElectLeadersRequest: [] [replica_election_results.partition_result];
     EndQuorumEpochRequest: [] [topics.partitions];
     EndTxnRequest: [];

@@ -124,6 +124,7 @@ impl Roll {
                     ConnectError::TimedOut => 1,
                     ConnectError::Unresolved => 2,
                     ConnectError::Other => 3,
+                    ConnectError::Tls => 4,
                 });
             }
             Input::Frame { conn, frame } => {
@@ -155,6 +156,16 @@ impl Roll {
                 self.word(9);
                 self.token(*token);
                 self.facts(facts);
+            }
+            Input::Certified { conn, principal } => {
+                self.word(12);
+                self.word(conn.0);
+                self.text(principal);
+            }
+            Input::Sasl { conn, outcome } => {
+                self.word(13);
+                self.word(conn.0);
+                self.shown(outcome);
             }
             Input::Wakeup => self.word(10),
             Input::Shutdown => self.word(11),
@@ -299,6 +310,15 @@ impl Roll {
                 self.word(40);
                 self.token(*token);
             }
+            Effect::Sasl {
+                conn,
+                role,
+                step: _,
+            } => {
+                self.word(43);
+                self.word(conn.0);
+                self.shown(role);
+            }
             Effect::Halt { halt } => match halt {
                 Halt::Clean => self.word(41),
                 Halt::Fatal(why) => {
@@ -333,6 +353,10 @@ impl Roll {
             CloseWhy::NewController => self.word(7),
             CloseWhy::Done => self.word(8),
             CloseWhy::ConnectionRate { of_address } => self.word(20 + u64::from(*of_address)),
+            CloseWhy::NotAuthenticated { .. }
+            | CloseWhy::LoginFailed
+            | CloseWhy::LoginTimeout
+            | CloseWhy::SessionExpired => self.shown(why),
         }
     }
 

@@ -14,6 +14,7 @@ use trialog_core::format::Format;
 use trialog_core::group::Groups;
 use trialog_core::ids::Uuid;
 use trialog_core::io::{Boot, DiskError, Effects, Input, ListenerBoot, LogDirBoot, Wake};
+use trialog_core::keyring::Keyring;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::{Mutant, Mutants};
 use trialog_core::node::Node;
@@ -25,6 +26,7 @@ use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
 use crate::hardware::{Hardware, Pace};
 use crate::net::{MachineId, PORTS};
+use crate::plan::sasl::scram_credentials;
 
 /// The listeners of a node, in the order of their ports.
 const LISTENERS: [&str; 2] = ["PLAINTEXT", "CONTROLLER"];
@@ -131,6 +133,8 @@ pub struct Machine {
     pub chunk: Option<u64>,
     /// Its incarnations so far, if the run captures them.
     pub captured: Option<Vec<Incarnation>>,
+    /// The SASL credentials of its configuration.
+    pub keyring: Keyring,
     node: Option<Node>,
     powered: bool,
     boots: u64,
@@ -225,6 +229,7 @@ fn formatted(config: &Config, index: MachineId, replaced: u8, features: Features
     let format = Format {
         now_ms: EPOCH_MS,
         features,
+        scram: &scram_credentials(config),
         ..Format::new(config, "c2ltdWxhdGlvbi1jbHVzdA", &directory_ids)
     };
     let files = format.files().unwrap_or_else(|error| panic!("{error}"));
@@ -277,6 +282,8 @@ impl Machine {
             wakeup: None,
             chunk: None,
             captured: None,
+            keyring: Keyring::new(&config, &BTreeMap::new(), &[0; 24])
+                .unwrap_or_else(|error| panic!("{error}")),
             node: None,
             powered: true,
             boots: 0,

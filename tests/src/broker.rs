@@ -166,7 +166,7 @@ pub struct Setup {
     properties: BTreeMap<String, String>,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    features: Vec<String>,
+    format_arguments: Vec<String>,
     core: Option<usize>,
     open_files: Option<u32>,
     default_features: bool,
@@ -221,7 +221,7 @@ impl Setup {
             properties,
             arguments: Vec::new(),
             environment: Vec::new(),
-            features: Vec::new(),
+            format_arguments: Vec::new(),
             core: None,
             open_files: None,
             default_features: false,
@@ -287,7 +287,15 @@ impl Setup {
 
     /// Formats with a feature at this level, as in metadata.version=25.
     pub fn with_feature(mut self, level: &str) -> Setup {
-        self.features.push(level.to_owned());
+        self.format_arguments
+            .extend(["--feature", level].map(str::to_owned));
+        self
+    }
+
+    /// Formats with a SCRAM credential, as in `SCRAM-SHA-256=[name=a,password=b]`.
+    pub fn with_scram(mut self, credential: &str) -> Setup {
+        self.format_arguments
+            .extend(["--add-scram", credential].map(str::to_owned));
         self
     }
 
@@ -368,9 +376,7 @@ impl Setup {
                 command.args(["--feature", &format!("{feature}=0")]);
             }
         }
-        for feature in &self.features {
-            command.args(["--feature", feature]);
-        }
+        command.args(&self.format_arguments);
         command.args(["-t", CLUSTER, "-c"]).arg(&config);
         match finish(&mut command, Duration::from_secs(180)) {
             (status, ..) if status.success() => Ok(()),

@@ -40,7 +40,7 @@ pub const LAYERS: &[&[&str]] = &[
     &["partition", "fetch", "quota"],
     &["quorum", "metadata"],
     &["log", "peer"],
-    &["pending"],
+    &["pending", "keyring"],
     // An Effect carries Events, so the boundary stands on them.
     &["io"],
     &["event", "situation"],
@@ -151,7 +151,7 @@ pub fn import_direction(path: &str, source: &str) -> Vec<Complaint> {
 /// A package depends only on what its place in the workspace allows, and leaves the bans of its modules in force.
 pub fn package_direction(path: &str, manifest: &str) -> Vec<Complaint> {
     let forbidden: &[&str] = match path {
-        "core/Cargo.toml" | "core/wire/Cargo.toml" => &[
+        "core/Cargo.toml" | "core/sasl/Cargo.toml" | "core/wire/Cargo.toml" => &[
             "trialog-sim",
             "trialog-net",
             "trialog-tests",

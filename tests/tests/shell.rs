@@ -382,7 +382,10 @@ impl Machine for Script {
             Input::Worked { token, .. } => self.completed(now, token, out),
             Input::Wakeup => {}
             Input::Shutdown => self.stopping = true,
-            Input::Connected { .. } | Input::ConnectFailed { .. } => panic!("it asked for none"),
+            Input::Connected { .. }
+            | Input::ConnectFailed { .. }
+            | Input::Certified { .. }
+            | Input::Sasl { .. } => panic!("it asked for none"),
         }
         self.answer(now, out);
     }

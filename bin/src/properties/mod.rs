@@ -3,6 +3,7 @@
 
 mod directories;
 mod environment;
+pub mod providers;
 pub mod text;
 
 use std::collections::BTreeMap;
@@ -223,7 +224,11 @@ impl Properties {
                 continue;
             };
             let kafkas = match self.places.get(name) {
-                Some(Place::Line(_)) => self.kafkas.get(name).cloned(),
+                Some(Place::Line(_)) => self
+                    .kafkas
+                    .get(name)
+                    .filter(|text| !text.contains("${"))
+                    .cloned(),
                 Some(Place::Environment(_)) => Some(directories::as_latin_1(ours)),
                 Some(Place::CommandLine) | None => None,
             };
@@ -256,6 +261,10 @@ impl Properties {
 
     /// Checks them, and tells every fault at once.
     pub fn check(&mut self) -> Result<Config, Failure> {
+        providers::resolve(&mut self.values).map_err(|(name, why)| {
+            let why = self.at(&name, &format!("{name}: {why}"));
+            Failure::config(format_args!("the configuration is invalid:\n{why}."))
+        })?;
         self.find_directories().map_err(|why| {
             Failure::config(format_args!("the configuration is invalid:\n{why}."))
         })?;

@@ -4,6 +4,7 @@
 //! so that one sync covers several. While requests exceed their memory budget, each connection with a pending request is paused. Requests
 //! therefore use at most the budget plus one frame per connection. This module never decodes a body.
 
+mod access;
 mod completion;
 mod throttle_time;
 mod throttling;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use access::Access;
 pub use completion::Response;
 pub use throttling::FetchAllowance;
 use throttling::Throttles;
@@ -36,6 +38,8 @@ const REQUEST_BYTES_DEFAULT: u64 = 256 << 20;
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 /// A connection with this many pending requests is paused.
 const PIPELINED_MAX: usize = 256;
+/// The same before a login, so that strangers cannot use up the request budget.
+const PIPELINED_BEFORE_LOGIN_MAX: usize = 2;
 /// A connection with more unsent bytes starts no further request.
 const UNSENT_MAX: u64 = 1024 * 1024;
 /// The most starved connections that are resumed at a time, because each may deliver a full frame.
@@ -80,6 +84,7 @@ struct Connection {
     peer: String,
     /// The sender, with the client id of its latest request.
     client: Client,
+    access: Access,
     /// Frames that have not started, with their arrival times, oldest first.
     queued: VecDeque<(Bytes, Instant)>,
     /// Started requests, by ascending id.
@@ -176,13 +181,14 @@ impl Connections {
         self.quotas.listener_counts()
     }
 
-    /// Registers a new connection. No listener authenticates, so the full frame limit applies from the start.
+    /// Registers a new connection. On a SASL listener, `login_limit` is its frame limit until it has logged in.
     pub fn opened(
         &mut self,
         now: Instant,
         conn: ConnId,
         listener: ListenerId,
         peer: String,
+        login_limit: Option<u32>,
         out: &mut Effects,
     ) {
         let host = peer.rsplit_once(':').map_or("", |(host, _)| host);
@@ -196,6 +202,7 @@ impl Connections {
             on_controller_listener: self.quotas.is_controller(listener),
             peer,
             client,
+            access: login_limit.map_or(Access::Open, |_| Access::Handshake),
             queued: VecDeque::new(),
             running: VecDeque::new(),
             unsent: 0,
@@ -221,7 +228,7 @@ impl Connections {
             let why = self.quotas.too_many(listener);
             self.close(conn, why, out);
         }
-        let limit = self.limits.frame_bytes;
+        let limit = login_limit.unwrap_or(u32::MAX).min(self.limits.frame_bytes);
         if self.connections.get(&conn).is_some_and(|c| !c.closing) {
             out.push(Effect::FrameLimit { conn, limit });
         }
@@ -269,7 +276,7 @@ impl Connections {
     }
 
     /// Drops the queued requests of a connection and closes it.
-    fn close(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
+    pub fn close(&mut self, conn: ConnId, why: CloseWhy, out: &mut Effects) {
         self.drop_queued(conn);
         if let Some(connection) = self.connections.get_mut(&conn)
             && !std::mem::replace(&mut connection.closing, true)
@@ -432,7 +439,9 @@ impl Connections {
             return None;
         }
         let (next, _) = connection.queued.front()?;
-        let produce = next.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        let access = connection.access;
+        let produce =
+            access.is_granted() && next.starts_with(&ApiKey::Produce.code().to_be_bytes());
         // Any other request runs alone, so it is enough to check the last one.
         let overlaps = |last: &Running| last.produce && produce;
         if !connection.running.back().is_none_or(overlaps) {
@@ -449,7 +458,14 @@ impl Connections {
             response: None,
         });
         let mut body = Reader::new(frame.clone());
-        let header = match RequestHeader::decode(&mut body) {
+        let header = if access == (Access::Tokens { raw: true }) {
+            let header;
+            (header, body) = access::wrap_raw_token(&frame);
+            Ok(header)
+        } else {
+            RequestHeader::decode(&mut body)
+        };
+        let header = match header {
             Ok(header) => header,
             Err(error) => {
                 let response = Response::malformed(cx, &error);
@@ -457,6 +473,10 @@ impl Connections {
                 return None;
             }
         };
+        if let Some(why) = access.rejection(header.api, received_at, cx.mutants) {
+            self.finish(cx, conn, id, Response::Close(why));
+            return None;
+        }
         // One copy per connection: a slice would keep the frame's buffer alive during a long poll.
         let client_id = header.client_id.unwrap_or_default();
         if connection.client.id != client_id {
@@ -494,7 +514,9 @@ impl Connections {
         }
         let starved = self.starved.contains(&conn);
         // Between the two bounds the connection stays as it is, so that it does not flap.
-        let (pending_max, unsent_max) = if connection.paused {
+        let (pending_max, unsent_max) = if !connection.access.is_granted() {
+            (PIPELINED_BEFORE_LOGIN_MAX, UNSENT_MAX)
+        } else if connection.paused {
             (PIPELINED_MAX / 2, UNSENT_MAX / 2)
         } else {
             (PIPELINED_MAX, UNSENT_MAX)
@@ -611,6 +633,7 @@ impl Connections {
             out.number(i64::try_from(connection.unsent).unwrap_or(i64::MAX));
             out.flag(connection.paused);
             out.flag(connection.admitted);
+            out.flag(connection.access.is_granted());
             out.flag(connection.gone);
             out.flag(connection.closing);
             out.moment(connection.active);

@@ -27,6 +27,7 @@ use crate::time::Instant;
 /// The handlers that have state. None of them knows another.
 #[derive(Clone, Debug)]
 pub(crate) struct Handlers {
+    pub logins: sasl::Logins,
     pub produce: records::produce::Produces,
     pub fetch: records::fetch::Fetches,
     pub list_offsets: records::list_offsets::OffsetLookups,
@@ -47,6 +48,7 @@ pub(crate) struct Handlers {
 impl Handlers {
     pub fn new(config: &Config) -> Handlers {
         Handlers {
+            logins: sasl::Logins::new(config),
             produce: Default::default(),
             fetch: records::fetch::Fetches::new(config),
             list_offsets: Default::default(),
@@ -68,6 +70,7 @@ impl Handlers {
     /// The earliest timeout or retry of any pending request.
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let deadlines = [
+            (self.logins.next_deadline(), Wake::IdleConnections),
             (self.produce.next_deadline(), Wake::DelayedProduce),
             (self.fetch.next_deadline(), Wake::DelayedFetch),
             (self.list_offsets.next_deadline(), Wake::DelayedProduce),
@@ -89,6 +92,7 @@ impl Handlers {
 
     /// Adds the pending requests to the node's digest.
     pub fn describe(&self, out: &mut Situation) {
+        self.logins.describe(out);
         self.produce.describe(out);
         self.fetch.describe(out);
         self.list_offsets.describe(out);

@@ -17,7 +17,7 @@ use std::time::Duration;
 use directories::DirectoryReports;
 use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
-pub use readiness::{can_serve, warn_of_overridden_settings};
+pub use readiness::{can_serve, check_stored_security, warn_of_overridden_settings};
 pub use shutdown::{Shutdown, ShutdownStep};
 
 use crate::config::Config;

@@ -20,6 +20,18 @@ pub fn can_serve(
     is_unfenced && controller.image().offset <= image.offset && replicas.is_settled()
 }
 
+/// Rejects a security setting that Kafka has stored for this node and that `server.properties` contradicts.
+pub fn check_stored_security(file: &Config, image: &Image) -> Result<(), String> {
+    let changes = file.security_changes(image.dynamic(file.node_id()).own, false);
+    if changes.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster's metadata sets {} for this node, but Trialog reads security settings only from server.properties. Put the same values there (kafka-configs.sh --describe shows them), or delete them from the metadata.",
+        changes.join(", ")
+    ))
+}
+
 /// Warns of settings that the operator would wrongly take to be in force. `file` is `server.properties`.
 pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, image: &Image) {
     let level = Level::Warn;

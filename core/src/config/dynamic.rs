@@ -223,6 +223,13 @@ impl Config {
                 Level::OneBroker => dynamic.own,
             },
         )?;
+        let changes = self.security_changes(dynamic.own, true);
+        if level == Level::OneBroker && !changes.is_empty() {
+            return Err(format!(
+                "Trialog reads security settings only from server.properties, and reloads key and trust stores when their files change. Cannot update these configs dynamically: [{}]",
+                changes.join(", ")
+            ));
+        }
         let mut next = self.overlaid(dynamic);
         next.resolve().map_err(|error| error.message)?;
         if let Some(error) = next.contradictions().into_iter().next() {
@@ -233,6 +240,11 @@ impl Config {
 
     /// What may not become of `now`, though it could be started with.
     fn check_change(&self, now: &Config) -> Result<(), ConfigError> {
+        if self.list("config.providers") != now.list("config.providers") {
+            let why =
+                "Trialog resolves references only in server.properties: set config.providers there";
+            return Err(ConfigError::new("config.providers", why));
+        }
         if self.listeners() != now.listeners() {
             let why = "This release opens its listeners at the start: set them in server.properties, and restart the broker";
             return Err(ConfigError::new("listeners", why));

@@ -42,7 +42,9 @@ pub fn is_effective_dynamically(name: &str) -> bool {
         "num.network.threads",
         "num.replica.fetchers",
     ];
-    is_effective(name) && !STARTUP_ONLY.contains(&name)
+    is_effective(name)
+        && !STARTUP_ONLY.contains(&name)
+        && super::security::SecurityName::parse(name).is_none()
 }
 
 /// What the property `name` of any kind does in this release; `None` if Kafka has none of this name.

@@ -67,7 +67,7 @@ impl SecurityProtocol {
 pub struct Listener {
     /// Upper case.
     pub name: String,
-    /// Name or address; empty: loopback to bind to, while there is no authentication.
+    /// Name or address; empty: all interfaces, or loopback for PLAINTEXT.
     pub host: String,
     /// 0: any free port.
     pub port: u16,

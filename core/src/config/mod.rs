@@ -13,6 +13,7 @@ mod offset_reset;
 pub mod properties;
 pub mod quotas;
 mod roles;
+mod security;
 pub mod table;
 pub mod unknown;
 pub mod zookeeper;
@@ -24,6 +25,7 @@ pub use dynamic::{Dynamic, Level};
 pub use listeners::{Listener, SecurityProtocol, Voter};
 pub use log::{CompressionType, LogConfig, TimestampType};
 pub use roles::Roles;
+pub use security::Channel;
 pub use table::{ConfigError, Value};
 
 /// The configuration of one node, checked.
@@ -214,9 +216,7 @@ impl Config {
     /// Is `name` no property of a broker or of one of its listeners?
     #[must_use]
     pub fn is_unknown(name: &str) -> bool {
-        table::position(&table::BROKER, name).is_none()
-            && !connections::is_of_listener(name)
-            && name != cache::NAME
+        table::position(&table::BROKER, name).is_none() && !is_outside_table(name)
     }
 
     /// `trialog.cache.bytes`.
@@ -428,6 +428,8 @@ impl Config {
         self.require_roles(&mut require);
         self.require_quorum(&mut require);
         self.require_available(&mut require);
+        self.require_security(&mut require);
+        self.notes.extend(self.security_notes());
         if self.int("broker.heartbeat.interval.ms") * 2 > self.int("broker.session.timeout.ms") {
             self.notes.push("broker.heartbeat.interval.ms should be at most half of broker.session.timeout.ms: otherwise one late heartbeat fences the broker".to_owned());
         }
@@ -602,19 +604,6 @@ impl Config {
 
     /// A property must not seem to protect, replicate or move data when nothing here does what it says.
     fn require_available(&self, require: &mut Require) {
-        for listener in &self.listeners {
-            require(
-                listener.protocol == SecurityProtocol::Plaintext,
-                "listeners",
-                &|| {
-                    format!(
-                        "listener {} asks for {}: this release has neither TLS nor SASL; use PLAINTEXT on an address that only trusted peers reach",
-                        listener.name,
-                        listener.protocol.name()
-                    )
-                },
-            );
-        }
         for (name, what) in [
             ("authorizer.class.name", "no authorization"),
             ("create.topic.policy.class.name", "no policies"),
@@ -635,14 +624,6 @@ impl Config {
                 "remote.log.storage.system.enable=true: this release has no tiered storage; remove the property".to_owned()
             },
         );
-        require(
-            self.list("config.providers").is_empty(),
-            "config.providers",
-            &|| {
-                "config.providers is not supported in this release: replace the references with their values"
-                    .to_owned()
-            },
-        );
         let metadata = self.text("metadata.log.dir");
         require(
             metadata.is_empty() || self.log_dirs().iter().any(|dir| dir == metadata),
@@ -659,11 +640,20 @@ impl Config {
 /// Takes whether a rule holds, which property it is about, and what to say if not.
 type Require<'a> = dyn FnMut(bool, &str, &dyn Fn() -> String) + 'a;
 
+/// True for the known properties that [`table::BROKER`] does not list.
+fn is_outside_table(name: &str) -> bool {
+    connections::is_of_listener(name)
+        || security::SecurityName::parse(name).is_some_and(|parsed| parsed.listener.is_some())
+        || name.starts_with("config.providers.")
+        || name == cache::NAME
+}
+
 /// What was set and does nothing: names that nobody knows, and those of Kafka that this release does not act on yet.
 fn without_effect(set: &BTreeMap<String, String>) -> Vec<String> {
     let names = set.keys().map(String::as_str);
     let (unknown, known): (Vec<&str>, Vec<&str>) = names
-        .filter(|name| !connections::is_of_listener(name) && *name != cache::NAME)
+        .map(|name| security::SecurityName::parse(name).map_or(name, |parsed| parsed.row.name))
+        .filter(|name| !is_outside_table(name))
         .partition(|name| Config::is_unknown(name));
     let idle: Vec<&str> = known
         .into_iter()

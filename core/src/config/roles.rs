@@ -1,6 +1,6 @@
 //! `process.roles`, and the listeners and voters that each role needs.
 
-use super::{Config, Require, SecurityProtocol};
+use super::{Channel, Config, Require};
 
 /// What a node is: a broker, a controller, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,17 +74,9 @@ impl Config {
                 "process.roles=broker: this release finds the controllers by {VOTERS} alone; list each of them there as ID@HOST:PORT"
             )
         });
-        let protocols = self.protocols().unwrap_or_default();
-        let first = self.list(NAMES).first();
-        let protocol = first.and_then(|name| protocols.get(&name.to_ascii_uppercase()));
-        require(
-            protocol == Some(&SecurityProtocol::Plaintext),
-            NAMES,
-            &|| {
-                format!(
-                    "listener.security.protocol.map must map the first of {NAMES} to PLAINTEXT: this release has neither TLS nor SASL"
-                )
-            },
-        );
+        let listener = self.channel_listener(Channel::Controller);
+        require(listener.is_some(), NAMES, &|| {
+            format!("listener.security.protocol.map must give the protocol of the first of {NAMES}")
+        });
     }
 }

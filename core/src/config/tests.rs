@@ -116,14 +116,17 @@ fn what_may_not_be_is_named() {
         ),
         (
             &[
-                ("listeners", "SSL://127.0.0.1:1,CONTROLLER://127.0.0.1:2"),
+                (
+                    "listeners",
+                    "SASL_SSL://127.0.0.1:1,CONTROLLER://127.0.0.1:2",
+                ),
                 (
                     "listener.security.protocol.map",
-                    "SSL:SSL,CONTROLLER:PLAINTEXT",
+                    "SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT",
                 ),
-                ("security.inter.broker.protocol", "SSL"),
+                ("security.inter.broker.protocol", "SASL_SSL"),
             ],
-            "neither TLS nor SASL",
+            "Kerberos (GSSAPI, which is Kafka's default) is not supported",
         ),
         (
             &[("log.retention.ms", "0")],
@@ -383,7 +386,7 @@ fn what_a_broker_cannot_become_is_refused() {
         (
             Level::AllBrokers,
             &[("config.providers", "file")],
-            "config.providers is not supported in this release: replace the references with their values",
+            "Trialog resolves references only in server.properties: set config.providers there",
         ),
     ];
     let file = Config::single(1, &["/data"], &[]).expect("valid");

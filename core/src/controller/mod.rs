@@ -24,6 +24,7 @@ mod quotas;
 mod racks;
 mod reassignments;
 mod resources;
+mod scram;
 mod shutdown;
 mod startup;
 mod topics;
@@ -37,6 +38,7 @@ use directories::LostDirectories;
 pub use names::{check_topic_name, is_internal_topic};
 pub use producer_ids::{PRODUCER_ID_BLOCK, ProducerIdBlock};
 pub use reassignments::list_partition_reassignments;
+pub use scram::describe_scram_credentials;
 use startup::Job;
 pub use startup::{Registration, STARTUP_RECORDS_MAX};
 

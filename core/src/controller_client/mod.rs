@@ -53,7 +53,8 @@ impl<T> ControllerClient<T> {
     pub fn new(config: &Config, owner: Room) -> ControllerClient<T> {
         let node = NodeId(config.node_id());
         ControllerClient {
-            peers: Peers::new(owner, format!("broker-{node}"), SetupTimeout::of(config)),
+            peers: Peers::new(owner, format!("broker-{node}"), SetupTimeout::of(config))
+                .with_login(config.channel_mechanism(owner.channel())),
             node,
             active: None,
             unsent: Vec::new(),

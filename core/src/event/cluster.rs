@@ -111,6 +111,10 @@ pub enum PeerFailure {
     RequestTimeout,
     /// A frame was not the expected response.
     InvalidResponse,
+    /// The TLS handshake failed.
+    TlsHandshake,
+    /// The SASL login failed.
+    Login,
 }
 
 impl PeerFailure {
@@ -125,6 +129,8 @@ impl PeerFailure {
             PeerFailure::Disconnected => "disconnected",
             PeerFailure::RequestTimeout => "request_timeout",
             PeerFailure::InvalidResponse => "invalid_response",
+            PeerFailure::TlsHandshake => "tls_handshake",
+            PeerFailure::Login => "login",
         }
     }
 }

@@ -9,6 +9,7 @@ pub mod features;
 pub mod image;
 pub mod listing;
 pub mod quotas;
+mod scram;
 pub mod topics;
 mod transaction;
 
@@ -16,6 +17,7 @@ pub(crate) use changes::{ChangeReporter, report_unclean_elections};
 pub use delta::Delta;
 pub use image::{Image, ReplayError, Resource};
 pub use listing::Listing;
+pub use scram::scram_record;
 pub use topics::{Partition, Topic, Topics};
 
 /// The topic that holds the state of groups.

@@ -247,6 +247,13 @@ define! {
     ServeFirstDuplicate,
     KeepUnreadableLog,
 
+    // authentication
+    ServeDuringLogin,
+    IgnoreSessionExpiry,
+    RenewAsAnotherUser,
+    LoginNeedsMetadata,
+    NeverRenewLogin,
+
     // failover
     LeadWithoutMajority,
     ObserveDeadLeader,

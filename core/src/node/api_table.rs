@@ -10,10 +10,10 @@ use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
 use crate::api::groups::{find_coordinator, split};
+use crate::api::quorum;
 use crate::api::records::{describe_log_dirs, offset_for_leader_epoch};
 use crate::api::transactions::{describe_producers, split as txn};
-use crate::api::{quorum, sasl};
-use crate::controller::list_partition_reassignments;
+use crate::controller::{describe_scram_credentials, list_partition_reassignments};
 use crate::io::Cx;
 use crate::wire::ApiKey;
 
@@ -134,8 +134,8 @@ api_table! {
             let (controller, kraft_version) = (ctx.on_controller_listener, node.quorum.kraft_version());
             api_versions::handle(&request, ctx.version, controller, view!(node, ctx), kraft_version, &apis(controller))
         } => respond;
-        SaslHandshake(Both, Local): sasl::handshake(&request) => respond;
-        SaslAuthenticate(Both, Local): sasl::authenticate(&request) => respond;
+        SaslHandshake(Both, Local): node.api.logins.handshake(cx, &mut node.conns, ctx, &request);
+        SaslAuthenticate(Both, Local): node.api.logins.authenticate(cx, &mut node.conns, ctx, request);
         Metadata(Broker, Local): node.api.listings.metadata(cx, &mut node.conns, view!(node, ctx), &mut node.api.auto_creation, ctx, request);
         DescribeTopicPartitions(Broker, Local): describe_topic_partitions::handle(&request, view!(node, ctx)) => respond;
         DescribeCluster(Both, Local): match ctx.on_controller_listener {
@@ -160,6 +160,8 @@ api_table! {
         ElectLeaders(Both, ForwardWrite): Decision::admin(node.controller.elect_leaders(&request)) => commit;
         AlterPartitionReassignments(Both, ForwardWrite): Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
         ListPartitionReassignments(Both, ForwardRead): list_partition_reassignments(&node.image, &request) => respond;
+        DescribeUserScramCredentials(Both, Local): describe_scram_credentials(&node.image, &request) => respond;
+        AlterUserScramCredentials(Both, ForwardWrite): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
         UnregisterBroker(Both, ForwardWrite): Decision::admin(node.controller.unregister_broker(&request)) => commit;
         UpdateFeatures(Both, ForwardWrite):
             Decision::admin(node.controller.update_features(&request, ctx.version, node.quorum.kraft_version())) => commit;
@@ -181,7 +183,7 @@ api_table! {
         DescribeQuorum(Both, ForwardRead): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
     }
     unsupported {
-        DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials
+        DescribeAcls CreateAcls DeleteAcls
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
         ControllerRegistration UnregisterController AddRaftVoter RemoveRaftVoter UpdateRaftVoter

@@ -202,6 +202,7 @@ impl Node {
     pub(super) fn on_disconnect(&mut self, cx: &mut Cx, conn: ConnId) {
         let (api, conns, logs) = (&mut self.api, &mut self.conns, &mut logs!(self));
         let started = conns.closed(cx.now.mono, conn, cx.out);
+        api.logins.closed(cx, conns, conn);
         api.produce.on_disconnect(cx, conns, conn, &started);
         for id in started {
             api.fetch.cancel(cx, conns, logs, id);
@@ -237,6 +238,7 @@ impl Node {
         api.metadata_fetch
             .expire(cx, conns, &mut self.quorum, &mut self.store);
         conns.expire_throttles(cx.now.mono, cx.out);
+        api.logins.expire(cx, conns);
         conns.check_idle(cx.now.mono, cx.out);
         while let Some(request) = self.api.forwards.next_retry(cx, &mut self.conns) {
             // Thousands may be due when this node becomes the controller, and the queue bounds how many one step decides.

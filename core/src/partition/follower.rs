@@ -184,7 +184,8 @@ impl Followers {
                 Room::Follow,
                 format!("broker-{node}-fetcher"),
                 SetupTimeout::of(config),
-            ),
+            )
+            .with_login(config.channel_mechanism(Room::Follow.channel())),
             registrations: BTreeMap::new(),
             fetchers: BTreeMap::new(),
             copies: BTreeMap::new(),

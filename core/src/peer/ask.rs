@@ -7,8 +7,8 @@ use crate::wire::{
     ApiVersionsRequest, AssignReplicasToDirsRequest, BeginQuorumEpochRequest,
     BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
     CreateTopicsRequest, EncodeError, EndQuorumEpochRequest, EnvelopeRequest, FetchRequest,
-    FetchSnapshotRequest, ListOffsetsRequest, Parts, Request, Str, VoteRequest,
-    WriteTxnMarkersRequest, decode_response, request_frame,
+    FetchSnapshotRequest, ListOffsetsRequest, Parts, Request, SaslAuthenticateRequest,
+    SaslHandshakeRequest, Str, VoteRequest, WriteTxnMarkersRequest, decode_response, request_frame,
 };
 
 macro_rules! asks {
@@ -54,6 +54,8 @@ macro_rules! asks {
 
 asks! {
     ApiVersions(ApiVersionsRequest),
+    SaslHandshake(SaslHandshakeRequest),
+    SaslAuthenticate(SaslAuthenticateRequest),
     Vote(VoteRequest),
     BeginQuorumEpoch(BeginQuorumEpochRequest),
     EndQuorumEpoch(EndQuorumEpochRequest),

@@ -5,19 +5,24 @@
 //! again. Never knows what a request means.
 
 mod ask;
+mod login;
 mod setup_timeout;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_sasl::{Mechanism, Outcome};
 
 pub use ask::{Answer, Ask};
 pub use setup_timeout::SetupTimeout;
 
-use crate::event::{ClusterEvent, Event, PeerFailure};
+use self::login::{Action, Login};
+use crate::config::Channel;
+use crate::event::{ClusterEvent, Event, Level, PeerFailure};
 use crate::ids::{ConnId, NodeId};
-use crate::io::{CloseWhy, ConnectError, Cx, Effect, Room, Token, Wake};
+use crate::io::{CloseWhy, ConnectError, Cx, Effect, Room, SaslRole, Token, Wake};
+use crate::mutant::Mutant;
 use crate::pending::Pending;
 use crate::rng::Purpose;
 use crate::time::Instant;
@@ -50,6 +55,7 @@ pub(crate) enum PeerInput {
     Connected(Token, ConnId),
     ConnectFailed(Token, ConnectError),
     Frame(ConnId, Bytes),
+    Sasl(ConnId, Outcome),
     Closed(ConnId),
 }
 
@@ -70,6 +76,9 @@ pub struct Reply<W, K = NodeId> {
 pub struct Peers<W, K = NodeId> {
     client_id: Str,
     setup_timeout: SetupTimeout,
+    channel: Channel,
+    /// Set if each connection begins with a SASL login.
+    mechanism: Option<Mechanism>,
     peers: BTreeMap<K, Peer<W>>,
     conns: BTreeMap<ConnId, K>,
     connecting: Pending<K>,
@@ -108,11 +117,25 @@ enum Link {
         correlation_id: i32,
         until: Instant,
     },
+    /// A login or its renewal must be complete by `until`.
+    LoggingIn {
+        conn: ConnId,
+        versions: Versions,
+        login: Login,
+        /// Of the request in flight; `None` while the driver runs a step.
+        correlation_id: Option<i32>,
+        until: Instant,
+    },
     Up {
         conn: ConnId,
-        versions: BTreeMap<i16, (i16, i16)>,
+        versions: Versions,
+        /// From this time on, further requests wait for a new login.
+        renew_at: Option<Instant>,
     },
 }
+
+/// The oldest and newest version of each API key.
+type Versions = BTreeMap<i16, (i16, i16)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Waiting<W> {
@@ -136,12 +159,21 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         Peers {
             client_id: Str::from(client_id),
             setup_timeout,
+            channel: room.channel(),
+            mechanism: None,
             peers: BTreeMap::new(),
             conns: BTreeMap::new(),
             connecting: Pending::new(room),
             replies: VecDeque::new(),
             correlation_id: 0,
         }
+    }
+
+    /// Makes every connection log in first, if there is a mechanism.
+    #[must_use]
+    pub fn with_login(mut self, mechanism: Option<Mechanism>) -> Peers<W, K> {
+        self.mechanism = mechanism;
+        self
     }
 
     /// Where a node is reached. If that is news, the old connection ends.
@@ -216,6 +248,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             PeerInput::Connected(token, conn) => self.connected(cx, token, conn),
             PeerInput::ConnectFailed(token, error) => self.connect_failed(cx, token, error),
             PeerInput::Frame(conn, frame) => self.frame(cx, conn, frame),
+            PeerInput::Sasl(conn, outcome) => self.on_sasl(cx, conn, outcome),
             PeerInput::Closed(conn) => self.closed(cx, conn),
         }
     }
@@ -269,6 +302,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 ConnectError::Refused => PeerFailure::ConnectionRefused,
                 ConnectError::TimedOut => PeerFailure::ConnectTimeout,
                 ConnectError::Unresolved => PeerFailure::UnresolvedHost,
+                ConnectError::Tls => PeerFailure::TlsHandshake,
                 ConnectError::Other => PeerFailure::Unreachable,
             };
             self.failed(cx, node, cause);
@@ -284,21 +318,21 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             return;
         };
         let answered = response_correlation_id(&frame).ok();
-        let taken = match &peer.link {
+        let taken = match &mut peer.link {
             Link::Greeting { correlation_id, .. } if answered == Some(*correlation_id) => {
                 match versions(frame) {
-                    Some(versions) => {
-                        peer.link = Link::Up { conn, versions };
-                        if std::mem::take(&mut peer.is_failing) {
-                            cx.out.event(Event::Cluster(ClusterEvent::PeerRecovered {
-                                peer: node.into(),
-                            }));
-                        }
-                        peer.failures = 0;
-                        peer.connect_failures = 0;
-                        peer.handshake_timeouts = 0;
-                        return self.go_on(cx, node);
-                    }
+                    Some(versions) => return self.start_login(cx, node, conn, versions),
+                    None => false,
+                }
+            }
+            Link::LoggingIn {
+                login,
+                correlation_id,
+                ..
+            } if answered.is_some() && answered == *correlation_id => {
+                *correlation_id = None;
+                match login.on_response(frame) {
+                    Some(action) => return self.continue_login(cx, node, action),
                     None => false,
                 }
             }
@@ -309,6 +343,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                         let version = sent.version;
                         let answer = Answer { version, frame };
                         self.reply(node, sent.waiter, Ok(answer));
+                        self.go_on(cx, node);
                         true
                     }
                     Some(sent) => {
@@ -324,6 +359,103 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             // It speaks another language than ours: nothing on this connection can be trusted.
             self.failed(cx, node, PeerFailure::InvalidResponse);
         }
+    }
+
+    fn on_sasl(&mut self, cx: &mut Cx, conn: ConnId, outcome: Outcome) {
+        if let Some(&node) = self.conns.get(&conn)
+            && let Some(Link::LoggingIn { login, .. }) =
+                self.peers.get_mut(&node).map(|peer| &mut peer.link)
+        {
+            let action = login.on_outcome(outcome);
+            self.continue_login(cx, node, action);
+        }
+    }
+
+    /// Logs in if the channel requires it, and then sends the waiting requests.
+    fn start_login(&mut self, cx: &mut Cx, node: K, conn: ConnId, versions: Versions) {
+        let (Some(mechanism), Some(peer)) = (self.mechanism, self.peers.get_mut(&node)) else {
+            return self.established(cx, node, conn, versions, None);
+        };
+        let (login, action) = Login::start(mechanism);
+        peer.link = Link::LoggingIn {
+            conn,
+            versions,
+            login,
+            correlation_id: None,
+            // A login takes up to three round trips.
+            until: cx.now.mono + 3 * self.setup_timeout.handshake(peer.handshake_timeouts),
+        };
+        self.continue_login(cx, node, action);
+    }
+
+    fn continue_login(&mut self, cx: &mut Cx, node: K, action: Action) {
+        let Some(Link::LoggingIn {
+            conn,
+            versions,
+            correlation_id,
+            ..
+        }) = self.peers.get_mut(&node).map(|peer| &mut peer.link)
+        else {
+            return;
+        };
+        let conn = *conn;
+        match action {
+            Action::Send(request) => {
+                self.correlation_id = self.correlation_id.wrapping_add(1);
+                *correlation_id = Some(self.correlation_id);
+                let client_id = self.client_id.clone();
+                if let Ok(parts) = request.frame(login::VERSION, self.correlation_id, client_id) {
+                    cx.out.push(Effect::Send { conn, parts });
+                }
+            }
+            Action::Check(step) => cx.out.push(Effect::Sasl {
+                conn,
+                role: SaslRole::Client(self.channel),
+                step: Box::new(step),
+            }),
+            Action::Done(renew_after) => {
+                let versions = std::mem::take(versions);
+                let renew_at = renew_after.map(|after| cx.now.mono + after);
+                self.established(cx, node, conn, versions, renew_at);
+            }
+            Action::Fail(reason) => {
+                cx.out.event(Event::Note {
+                    level: Level::Error,
+                    message: format!(
+                        "Cannot log in to node {}: {reason}. Check this node's SASL settings and its credential there.",
+                        node.into()
+                    ),
+                });
+                self.failed(cx, node, PeerFailure::Login);
+            }
+        }
+    }
+
+    fn established(
+        &mut self,
+        cx: &mut Cx,
+        node: K,
+        conn: ConnId,
+        versions: Versions,
+        renew_at: Option<Instant>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        peer.link = Link::Up {
+            conn,
+            versions,
+            renew_at,
+        };
+        if std::mem::take(&mut peer.is_failing) {
+            let peer = node.into();
+            cx.out
+                .event(Event::Cluster(ClusterEvent::PeerRecovered { peer }));
+        }
+        peer.failures = 0;
+        peer.connect_failures = 0;
+        peer.handshake_timeouts = 0;
+        self.go_on(cx, node);
     }
 
     /// A connection that was opened here has ended.
@@ -346,10 +478,10 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 late.push(waiting.waiter);
             }
             let is_stuck = match &peer.link {
-                Link::Greeting { until, .. } => *until <= now,
+                Link::Greeting { until, .. } | Link::LoggingIn { until, .. } => *until <= now,
                 _ => peer.sent.iter().any(|sent| sent.until <= now),
             };
-            if is_stuck && matches!(peer.link, Link::Greeting { .. }) {
+            if is_stuck && matches!(peer.link, Link::Greeting { .. } | Link::LoggingIn { .. }) {
                 peer.handshake_timeouts += 1;
             }
             for waiter in late {
@@ -371,7 +503,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             let waiting = peer.waiting.front().map(|waiting| waiting.until);
             let sent = peer.sent.iter().map(|sent| sent.until).min();
             let link = match &peer.link {
-                Link::Greeting { until, .. } => Some(*until),
+                Link::Greeting { until, .. } | Link::LoggingIn { until, .. } => Some(*until),
                 Link::Down if !peer.waiting.is_empty() => Some(peer.rests_until),
                 _ => None,
             };
@@ -432,7 +564,21 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                     patience: timeout,
                 });
             }
-            Link::Up { conn, versions } => {
+            // KIP-368. A login admits no other request, so it waits for the responses in flight.
+            Link::Up {
+                conn,
+                versions,
+                renew_at: Some(at),
+            } if *at < cx.now.mono
+                && !peer.waiting.is_empty()
+                && !cx.mutants.has(Mutant::NeverRenewLogin) =>
+            {
+                let (conn, versions) = (*conn, versions.clone());
+                if peer.sent.is_empty() {
+                    self.start_login(cx, node, conn, versions);
+                }
+            }
+            Link::Up { conn, versions, .. } => {
                 let conn = *conn;
                 let mut refused = Vec::new();
                 while let Some(waiting) = peer.waiting.pop_front() {
@@ -504,7 +650,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         let sent = std::mem::take(&mut peer.sent);
         let waiting = std::mem::take(&mut peer.waiting);
         match link {
-            Link::Greeting { conn, .. } | Link::Up { conn, .. } => {
+            Link::Greeting { conn, .. } | Link::LoggingIn { conn, .. } | Link::Up { conn, .. } => {
                 if self.conns.remove(&conn).is_some() {
                     let why = CloseWhy::Done;
                     cx.out.push(Effect::Close { conn, why });
@@ -525,7 +671,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
 }
 
 /// What a node says that it speaks; `None` if that is no such answer.
-fn versions(frame: Bytes) -> Option<BTreeMap<i16, (i16, i16)>> {
+fn versions(frame: Bytes) -> Option<Versions> {
     let (_, answer) = decode_response::<ApiVersionsRequest>(frame, 3).ok()?;
     if answer.error_code != ErrorCode::NONE {
         return None;
@@ -536,7 +682,7 @@ fn versions(frame: Bytes) -> Option<BTreeMap<i16, (i16, i16)>> {
 }
 
 /// The newest version that both sides speak.
-fn common(api: ApiKey, theirs: &BTreeMap<i16, (i16, i16)>) -> Option<i16> {
+fn common(api: ApiKey, theirs: &Versions) -> Option<i16> {
     let (least, most) = theirs.get(&api.code())?;
     let ours = api.versions();
     let version = *ours.end().min(most);

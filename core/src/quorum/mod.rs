@@ -77,6 +77,8 @@ pub struct QuorumConfig {
     pub request_timeout: Duration,
     /// How long connecting to a voter may take.
     pub setup_timeout: SetupTimeout,
+    /// `sasl.mechanism.controller.protocol`, if the controller listener has SASL.
+    pub mechanism: Option<trialog_sasl::Mechanism>,
     /// `controller.quorum.election.backoff.max.ms`: who was not elected stands again within this time.
     pub election_backoff_max: Duration,
     /// Name, host and port of the first controller listener, which a dynamic quorum keeps in its voters.
@@ -120,6 +122,7 @@ impl QuorumConfig {
             election_timeout: time("controller.quorum.election.timeout.ms"),
             fetch_timeout: time("controller.quorum.fetch.timeout.ms"),
             setup_timeout: SetupTimeout::of(config),
+            mechanism: config.channel_mechanism(Room::Quorum.channel()),
             request_timeout: time("controller.quorum.request.timeout.ms"),
             election_backoff_max: time("controller.quorum.election.backoff.max.ms"),
             endpoint,
@@ -280,7 +283,8 @@ impl Quorum {
             voted_directory: Uuid::ZERO,
         };
         let client_id = format!("controller-{}", config.node_id);
-        let peers = Peers::new(Room::Quorum, client_id, config.setup_timeout);
+        let peers =
+            Peers::new(Room::Quorum, client_id, config.setup_timeout).with_login(config.mechanism);
         Quorum {
             config,
             phase: Phase::Stopped,

@@ -348,6 +348,7 @@ fn voting(static_voters: &[i32]) -> QuorumConfig {
         static_voters: static_voters.iter().map(address).collect(),
         election_timeout: Duration::from_secs(1),
         fetch_timeout: Duration::from_secs(2),
+        mechanism: None,
         setup_timeout: SetupTimeout::of(&Config::single(1, &["/a"], &[]).expect("valid")),
         request_timeout: Duration::from_secs(2),
         election_backoff_max: Duration::from_secs(1),

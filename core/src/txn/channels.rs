@@ -58,7 +58,8 @@ impl Channels {
     pub fn new(config: &Config) -> Channels {
         let client_id = format!("broker-{}-txn", config.node_id());
         Channels {
-            peers: Peers::new(Room::Transaction, client_id, SetupTimeout::of(config)),
+            peers: Peers::new(Room::Transaction, client_id, SetupTimeout::of(config))
+                .with_login(config.channel_mechanism(Room::Transaction.channel())),
             listener: config.inter_broker_listener(),
             busy: BTreeMap::new(),
         }

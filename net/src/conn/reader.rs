@@ -86,6 +86,8 @@ pub(super) async fn run(
             (Ok(_), None) => {}
             (Err(_), _) => return CloseReason::Failed,
         }
+        // A login lifts the limit, and its client may respond before the change above is seen.
+        buffer.decoder.set_limit(control.borrow().limit);
         let (frames, error) = buffer.take_frames();
         #[cfg(madsim)]
         {

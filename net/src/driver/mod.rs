@@ -41,6 +41,7 @@ use crate::conn::{self, Message};
 use crate::disk::{Completion, Disk};
 use crate::events::{ConnectionWarning, EventLog};
 use crate::frame_memory::FrameMemory;
+use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
 use crate::work::{JobResult, Work};
 
@@ -98,6 +99,8 @@ pub struct Threads {
     pub network: Option<Handle>,
     /// Runs the jobs.
     pub work: Work,
+    /// Runs the steps of SASL exchanges.
+    pub sasl: SaslThreads,
 }
 
 /// Steps `machine` from [`Input::Start`] until it halts. Returns the disk too, because dropping it blocks while a device is stalled.
@@ -122,6 +125,7 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
         admission: Admission::new(world.connection_limits),
         disk: world.disk,
         work: world.threads.work,
+        sasl: world.threads.sasl,
         event_log: EventLog::default(),
         hooks: world.hooks,
         sync_starts: SyncStarts::new(),
@@ -151,6 +155,7 @@ struct Driver<M> {
     admission: Admission,
     disk: Box<dyn Disk>,
     work: Work,
+    sasl: SaslThreads,
     event_log: EventLog,
     hooks: Hooks<M>,
     sync_starts: SyncStarts,
@@ -172,6 +177,7 @@ struct Queues {
 impl<M: Machine> Driver<M> {
     async fn run(&mut self, inbox: &mut Receiver<Message>, mut stop: Receiver<Stop>) -> Ended {
         let mut messages = Vec::with_capacity(BATCH_MAX);
+        let mut logins = Vec::new();
         let mut alarm = Alarm::default();
         let mut stopping = false;
         let mut yielded = Instant::now();
@@ -196,6 +202,7 @@ impl<M: Machine> Driver<M> {
             let inputs = poll_fn(|cx| {
                 let disk = self.disk.poll(cx, &mut self.queues.disk_results);
                 let work = self.work.poll(cx, &mut self.queues.job_results);
+                let sasl = self.sasl.poll(cx, &mut logins);
                 let network = inbox.poll_recv_many(cx, &mut messages, BATCH_MAX).map(drop);
                 if let Some(inspections) = &mut self.hooks.inspections
                     && let Poll::Ready(Some(next)) = inspections.poll_recv(cx)
@@ -204,7 +211,7 @@ impl<M: Machine> Driver<M> {
                     return Poll::Ready(());
                 }
                 // `Ready` sorts before `Pending`.
-                disk.min(work).min(network)
+                disk.min(work).min(sasl).min(network)
             });
             tokio::select! {
                 biased;
@@ -222,6 +229,9 @@ impl<M: Machine> Driver<M> {
                 inspect(&self.machine);
             }
             self.step_results();
+            for (conn, outcome) in logins.drain(..) {
+                self.step(Input::Sasl { conn, outcome });
+            }
             messages.drain(..).for_each(|message| self.receive(message));
             if self.wakeup().is_some_and(|at| at <= Instant::now()) {
                 self.step(Input::Wakeup);
@@ -304,6 +314,7 @@ impl<M: Machine> Driver<M> {
                 }
                 Effect::Disk { token, op } => self.queues.disk_ops.push((token, op)),
                 Effect::Work { token, job } => self.queues.jobs.push((token, job)),
+                Effect::Sasl { conn, role, step } => self.sasl.submit(conn, role, step),
                 Effect::Halt { halt } => self.halt = Some(halt),
             }
         }

@@ -28,7 +28,7 @@ use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
 use tokio::time::Instant;
 use tracing::{debug, error, info, trace, warn};
-use trialog_core::event::{CleanerEvent, Event, EvictionReason, GroupEvent, Level};
+use trialog_core::event::{CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent};
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseWhy;
 
@@ -72,6 +72,8 @@ pub enum ConnectionWarning {
     Unsupported,
     /// [`CloseWhy::Stalled`]
     Stalled,
+    /// A client of a SASL listener has not logged in, or its session has expired.
+    NotAuthenticated,
 }
 
 impl ConnectionWarning {
@@ -85,6 +87,7 @@ impl ConnectionWarning {
             Self::Malformed => "request_malformed",
             Self::Unsupported => "request_unsupported",
             Self::Stalled => "client_stalled",
+            Self::NotAuthenticated => "not_authenticated",
         }
     }
 }
@@ -123,6 +126,29 @@ impl EventLog {
                 error = request.errors.iter().find_map(|(code, _)| code.name()),
                 "Completed a request."
             ),
+            Event::Login(LoginEvent::Succeeded {
+                conn,
+                mechanism,
+                principal,
+                ..
+            }) => {
+                debug!(
+                    event = "login",
+                    address = peer(*conn),
+                    mechanism = mechanism.name(),
+                    user = shorten(principal),
+                    "A client has logged in."
+                );
+            }
+            Event::Login(LoginEvent::Failed {
+                conn,
+                mechanism,
+                reason,
+                ..
+            }) => {
+                log!(self.limiter, CHANGES, reason; Level::Warn, "login_failed", address = peer(*conn), mechanism = mechanism.map(|own| own.name()),
+                    reason = shorten(reason), "Rejected a SASL login.");
+            }
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),
             Event::PropertyIgnored {
@@ -259,6 +285,18 @@ impl EventLog {
                 ConnectionWarning::Unsupported,
                 format_args!("Closed connection {conn} with {peer}: this listener does not support API key {key} version {version}. Check the port that the client uses, and docs/compatibility.md for the supported APIs."),
             ),
+            CloseWhy::NotAuthenticated { key } => self.warn(
+                ConnectionWarning::NotAuthenticated,
+                format_args!("Closed connection {conn} with {peer}: it sent a request with API key {key} before it had logged in. Set security.protocol, sasl.mechanism and the credentials in the client."),
+            ),
+            CloseWhy::LoginTimeout => self.warn(
+                ConnectionWarning::NotAuthenticated,
+                format_args!("Closed connection {conn} with {peer}: it did not complete a SASL login in time."),
+            ),
+            CloseWhy::SessionExpired => self.warn(
+                ConnectionWarning::NotAuthenticated,
+                format_args!("Closed connection {conn} with {peer}: its SASL session has expired, and the client did not log in again."),
+            ),
             CloseWhy::Stalled => self.warn(
                 ConnectionWarning::Stalled,
                 format_args!("Closed connection {conn} with {peer}: the client does not read its responses. Check whether it hangs or is overloaded."),
@@ -279,6 +317,7 @@ impl EventLog {
                 )
             }
             CloseWhy::Idle
+            | CloseWhy::LoginFailed
             | CloseWhy::Shutdown
             | CloseWhy::AcksZeroFailed
             | CloseWhy::NewController

@@ -94,6 +94,16 @@ impl Snapshot {
             listeners.zip(self.gauges.connections.iter().copied()),
         )?;
         out.counter(
+            "kafka_server_socket_server_metrics_successful_authentication_total",
+            "Successful SASL logins, including re-authentications.",
+            self.counters.logins,
+        )?;
+        out.counter(
+            "kafka_server_socket_server_metrics_failed_authentication_total",
+            "Rejected SASL logins, including re-authentications.",
+            self.counters.failed_logins,
+        )?;
+        out.counter(
             "trialog_peer_failures_total",
             "Failed connections to other nodes.",
             self.counters.peer_failures,

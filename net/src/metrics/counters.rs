@@ -7,7 +7,7 @@ use std::time::Duration;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
-    RebalanceReason,
+    LoginEvent, RebalanceReason,
 };
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
@@ -46,6 +46,8 @@ pub struct Counters {
     pub unclean_elections: u64,
     pub controller_changes: u64,
     pub peer_failures: u64,
+    pub logins: u64,
+    pub failed_logins: u64,
     pub rebalances: BTreeMap<RebalanceReason, u64>,
     pub evictions: BTreeMap<EvictionReason, u64>,
 }
@@ -151,6 +153,8 @@ impl Observer for SharedCounters {
                 counters.cleaned_bytes_before += bytes_before;
                 counters.cleaned_bytes_after += bytes_after;
             }
+            Event::Login(LoginEvent::Succeeded { .. }) => self.lock().logins += 1,
+            Event::Login(LoginEvent::Failed { .. }) => self.lock().failed_logins += 1,
             Event::Cluster(event) => self.lock().count_cluster_event(event),
             Event::Group(_, GroupEvent::RebalanceStarted { reason, .. }) => {
                 *self.lock().rebalances.entry(*reason).or_default() += 1

@@ -11,6 +11,7 @@ use trialog_core::io::{
     Boot, CloseReason, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot, LogDirBoot,
     Name, Room, Token,
 };
+use trialog_core::sasl::{Outcome, Secret};
 use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
@@ -353,7 +354,7 @@ macro_rules! newtypes {
         }
     })* };
 }
-newtypes!(ConnId DirId LeaderEpoch ListenerId Offset ProducerId WallMs);
+newtypes!(ConnId DirId LeaderEpoch ListenerId Offset ProducerId Secret WallMs);
 
 /// Structures, field by field.
 macro_rules! structures {
@@ -441,12 +442,21 @@ enums! {
         8 => Worked { token: token, facts: facts }
         9 => Wakeup {}
         10 => Shutdown {}
+        11 => Certified { conn: conn, principal: principal }
+        12 => Sasl { conn: conn, outcome: outcome }
+    }
+    Outcome {
+        0 => Continue { token: token, state: state }
+        1 => NeedCredential { user: user }
+        2 => Done { token: token, principal: principal, expires_ms: expires_ms }
+        3 => Failed { message: message, reason: reason, is_challenge: is_challenge }
     }
     ConnectError {
         0 => Refused {}
         1 => TimedOut {}
         2 => Unresolved {}
         3 => Other {}
+        4 => Tls {}
     }
     CloseReason {
         0 => PeerClosed {}

@@ -85,6 +85,7 @@ outlines! {
     27 => MapKeys { token, len, batches_digest }
     28 => Clean { token, len, rules_digest }
     29 => SetModified { token, file, time }
+    40 => Sasl { conn, role_digest, len }
 }
 
 impl Outline {
@@ -118,6 +119,11 @@ impl Outline {
                 limit: u64::from(*limit),
             },
             Effect::Work { token, job } => of_job(pack(*token), job),
+            Effect::Sasl { conn, role, step } => Kind::Sasl {
+                conn: conn.0,
+                role_digest: debug_digest(role),
+                len: step.token.0.len() as u64,
+            },
             Effect::Halt { halt } => Kind::Halt {
                 fatal: u64::from(*halt != Halt::Clean),
             },

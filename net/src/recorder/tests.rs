@@ -173,6 +173,8 @@ impl Machine for Store {
             Input::Shutdown => out.push(Effect::Halt { halt: Halt::Clean }),
             Input::Disk { .. }
             | Input::Opened { .. }
+            | Input::Certified { .. }
+            | Input::Sasl { .. }
             | Input::Connected { .. }
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }

@@ -41,6 +41,7 @@ pub enum Invariant {
     Replay,
     Progress,
     Protocol,
+    Authentication,
     NodeInvariant,
     Boundary,
     /// With `--expect no-loss`: no acknowledged record is lost, even where the configuration permits it.
@@ -87,6 +88,7 @@ impl Invariant {
             Invariant::Replay => "replay",
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
+            Invariant::Authentication => "authentication",
             Invariant::NodeInvariant => "node-invariant",
             Invariant::Boundary => "boundary",
             Invariant::PermittedLoss => "permitted-loss",
@@ -177,6 +179,9 @@ impl Invariant {
                 "The cluster fails over and recovers in time, and clients and replication finish."
             }
             Invariant::Protocol => "Every response is one that the protocol allows.",
+            Invariant::Authentication => {
+                "A SASL listener serves only valid sessions, and nodes renew theirs in time."
+            }
             Invariant::NodeInvariant => "The node does not panic or fail its own assertions.",
             Invariant::Boundary => "The node keeps the contract of its I/O interface.",
         }

@@ -43,6 +43,7 @@ macro_rules! bank {
     };
 }
 
+mod authentication;
 mod compaction;
 mod controller;
 mod failover;
@@ -56,6 +57,7 @@ mod transactions;
 
 fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
+        authentication::ENTRIES,
         compaction::ENTRIES,
         controller::ENTRIES,
         failover::ENTRIES,

@@ -5,6 +5,7 @@ use trialog_core::config::Config;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 
+use super::sasl::Sasl;
 use super::{PlanError, Properties};
 use crate::choice::Choices;
 use crate::hardware::Hardware;
@@ -25,6 +26,9 @@ pub struct Cluster {
     pub log_dirs: usize,
     /// The Kafka release whose metadata version the cluster has.
     pub metadata_version: MetadataVersion,
+    /// SASL between nodes and controllers.
+    #[serde(default)]
+    pub sasl: Option<Sasl>,
     /// One entry for each node.
     pub machines: Vec<Hardware>,
     /// Cache and batch sizes that no property sets.
@@ -110,6 +114,7 @@ impl Cluster {
         };
         let machines = self.machines.iter().enumerate().map(|(index, hardware)| {
             let mut properties = properties.clone();
+            properties.extend(self.sasl.into_iter().flat_map(Sasl::properties));
             if let Some(rack) = index.checked_rem(self.racks) {
                 properties.insert("broker.rack".to_owned(), format!("rack-{rack}"));
             }

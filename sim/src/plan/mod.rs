@@ -8,6 +8,7 @@ mod cluster;
 mod document;
 mod draw;
 mod fault;
+pub mod sasl;
 mod template;
 mod validate;
 

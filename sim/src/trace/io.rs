@@ -22,6 +22,8 @@ pub fn input(input: &Input) -> String {
         Input::Worked { token, .. } => format!("{} job done", name(*token)),
         Input::Start
         | Input::Opened { .. }
+        | Input::Certified { .. }
+        | Input::Sasl { .. }
         | Input::Connected { .. }
         | Input::ConnectFailed { .. }
         | Input::Sent { .. }
@@ -37,6 +39,7 @@ pub fn effect(effect: &Effect) -> String {
         Effect::Disk { token, op } => format!("{} {}", name(*token), Disk::brief(op)),
         Effect::Work { token, .. } => format!("{} work", name(*token)),
         Effect::Connect { .. }
+        | Effect::Sasl { .. }
         | Effect::Pause { .. }
         | Effect::Resume { .. }
         | Effect::Close { .. }

@@ -148,6 +148,8 @@ impl Tracer {
             Input::ConnectFailed { token, .. } => connections.connected(*token, None),
             Input::Closed { conn, .. } => connections.closed(*conn),
             Input::Opened { .. }
+            | Input::Certified { .. }
+            | Input::Sasl { .. }
             | Input::Sent { .. }
             | Input::Disk { .. }
             | Input::Worked { .. }

@@ -136,6 +136,7 @@ impl World {
         {
             let roles = machine.roles();
             let weight = match machine.node()?.controller().is_active() {
+                _ if self.has_sasl() => 0,
                 true => 2 * self.machines.len(),
                 false => usize::from(roles.controller),
             };

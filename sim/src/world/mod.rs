@@ -11,9 +11,11 @@ mod ending;
 mod handover;
 mod inject;
 mod liveness;
+mod login_probes;
 mod monitors;
 mod node;
 mod queue;
+mod sasl;
 mod scenario;
 mod trace;
 mod transactions;
@@ -66,6 +68,7 @@ pub(crate) struct World {
     net: Net,
     clients: clients::Clients,
     api_probes: api_probes::ApiProbes,
+    login_probes: login_probes::LoginProbes,
     injector: Injector,
     phases: Phases,
     checker: Checker,
@@ -109,6 +112,7 @@ impl World {
         }
         world.schedule(plan.duration.0, Event::Heal);
         world.schedule(AUDIT_INTERVAL, Event::Audit);
+        world.start_login_probes(plan.cluster.sasl);
         world.start_api_probes(plan.clients.probe_interval.0);
         world
     }
@@ -128,6 +132,7 @@ impl World {
             machines,
             net,
             clients: clients::Clients::default(),
+            login_probes: login_probes::LoginProbes::default(),
             api_probes: api_probes::ApiProbes::default(),
             injector: Injector::new(seed),
             phases: Phases::default(),
@@ -283,6 +288,15 @@ impl World {
                     self.disk_done(machine, op, token, error);
                 }
             }
+            Event::SaslDone {
+                machine,
+                incarnation,
+                input,
+            } => {
+                if incarnation == self.machines[machine].incarnation {
+                    self.step(machine, *input);
+                }
+            }
             Event::Worked {
                 machine,
                 incarnation,
@@ -323,6 +337,7 @@ impl World {
                 machine,
                 incarnation,
             } => self.check_stopped(machine, incarnation),
+            Event::LoginProbe => self.run_login_probe(),
             Event::ApiProbe => self.run_api_probe(),
             Event::Audit => {
                 self.audit();

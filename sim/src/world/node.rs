@@ -28,6 +28,7 @@ impl World {
         self.roll.machine(machine);
         self.roll.input(&input);
         self.trace_input(machine, &input);
+        self.observe_login_input(&input);
         let api =
             self.monitors
                 .before_step(self.now, machine, &self.machines, &input, &mut self.checker);
@@ -139,6 +140,7 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
+        self.observe_login_effect(machine, &effect);
         if self.intercept_for_probe(machine, &effect) {
             return;
         }
@@ -203,6 +205,7 @@ impl World {
                     },
                 );
             }
+            Effect::Sasl { conn, role, step } => self.submit_sasl(machine, conn, role, &step),
             Effect::Halt { halt } => self.halted(machine, halt),
         }
         self.deliver(out);

@@ -36,6 +36,12 @@ pub(super) enum Event {
         token: Token,
         job: Box<Job>,
     },
+    /// A step of a SASL exchange completes.
+    SaslDone {
+        machine: MachineId,
+        incarnation: u64,
+        input: Box<trialog_core::io::Input>,
+    },
     /// A node's timer expires.
     Wakeup {
         machine: MachineId,
@@ -62,6 +68,8 @@ pub(super) enum Event {
     Audit,
     /// The next API probe is due.
     ApiProbe,
+    /// The login probe takes its next action.
+    LoginProbe,
     /// The first phase ends.
     Heal,
     /// Has the current phase reached its goal?
@@ -74,6 +82,7 @@ impl Event {
         match self {
             Event::Disk { machine, .. }
             | Event::Worked { machine, .. }
+            | Event::SaslDone { machine, .. }
             | Event::Wakeup { machine, .. }
             | Event::Net(Party::Node(machine), _) => Some(*machine),
             _ => None,

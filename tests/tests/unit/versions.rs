@@ -6,6 +6,7 @@
 mod groups;
 mod quotas;
 mod replicas;
+mod scram;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,6 +149,7 @@ fn every_version_that_is_advertised_does_its_work() {
     );
     say_whom_is_meant(&mut asker);
     want_sasl(&mut asker);
+    scram::credentials(&mut asker);
     create_topics(&mut asker);
     tell_metadata(&mut asker);
     let values = produce(&mut asker);

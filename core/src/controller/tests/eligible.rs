@@ -90,7 +90,7 @@ fn who_leaves_the_isr_stays_eligible_while_the_rest_cannot_commit() {
     );
     world.join(2, 12);
     assert_eq!(world.all(), (2, vec![2], vec![1]));
-    assert_eq!(world.partition().last_known_elr, []);
+    assert!(world.partition().last_known_elr.is_empty());
     assert_eq!(
         world.partition().leader_recovery_state,
         0,

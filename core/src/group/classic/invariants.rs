@@ -40,7 +40,9 @@ impl ClassicGroup {
         );
         require(
             self.supporters.values().sum::<usize>()
-                == members().map(|member| member.protocols.len()).sum(),
+                == members()
+                    .map(|member| member.protocols.len())
+                    .sum::<usize>(),
             "wrong count of supported protocols",
         );
         for (instance, id) in &self.instances {

@@ -146,12 +146,12 @@ mod tests {
             found.map(|entry| entry.first.0).collect()
         };
         assert_eq!(within(0, 40), [2, 10, 5]);
-        assert_eq!(within(0, 2), []);
+        assert!(within(0, 2).is_empty());
         assert_eq!(within(0, 5), [2]);
         assert_eq!(within(8, 10), [2, 5]);
         assert_eq!(within(9, 10), [5]);
         assert_eq!(within(21, 22), [5]);
-        assert_eq!(within(31, 40), []);
+        assert!(within(31, 40).is_empty());
     }
 
     #[test]

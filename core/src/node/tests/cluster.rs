@@ -266,6 +266,7 @@ impl Cluster {
                 assert_eq!(halt, Halt::Clean, "node {}", at + 1);
                 self.kill(at);
             }
+            Effect::Sasl { .. } => panic!("no listener has SASL"),
             Effect::Pause { .. } | Effect::Resume { .. } | Effect::FrameLimit { .. } => {}
         }
     }

@@ -199,6 +199,7 @@ impl World {
                 }
                 Effect::FrameLimit { .. } => {}
                 Effect::Halt { halt } => self.halted = Some(halt),
+                Effect::Sasl { .. } => panic!("no listener has SASL"),
                 Effect::Connect { .. } => panic!("nobody to connect to"),
             }
         }

@@ -7,10 +7,11 @@ use trialog_core::ids::{ConnId, Uuid};
 use trialog_core::io::{Parts, Room};
 use trialog_core::wire::frame::LENGTH_BYTES;
 use trialog_core::wire::{
-    ApiKey, FetchRequest, FetchSnapshotRequest, decode_response, response_correlation_id,
+    ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, decode_response, response_correlation_id,
 };
 
-use super::mask::Mask;
+use super::mask::{Mask, zeros};
 use super::{Fragment, Source, metadata, requests};
 
 /// The fixed id of `__cluster_metadata`.
@@ -25,11 +26,21 @@ struct Connection {
     opener: Option<Room>,
     /// Correlation id, API and version of the requests without a response, oldest first.
     in_flight: VecDeque<(i32, ApiKey, i16)>,
+    /// After SaslHandshake version 0, frames are SASL tokens without a header.
+    has_raw_tokens: bool,
+    /// The raw tokens without a response.
+    raw_in_flight: usize,
 }
 
 impl Connections {
     pub(super) fn connected(&mut self, conn: ConnId, opener: Room) {
         self.0.entry(conn).or_default().opener = Some(opener);
+    }
+
+    pub(super) fn logged_in(&mut self, conn: ConnId) {
+        if let Some(connection) = self.0.get_mut(&conn) {
+            connection.has_raw_tokens = false;
+        }
     }
 
     pub(super) fn closed(&mut self, conn: ConnId) {
@@ -64,13 +75,22 @@ impl Connections {
 
 impl Connection {
     fn request(&mut self, frame: &Bytes, keep_payloads: bool) -> Bytes {
+        if self.has_raw_tokens {
+            self.raw_in_flight += 1;
+            return zeros(frame.len());
+        }
         let (redacted, header) = requests::redact(frame, keep_payloads);
         let request = header.map(|header| (header.correlation_id, header.api, header.version));
+        self.has_raw_tokens = matches!(request, Some((_, ApiKey::SaslHandshake, 0)));
         self.in_flight.extend(request);
         redacted
     }
 
     fn response(&mut self, frame: &Bytes, keep_payloads: bool) -> (Bytes, Option<Fragment>) {
+        if self.in_flight.is_empty() && self.raw_in_flight > 0 {
+            self.raw_in_flight -= 1;
+            return (zeros(frame.len()), None);
+        }
         let id = response_correlation_id(frame).ok();
         let request =
             std::iter::from_fn(|| self.in_flight.pop_front()).find(|request| Some(request.0) == id);
@@ -80,6 +100,18 @@ impl Connection {
                 .fetch(&mut mask, frame, version, keep_payloads)
                 .map(|()| None),
             ApiKey::FetchSnapshot => fetch_snapshot(&mut mask, frame, version),
+            ApiKey::SaslHandshake => {
+                let (_, response) =
+                    decode_response::<SaslHandshakeRequest>(frame.clone(), version).ok()?;
+                self.has_raw_tokens &= response.error_code != ErrorCode::ILLEGAL_SASL_STATE;
+                Some(None)
+            }
+            ApiKey::SaslAuthenticate => {
+                let (_, response) =
+                    decode_response::<SaslAuthenticateRequest>(frame.clone(), version).ok()?;
+                mask.erase(&response.auth_bytes);
+                Some(None)
+            }
             _ => Some(None),
         });
         if decoded.is_none() {

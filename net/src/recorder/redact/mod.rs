@@ -18,6 +18,7 @@ use bytes::Bytes;
 use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
 use trialog_core::io::{DiskDone, DiskOp, Input, Parts, Room, Token};
 use trialog_core::log::frontier_without_batch_checksums;
+use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::Facts;
 use trialog_core::work::clean::KeyMap;
@@ -100,7 +101,18 @@ impl Redactor {
                 }
             }
             Input::Worked { token, facts } => self.job_result(*token, facts),
+            Input::Sasl { conn, outcome } => match outcome {
+                Outcome::Continue { token, state } => {
+                    (token.0, state.0) = (zeros(token.0.len()), Bytes::new());
+                }
+                Outcome::Done { token, .. } => {
+                    token.0 = zeros(token.0.len());
+                    self.connections.logged_in(*conn);
+                }
+                Outcome::NeedCredential { .. } | Outcome::Failed { .. } => {}
+            },
             Input::Start
+            | Input::Certified { .. }
             | Input::Opened { .. }
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }

@@ -30,6 +30,7 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
     Some(match api {
         ApiKey::Produce => produce,
         ApiKey::SaslAuthenticate => sasl_authenticate,
+        ApiKey::AlterUserScramCredentials => alter_scram_credentials,
         ApiKey::AlterConfigs => alter_configs,
         ApiKey::IncrementalAlterConfigs => incremental_alter_configs,
         ApiKey::CreateTopics => create_topics,
@@ -61,6 +62,7 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::DescribeQuorum => keep::<wire::DescribeQuorumRequest>,
         ApiKey::DescribeTopicPartitions => keep::<wire::DescribeTopicPartitionsRequest>,
         ApiKey::DescribeTransactions => keep::<wire::DescribeTransactionsRequest>,
+        ApiKey::DescribeUserScramCredentials => keep::<wire::DescribeUserScramCredentialsRequest>,
         ApiKey::ElectLeaders => keep::<wire::ElectLeadersRequest>,
         ApiKey::EndQuorumEpoch => keep::<wire::EndQuorumEpochRequest>,
         ApiKey::EndTxn => keep::<wire::EndTxnRequest>,
@@ -152,6 +154,15 @@ fn produce(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
 fn sasl_authenticate(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
     let request: wire::SaslAuthenticateRequest = body.decode()?;
     body.mask.erase(&request.auth_bytes);
+    Ok(())
+}
+
+fn alter_scram_credentials(body: &mut Body<'_, '_>) -> Result<(), DecodeError> {
+    let request: wire::AlterUserScramCredentialsRequest = body.decode()?;
+    for upsertion in &request.upsertions {
+        body.mask.erase(&upsertion.salt);
+        body.mask.erase(&upsertion.salted_password);
+    }
     Ok(())
 }
 

@@ -18,7 +18,38 @@ pub(super) const BUILDERS: &[Builder] = &[
     cancel_reassignment,
     list_reassignments,
     describe_quorum,
+    delete_unknown_credential,
+    describe_unknown_credential,
 ];
+
+fn delete_unknown_credential(_: &mut Target<'_>) -> Option<Probe> {
+    let deletions = vec![message!(
+        alter_user_scram_credentials_request::ScramCredentialDeletion {
+            name: "nobody".into(),
+            mechanism: 1
+        }
+    )];
+    let request = message!(AlterUserScramCredentialsRequest { deletions });
+    Some(Probe::new(
+        &request,
+        "an unknown user",
+        ErrorCode::RESOURCE_NOT_FOUND,
+    ))
+}
+
+fn describe_unknown_credential(_: &mut Target<'_>) -> Option<Probe> {
+    let users = Some(vec![message!(
+        describe_user_scram_credentials_request::UserName {
+            name: "nobody".into()
+        }
+    )]);
+    let request = message!(DescribeUserScramCredentialsRequest { users });
+    Some(Probe::new(
+        &request,
+        "an unknown user",
+        ErrorCode::RESOURCE_NOT_FOUND,
+    ))
+}
 
 /// An assignment that is empty, repeats a broker, or names an unknown one.
 fn invalid_replicas(target: &mut Target<'_>) -> Option<Vec<i32>> {

@@ -139,6 +139,8 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
         log_dirs,
         metadata_version,
+        sasl: super::sasl::Sasl::draw(cx.draws("sasl", 0))
+            .filter(|_| !cx.is_custom() && !cx.root.is_written()),
         machines: machines.collect::<Result<_, _>>()?,
         sizes: if cx.has_config {
             Sizes::default()

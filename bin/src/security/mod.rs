@@ -1,0 +1,110 @@
+//! The I/O around SASL: the JAAS file, randomness, the clock, and the endpoints of OAUTHBEARER.
+
+#[expect(dead_code)]
+mod client;
+mod http;
+mod oauth;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use trialog_core::config::{Channel, Config};
+use trialog_core::ids::ListenerId;
+use trialog_core::keyring::{self, Issuer, JaasFile, Keyring};
+use trialog_core::sasl::jwt::KeySet;
+use trialog_core::sasl::{Mechanism, TokenSource, jaas};
+use trialog_core::time::WallMs;
+use trialog_net::sasl::SaslThreads;
+
+#[expect(unused_imports)]
+pub use client::Login;
+
+use self::http::Http;
+use self::oauth::{Keys, Tokens};
+use crate::exit::Failure;
+use crate::properties::text;
+
+/// Reads the node's SASL settings, loads the keys of token issuers, and starts the threads if a listener or a channel has SASL.
+pub fn start(config: &Config) -> Result<SaslThreads, Failure> {
+    let has_listener = config.listeners().iter().any(|own| own.protocol.has_sasl());
+    if !has_listener && config.channel_mechanism(Channel::Controller).is_none() {
+        return Ok(SaslThreads::default());
+    }
+    let invalid = |why| Failure::config(format_args!("the SASL configuration is invalid: {why}."));
+    let file = jaas_file().map_err(invalid)?;
+    let keyring = Keyring::new(config, &file, &rand::random()).map_err(invalid)?;
+    let endpoints = Endpoints::new(config, &file, &keyring).map_err(invalid)?;
+    SaslThreads::start(Arc::new(move |role, step| {
+        keyring.step(role, step, WallMs(now_ms()), &rand::random(), &endpoints)
+    }))
+    .map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}.")))
+}
+
+/// The OAuth endpoints of a node.
+struct Endpoints {
+    keys: BTreeMap<ListenerId, Keys>,
+    tokens: Vec<(Channel, Tokens)>,
+}
+
+impl Endpoints {
+    fn new(config: &Config, file: &JaasFile, keyring: &Keyring) -> Result<Endpoints, String> {
+        let http = |listener: &str| {
+            let mechanism = Mechanism::OAuthBearer;
+            let property = |name: &str| {
+                let value = config.mechanism_property(listener, mechanism, name);
+                value.map(str::to_owned)
+            };
+            let entries = keyring::jaas_entries(config, file, listener, mechanism)?;
+            Ok::<_, String>(Http::new(&property, &entries))
+        };
+        let mut keys = BTreeMap::new();
+        for (id, source) in keyring.key_sources() {
+            let listener = &config.listeners()[usize::from(id.0)].name;
+            keys.insert(id, Keys::load(http(listener)?, source)?);
+        }
+        let mut tokens = Vec::new();
+        for channel in [Channel::InterBroker, Channel::Controller] {
+            if config.channel_mechanism(channel) == Some(Mechanism::OAuthBearer)
+                && let Some((listener, _)) = config.channel_listener(channel)
+            {
+                tokens.push((channel, Tokens::new(http(&listener)?)));
+            }
+        }
+        Ok(Endpoints { keys, tokens })
+    }
+}
+
+impl Issuer for Endpoints {
+    fn keys(&self, listener: ListenerId, key_id: Option<&str>) -> Arc<KeySet> {
+        self.keys[&listener].current(key_id)
+    }
+
+    fn token(&self, channel: Channel, source: &TokenSource) -> Result<String, String> {
+        let tokens = self.tokens.iter().find(|(own, _)| *own == channel);
+        let (_, tokens) = tokens.expect("each OAUTHBEARER channel has an entry");
+        tokens.current(source)
+    }
+}
+
+/// The file that `KAFKA_OPTS` names, as for Kafka's scripts. Empty if it names none.
+fn jaas_file() -> Result<JaasFile, String> {
+    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    let mut options = options.split_whitespace();
+    let named = options.rfind(|option| option.starts_with("-Djava.security.auth.login.config="));
+    let Some((_, path)) = named.and_then(|option| option.split_once('=')) else {
+        return Ok(JaasFile::new());
+    };
+    let path = path.trim_start_matches('=').trim_matches(['"', '\'']);
+    let path = http::file_path(path).unwrap_or_else(|| path.to_owned());
+    std::fs::read(&path)
+        .map_err(|error| error.to_string())
+        .and_then(|bytes| text::decode(&bytes).map_err(|why| why.to_string()))
+        .and_then(|text| jaas::parse_file(&text))
+        .map_err(|why| format!("the JAAS file {path}, named in KAFKA_OPTS: {why}"))
+}
+
+fn now_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)
+}

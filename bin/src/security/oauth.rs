@@ -1,0 +1,164 @@
+//! Fetches and caches the keys that sign bearer tokens, and the tokens with which this process logs in.
+
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use trialog_core::sasl::jwt::{self, KeySet};
+use trialog_core::sasl::{KeySource, TokenSource};
+
+use super::http::{self, Form, Http};
+use super::now_ms;
+
+/// The least time between two fetches of a key set, however many clients name unknown keys.
+const FETCH_PAUSE: Duration = Duration::from_secs(1);
+/// How soon a file is read again, and a failed fetch is repeated.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// A key set that a thread keeps current.
+pub struct Keys {
+    current: Arc<Mutex<Arc<KeySet>>>,
+    refresh: SyncSender<()>,
+}
+
+impl Keys {
+    /// Fails if the first fetch does, as Kafka's start does.
+    pub fn load(http: Http, source: &KeySource) -> Result<Keys, String> {
+        let url = source.url.clone();
+        let mut interval = Duration::from_millis(source.refresh_ms);
+        if http::file_path(&url).is_some() {
+            interval = interval.min(RETRY);
+        }
+        let fetch = move || {
+            let keys = http.fetch(&url, None).and_then(|json| KeySet::parse(&json));
+            keys.map_err(|why| format!("cannot load the keys of {}: {why}", http::shown(&url)))
+        };
+        let current = Arc::new(Mutex::new(Arc::new(fetch()?)));
+        let (refresh, requests) = sync_channel(1);
+        let shared = Arc::clone(&current);
+        std::thread::Builder::new()
+            .name("trialog-jwks".into())
+            .spawn(move || keep_current(&shared, &requests, interval, fetch))
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        Ok(Keys { current, refresh })
+    }
+
+    /// An unknown `key_id` starts a refresh in the background, so that a rotated key works at the client's next attempt.
+    pub fn current(&self, key_id: Option<&str>) -> Arc<KeySet> {
+        let keys = Arc::clone(&lock(&self.current));
+        if key_id.is_some_and(|id| !keys.contains(id)) {
+            // A full channel means that a refresh is pending.
+            let _ = self.refresh.try_send(());
+        }
+        keys
+    }
+}
+
+fn keep_current(
+    keys: &Mutex<Arc<KeySet>>,
+    requests: &Receiver<()>,
+    interval: Duration,
+    fetch: impl Fn() -> Result<KeySet, String>,
+) {
+    let mut is_failing = false;
+    loop {
+        let wait = if is_failing {
+            interval.min(RETRY)
+        } else {
+            interval
+        };
+        if requests.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+        match fetch() {
+            Ok(fetched) => (*lock(keys), is_failing) = (Arc::new(fetched), false),
+            Err(why) if !std::mem::replace(&mut is_failing, true) => {
+                tracing::warn!(
+                    event = "jwks_failed",
+                    "The previous keys stay in use: {why}."
+                );
+            }
+            Err(_) => {}
+        }
+        std::thread::sleep(FETCH_PAUSE);
+    }
+}
+
+/// This process's bearer token.
+pub struct Tokens {
+    http: Http,
+    /// With the time at which it is replaced.
+    cached: Mutex<Option<(String, i64)>>,
+}
+
+impl Tokens {
+    pub fn new(http: Http) -> Tokens {
+        let cached = Mutex::default();
+        Tokens { http, cached }
+    }
+
+    /// A token with at least half its lifetime left. A file is read each time.
+    pub fn current(&self, source: &TokenSource) -> Result<String, String> {
+        let (mut cached, now) = (lock(&self.cached), now_ms());
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| now < *until) {
+            return Ok(token.clone());
+        }
+        let (TokenSource::File(url) | TokenSource::Endpoint { url, .. }) = source;
+        let token = self
+            .fetch(source)
+            .map_err(|why| format!("cannot get a token from {}: {why}", http::shown(url)));
+        let expiry = |token: &str| jwt::claimed_expiry_ms(token).unwrap_or(now);
+        match (token, source) {
+            (Ok(token), TokenSource::File(_)) => Ok(token),
+            (Ok(token), TokenSource::Endpoint { .. }) => {
+                *cached = Some((token.clone(), now.midpoint(expiry(&token))));
+                Ok(token)
+            }
+            // The nodes stay connected through a short outage of the issuer.
+            (Err(why), _) => cached
+                .as_ref()
+                .filter(|(token, _)| now < expiry(token))
+                .map(|(token, _)| token.clone())
+                .ok_or(why),
+        }
+    }
+
+    fn fetch(&self, source: &TokenSource) -> Result<String, String> {
+        let token = match source {
+            TokenSource::File(url) => {
+                String::from_utf8_lossy(&self.http.fetch(url, None)?).into_owned()
+            }
+            TokenSource::Endpoint {
+                url,
+                client_id,
+                client_secret,
+                scope,
+            } => {
+                let credentials = [client_id.as_bytes(), b":", &client_secret.0].concat();
+                let scope = scope.iter().map(|scope| ("scope", scope.as_str()));
+                let form = Form {
+                    authorization: format!("Basic {}", BASE64.encode(credentials)),
+                    fields: scope
+                        .chain([("grant_type", "client_credentials")])
+                        .collect(),
+                };
+                let response = self.http.fetch(url, Some(&form))?;
+                let response: serde_json::Value =
+                    serde_json::from_slice(&response).map_err(|_| "the response is not JSON")?;
+                let token = response["access_token"].as_str();
+                token.unwrap_or_default().to_owned()
+            }
+        };
+        match token.trim() {
+            "" => Err("there is no access token".to_owned()),
+            token => Ok(token.to_owned()),
+        }
+    }
+}
+
+/// Ignores poisoning, because a panic ends the process.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,105 @@
+//! The requests that a connection may send, according to its authentication. `api/sasl` runs the exchange.
+
+use bytes::{BufMut, Bytes};
+use trialog_sasl::Mechanism;
+
+use super::Connections;
+use crate::api::context::Principal;
+use crate::ids::ConnId;
+use crate::io::{CloseWhy, Cx, Effect};
+use crate::mutant::{Mutant, Mutants};
+use crate::time::Instant;
+use crate::wire::{ApiKey, Reader, RequestHeader};
+
+/// The stage of a connection's authentication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// The listener has no SASL.
+    Open,
+    /// The client has not chosen a mechanism.
+    Handshake,
+    /// The client sends SASL tokens. After SaslHandshake version 0 they are `raw`: a frame holds a token and no header.
+    Tokens { raw: bool },
+    /// The client is authenticated, and must authenticate again before `until` (KIP-368).
+    Session {
+        mechanism: Mechanism,
+        until: Option<Instant>,
+    },
+}
+
+impl Access {
+    pub(super) fn is_granted(self) -> bool {
+        matches!(self, Access::Open | Access::Session { .. })
+    }
+
+    /// The reason to close the connection instead of starting a request that arrived at `received_at`.
+    pub(super) fn rejection(
+        self,
+        api: ApiKey,
+        received_at: Instant,
+        mutants: &mut Mutants,
+    ) -> Option<CloseWhy> {
+        let is_expected = match self {
+            Access::Open => true,
+            Access::Handshake => matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake),
+            Access::Tokens { .. } => {
+                api == ApiKey::SaslAuthenticate || mutants.has(Mutant::ServeDuringLogin)
+            }
+            Access::Session { until, .. } => {
+                let is_expired = until.is_some_and(|until| received_at > until)
+                    && api != ApiKey::SaslHandshake
+                    && !mutants.has(Mutant::IgnoreSessionExpiry);
+                return is_expired.then_some(CloseWhy::SessionExpired);
+            }
+        };
+        (!is_expected).then(|| CloseWhy::NotAuthenticated { key: api.code() })
+    }
+}
+
+/// Presents a raw token as SaslAuthenticate version 0.
+pub(super) fn wrap_raw_token(token: &Bytes) -> (RequestHeader, Reader) {
+    let mut body = Vec::with_capacity(size_of::<u32>() + token.len());
+    body.put_u32(u32::try_from(token.len()).unwrap_or(u32::MAX));
+    body.put_slice(token);
+    let header = RequestHeader {
+        api: ApiKey::SaslAuthenticate,
+        version: 0,
+        correlation_id: 0,
+        client_id: None,
+    };
+    (header, Reader::new(body.into()))
+}
+
+impl Connections {
+    /// `None` once the connection is closed or closing.
+    pub fn access(&self, conn: ConnId) -> Option<Access> {
+        let connection = self.connections.get(&conn)?;
+        (!connection.gone && !connection.closing).then_some(connection.access)
+    }
+
+    /// Moves a connection to another stage. Its first session lifts the frame limit.
+    pub fn set_access(&mut self, cx: &mut Cx, conn: ConnId, access: Access) {
+        let Some(connection) = self.connections.get_mut(&conn) else {
+            return;
+        };
+        connection.access = access;
+        if access.is_granted() && !connection.gone && !connection.closing {
+            let limit = self.limits.frame_bytes;
+            cx.out.push(Effect::FrameLimit { conn, limit });
+        }
+    }
+
+    /// Sets the principal of the connection's later requests.
+    pub fn set_principal(&mut self, conn: ConnId, name: String) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            connection.client.principal = Principal(name.into());
+        }
+    }
+
+    /// The client has shown a certificate. On a SASL listener the login decides the principal instead.
+    pub fn certified(&mut self, conn: ConnId, principal: String) {
+        if self.access(conn) == Some(Access::Open) {
+            self.set_principal(conn, principal);
+        }
+    }
+}

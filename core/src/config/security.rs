@@ -1,0 +1,278 @@
+//! Security properties: their values for a listener or a mechanism, the channels between nodes, and the settings that are rejected.
+//!
+//! The driver reads key stores and JAAS entries. The core never acts on the value of a secret, so a recording can omit it.
+
+use trialog_sasl::Mechanism;
+
+use super::table::{self, Kind, Property};
+use super::{Config, Require, SecurityProtocol};
+
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const JAAS: &str = "sasl.jaas.config";
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+
+/// A kind of connection to other nodes. It uses the security settings of the listener that it connects to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// To the inter-broker listener of a broker.
+    InterBroker,
+    /// To the first of `controller.listener.names`.
+    Controller,
+}
+
+impl Channel {
+    fn mechanism_property(self) -> &'static str {
+        match self {
+            Channel::InterBroker => "sasl.mechanism.inter.broker.protocol",
+            Channel::Controller => "sasl.mechanism.controller.protocol",
+        }
+    }
+}
+
+impl SecurityProtocol {
+    /// True for SSL and SASL_SSL.
+    #[must_use]
+    pub fn has_tls(self) -> bool {
+        matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+    }
+
+    /// True for SASL_PLAINTEXT and SASL_SSL.
+    #[must_use]
+    pub fn has_sasl(self) -> bool {
+        matches!(
+            self,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        )
+    }
+}
+
+/// A security property, split into its parts: `[listener.name.LISTENER.[MECHANISM.]]PROPERTY`.
+pub(super) struct SecurityName<'a> {
+    pub listener: Option<&'a str>,
+    has_mechanism: bool,
+    pub row: &'static Property,
+}
+
+impl SecurityName<'_> {
+    /// `None` for any other property.
+    pub fn parse(name: &str) -> Option<SecurityName<'_>> {
+        let (listener, rest) = match name.strip_prefix("listener.name.") {
+            Some(rest) => rest.split_once('.').map(|(own, rest)| (Some(own), rest))?,
+            None => (None, name),
+        };
+        let is_mechanism = |own: &str| {
+            let is_lower = !own.contains(|c: char| c.is_ascii_uppercase());
+            own == "gssapi" || (is_lower && Mechanism::parse(&own.to_ascii_uppercase()).is_ok())
+        };
+        let of_mechanism = rest
+            .split_once('.')
+            .filter(|(own, _)| listener.is_some() && is_mechanism(own));
+        let base = of_mechanism.map_or(rest, |(_, base)| base);
+        let is_of_sasl = base.starts_with("sasl.") || base == "connections.max.reauth.ms";
+        let is_of_listener = base.starts_with("ssl.") || base == PRINCIPAL_BUILDER;
+        let index = table::position(&table::BROKER, base)?;
+        (is_of_sasl || (is_of_listener && of_mechanism.is_none())).then(|| SecurityName {
+            listener,
+            has_mechanism: of_mechanism.is_some(),
+            row: &table::BROKER[index],
+        })
+    }
+}
+
+impl Config {
+    /// The value of `listener.name.LISTENER.NAME`, or else of `NAME`. `None` if neither is set.
+    #[must_use]
+    pub fn listener_property(&self, listener: &str, name: &str) -> Option<&str> {
+        let own = self.prefixed_property(listener, name);
+        own.or_else(|| self.set.get(name).map(|value| value.trim()))
+    }
+
+    /// The value of `listener.name.LISTENER.NAME` alone.
+    #[must_use]
+    pub fn prefixed_property(&self, listener: &str, name: &str) -> Option<&str> {
+        let name = format!("listener.name.{listener}.{name}").to_ascii_lowercase();
+        self.set.get(&name).map(|value| value.trim())
+    }
+
+    /// As [`Config::listener_property`], but `listener.name.LISTENER.MECHANISM.NAME` comes first. As in Kafka, `sasl.jaas.config` counts
+    /// only in that form.
+    #[must_use]
+    pub fn mechanism_property(
+        &self,
+        listener: &str,
+        mechanism: Mechanism,
+        name: &str,
+    ) -> Option<&str> {
+        let own = self.prefixed_property(listener, &format!("{mechanism}.{name}"));
+        own.or_else(|| {
+            self.listener_property(listener, name)
+                .filter(|_| name != JAAS)
+        })
+    }
+
+    /// The mechanisms of a SASL listener.
+    #[must_use]
+    pub fn mechanisms(&self, listener: &str) -> Vec<Mechanism> {
+        self.parse_mechanisms(listener).unwrap_or_default()
+    }
+
+    /// The name and protocol of the listener that a channel connects to. `None` if this node has no such channel.
+    #[must_use]
+    pub fn channel_listener(&self, channel: Channel) -> Option<(String, SecurityProtocol)> {
+        let name = match channel {
+            Channel::InterBroker if !self.roles.broker => return None,
+            Channel::InterBroker => self.inter_broker_listener(),
+            Channel::Controller => self.controller_listeners.first()?.to_ascii_uppercase(),
+        };
+        let protocol = *self.protocols().ok()?.get(&name)?;
+        Some((name, protocol))
+    }
+
+    /// The mechanism with which a channel logs in, if it uses SASL.
+    #[must_use]
+    pub fn channel_mechanism(&self, channel: Channel) -> Option<Mechanism> {
+        let (_, protocol) = self.channel_listener(channel)?;
+        let mechanism = Mechanism::parse(self.text(channel.mechanism_property())).ok();
+        mechanism.filter(|_| protocol.has_sasl())
+    }
+
+    /// The security properties of this node's secured listeners that `dynamic` sets to another value than this file, and that therefore are not in effect. The value of a
+    /// secret must not be compared, so each counts as changed if `with_secrets`, and as equal otherwise.
+    #[must_use]
+    pub fn security_changes<'a>(
+        &self,
+        dynamic: &'a super::dynamic::Properties,
+        with_secrets: bool,
+    ) -> Vec<&'a str> {
+        let secured = self.secured_listeners();
+        let differs = |name: &&str| {
+            let Some(parsed) = SecurityName::parse(name) else {
+                return false;
+            };
+            let in_file = match parsed.listener {
+                Some(own) if secured.iter().any(|it| it.eq_ignore_ascii_case(own)) => self
+                    .set
+                    .get(*name)
+                    .map(|value| value.trim())
+                    .or_else(|| self.listener_property(own, parsed.row.name)),
+                None if !secured.is_empty() => self.set.get(*name).map(|value| value.trim()),
+                Some(_) | None => return false,
+            };
+            if parsed.row.kind == Kind::Password {
+                return with_secrets;
+            }
+            let in_file = match in_file {
+                Some(text) => parsed.row.parse(text).ok(),
+                None => parsed.row.default().cloned(),
+            };
+            parsed.row.parse(&dynamic[*name]).ok() != in_file
+        };
+        dynamic.keys().map(String::as_str).filter(differs).collect()
+    }
+
+    /// The listeners with TLS or SASL that this node opens or connects to.
+    fn secured_listeners(&self) -> Vec<String> {
+        let own = self.listeners.iter();
+        own.map(|listener| (listener.name.clone(), listener.protocol))
+            .chain(self.channel_listener(Channel::Controller))
+            .filter(|(_, protocol)| *protocol != SecurityProtocol::Plaintext)
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    fn parse_mechanisms(&self, listener: &str) -> Result<Vec<Mechanism>, String> {
+        let list = self.listener_property(listener, MECHANISMS);
+        let mut mechanisms = Vec::new();
+        for name in list.unwrap_or("GSSAPI").split(',') {
+            let mechanism = Mechanism::parse(name.trim())?;
+            if !mechanisms.contains(&mechanism) {
+                mechanisms.push(mechanism);
+            }
+        }
+        Ok(mechanisms)
+    }
+
+    pub(super) fn require_security(&self, require: &mut Require) {
+        let secured = self.secured_listeners();
+        if secured.is_empty() {
+            return;
+        }
+        for (name, text) in &self.set {
+            if let Some(parsed) = SecurityName::parse(name)
+                && let Err(error) = parsed.row.parse(text)
+            {
+                require(false, name, &|| error.message.clone());
+            }
+        }
+        for listener in self.listeners.iter().filter(|it| it.protocol.has_sasl()) {
+            if let Err(why) = self.parse_mechanisms(&listener.name) {
+                let name = &listener.name;
+                require(false, MECHANISMS, &|| {
+                    format!("{MECHANISMS} of listener {name}: {why}")
+                });
+            }
+        }
+        for channel in [Channel::InterBroker, Channel::Controller] {
+            if let Some(why) = self.unusable_mechanism(channel) {
+                let name = channel.mechanism_property();
+                require(false, name, &|| format!("{name}: {why}"));
+            }
+        }
+        for listener in &secured {
+            let class = self.listener_property(listener, PRINCIPAL_BUILDER);
+            let is_default = class.is_none_or(|class| {
+                class
+                    == "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"
+            });
+            require(is_default, PRINCIPAL_BUILDER, &|| {
+                format!(
+                    "{PRINCIPAL_BUILDER}={} for listener {listener}: Trialog cannot run this Java class; use ssl.principal.mapping.rules",
+                    class.unwrap_or_default()
+                )
+            });
+        }
+        for (name, feature) in [
+            ("delegation.token.secret.key", "delegation tokens"),
+            ("security.providers", "Java security providers"),
+        ] {
+            // Only the presence of a secret may count.
+            let is_unset = self.text(name).is_empty();
+            require(is_unset, name, &|| {
+                format!("{name}: {feature} are not supported; remove the property")
+            });
+        }
+    }
+
+    fn unusable_mechanism(&self, channel: Channel) -> Option<String> {
+        let listener = self.channel_listener(channel);
+        let (listener, _) = listener.filter(|(_, protocol)| protocol.has_sasl())?;
+        let mechanism = match Mechanism::parse(self.text(channel.mechanism_property())) {
+            Ok(mechanism) => mechanism,
+            Err(why) => return Some(why),
+        };
+        let is_own = self.listeners.iter().any(|own| own.name == listener);
+        let enabled = self.parse_mechanisms(&listener).ok()?;
+        (is_own && !enabled.contains(&mechanism))
+            .then(|| format!("{mechanism} must be in {MECHANISMS} of listener {listener}"))
+    }
+
+    /// Warnings about security properties that apply to nothing.
+    pub(super) fn security_notes(&self) -> Vec<String> {
+        let secured = self.secured_listeners();
+        let note = |name: &String| {
+            let parsed = SecurityName::parse(name)?;
+            let why = match parsed.listener {
+                Some(own) if !secured.iter().any(|it| it.to_ascii_lowercase() == own) => format!(
+                    "this node has no listener with TLS or SASL whose name in lower case is {own}"
+                ),
+                None if secured.is_empty() => "no listener has TLS or SASL".to_owned(),
+                _ if parsed.row.name == JAAS && !parsed.has_mechanism => {
+                    format!("a node reads only listener.name.LISTENER.MECHANISM.{JAAS}")
+                }
+                _ => return None,
+            };
+            Some(format!("{name} has no effect: {why}"))
+        };
+        self.set.keys().filter_map(note).collect()
+    }
+}

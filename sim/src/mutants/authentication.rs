@@ -1,0 +1,18 @@
+//! Known bugs of SASL logins.
+
+bank! {
+    /// A connection may send any request between its SaslHandshake and the end of its login.
+    ServeDuringLogin: on 1 [Authentication],
+
+    /// A connection is served after its session has expired.
+    IgnoreSessionExpiry: on 1 [Authentication],
+
+    /// A re-authentication may change the connection's principal.
+    RenewAsAnotherUser: on 1 [Authentication],
+
+    /// A controller checks SCRAM logins only against the metadata, which it cannot load before the voters have logged in.
+    LoginNeedsMetadata: on 3 [Progress],
+
+    /// A node does not renew its sessions on other nodes, which then close its connections in the middle of requests.
+    NeverRenewLogin: on 3 [Authentication],
+}
