@@ -9,6 +9,7 @@ mod fetch;
 mod followers;
 mod offsets;
 mod produce;
+mod quotas;
 mod timeline;
 mod topics;
 
@@ -118,6 +119,7 @@ pub(super) struct Door {
     ended: BTreeMap<MachineId, u64>,
     terms: BTreeMap<(MachineId, Log), Term>,
     peers: followers::Peers,
+    quotas: quotas::Quotas,
     acks: produce::LeaderAcks,
     /// The greatest log start offset that each follower has reported in a fetch.
     follower_starts: BTreeMap<(Log, i32), i64>,
@@ -389,6 +391,7 @@ impl Checker {
     /// A connection is over: what waits there is not answered any more.
     pub fn connection_ends(&mut self, conn: ConnId) {
         self.door.free.remove(&conn);
+        self.door.quotas.pauses.remove(&conn);
         let waiting = self.door.waiting.remove(&conn);
         for change in waiting.iter().flatten().flat_map(Waiting::changes) {
             self.door.topics.abandon(change, self.now);
@@ -452,6 +455,7 @@ impl Checker {
         let Some(asked) = waiting.and_then(VecDeque::pop_front) else {
             return;
         };
+        let sight = &self.after_throttling(conn, sight);
         self.check_deadline(&asked, sight);
         let version = asked.version;
         match &asked.ask {

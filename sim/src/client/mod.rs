@@ -22,6 +22,7 @@ pub mod leaders;
 pub mod pipeline;
 pub mod probe;
 pub mod producer;
+pub mod quota_admin;
 pub mod records;
 pub mod session;
 pub mod stranger;
@@ -147,6 +148,8 @@ pub enum Client {
     TxnReader(Box<pipeline::reader::Reader>),
     /// Creates, grows and deletes.
     Admin(admin::Admin),
+    /// Sets quotas.
+    QuotaAdmin(quota_admin::QuotaAdmin),
     /// Makes the calls of a script.
     Caller(caller::Caller),
     /// Tests one broker in the liveness phases.
@@ -166,6 +169,7 @@ impl Client {
             Client::TxnReader(reader) => reader.happens(cx, event),
             Client::GroupFuzzer(fuzzer) => fuzzer.happens(cx, event),
             Client::Admin(admin) => admin.happens(cx, event),
+            Client::QuotaAdmin(admin) => admin.happens(cx, event),
             Client::Caller(caller) => caller.happens(cx, event),
             Client::Probe(probe) => probe.happens(cx, event),
             Client::Stranger(stranger) => stranger.happens(cx, event),
@@ -183,6 +187,7 @@ impl Client {
             Client::TxnReader(reader) => reader.next_wake(),
             Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
+            Client::QuotaAdmin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
             Client::Probe(probe) => probe.next_wake(),
             Client::Stranger(stranger) => stranger.next_wake(),
@@ -199,6 +204,7 @@ impl Client {
             Client::TxnReader(reader) => reader.wind_down(),
             Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
+            Client::QuotaAdmin(admin) => admin.wind_down(now),
             Client::Stranger(stranger) => stranger.wind_down(),
             Client::Caller(_) | Client::Probe(_) => {}
         }
@@ -213,7 +219,7 @@ impl Client {
             Client::Member(member) => member.rests(checker),
             Client::TxnWriter(writer) => writer.rests(),
             Client::TxnReader(reader) => reader.rests(checker),
-            Client::GroupFuzzer(_) => true,
+            Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => true,
             Client::Admin(admin) => admin.rests(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
         }
@@ -229,6 +235,7 @@ impl Client {
             | Client::TxnReader(_)
             | Client::GroupFuzzer(_)
             | Client::Admin(_)
+            | Client::QuotaAdmin(_)
             | Client::Caller(_)
             | Client::Probe(_)
             | Client::Stranger(_) => {}
@@ -246,6 +253,7 @@ impl Client {
             Client::TxnReader(reader) => reader.name(),
             Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
             Client::Admin(admin) => admin.name(),
+            Client::QuotaAdmin(_) => "the quota admin".to_owned(),
             Client::Caller(caller) => caller.name(),
             Client::Probe(probe) => probe.name(),
             Client::Stranger(_) => "a misbehaving client".to_owned(),
@@ -262,6 +270,7 @@ impl Client {
             Client::TxnReader(reader) => reader.restart(cx),
             Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
+            Client::QuotaAdmin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
             Client::Probe(probe) => probe.restart(cx),
             Client::Stranger(stranger) => stranger.restart(cx),
@@ -277,7 +286,7 @@ impl Client {
             Client::Member(member) => member.waits_for(),
             Client::TxnWriter(writer) => writer.waits_for(),
             Client::TxnReader(reader) => reader.waits_for(),
-            Client::GroupFuzzer(_) => String::new(),
+            Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
             Client::Admin(admin) => admin.waits_for(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),
         }

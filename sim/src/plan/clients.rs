@@ -13,6 +13,7 @@ use crate::client::pipeline::reader::Reader;
 use crate::client::pipeline::writer::Writer;
 use crate::client::pipeline::{Pipeline, Role};
 use crate::client::producer::{self, Producer};
+use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
 use crate::client::stranger::Stranger;
 use crate::client::{Client, Profile};
 use crate::net::ClientId;
@@ -38,6 +39,8 @@ pub struct Clients {
     pub fuzzers: Vec<fuzzer::Settings>,
     /// Clients that send malformed frames.
     pub malformed: Vec<Malformed>,
+    /// Clients that set quotas for the others.
+    pub quota_admins: Vec<quota_admin::Settings>,
     /// The mean time between API probes; 0 for none.
     pub probe_interval: Nanos,
     /// The client that creates the topics. Its id is 0.
@@ -107,6 +110,7 @@ impl Clients {
         vec![
             self.malformed.iter().map(|client| client.id).collect(),
             self.fuzzers.iter().map(|fuzzer| fuzzer.id).collect(),
+            self.quota_admins.iter().map(|admin| admin.id).collect(),
             self.consumers.iter().map(|consumer| consumer.id).collect(),
             self.member_ids(),
             (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
@@ -133,6 +137,7 @@ impl Clients {
         self.pipelines.retain_mut(|pipeline| {
             any_left(&mut pipeline.members, |member| !ids.contains(&member.id))
         });
+        self.quota_admins.retain(|admin| !ids.contains(&admin.id));
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
@@ -220,10 +225,36 @@ impl Clients {
                 Client::Stranger(Stranger::new(client.interval.0)),
             ));
         }
+        for settings in &self.quota_admins {
+            checker.expect_quotas();
+            let admin = QuotaAdmin::new(settings, self.quota_targets());
+            clients.push((settings.id, Client::QuotaAdmin(admin)));
+        }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
             checker.set_unobserved(topic.id);
         }
         clients
+    }
+
+    /// The quotas that each client may get.
+    fn quota_targets(&self) -> Vec<(ClientId, quota_admin::Kind)> {
+        let producers = self
+            .producers
+            .iter()
+            .map(|producer| (producer.id, [PRODUCE, REQUEST]));
+        let consumers = self
+            .consumers
+            .iter()
+            .map(|consumer| (consumer.id, [FETCH, REQUEST]));
+        let members = self
+            .member_ids()
+            .into_iter()
+            .map(|id| (id, [FETCH, REQUEST]));
+        let pipelines = self.pipelines.iter().flat_map(|pipeline| &pipeline.members);
+        let pipelines = pipelines.map(|member| (member.id, [PRODUCE, FETCH]));
+        let all = producers.chain(consumers).chain(members).chain(pipelines);
+        all.flat_map(|(id, kinds)| kinds.map(|kind| (id, kind)))
+            .collect()
     }
 
     /// Would a client notice if `topic` lost committed records?

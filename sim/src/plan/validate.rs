@@ -177,6 +177,11 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         field.within("rarity", fuzzer.rarity, 1..=1000)?;
         subscription(&field, &fuzzer.topics, plan)?;
     }
+    for (index, admin) in clients.quota_admins.iter().enumerate() {
+        let field = field.get("quota_admins").at(index);
+        client(&field, admin.id, admin.connection, AGE_MAX)?;
+        field.within("interval", admin.interval, millis(10, 60_000))?;
+    }
     for (index, client) in clients.malformed.iter().enumerate() {
         let field = field.get("malformed").at(index);
         field.within("id", client.id, 1..=CLIENT_IDS - 1)?;

@@ -85,6 +85,9 @@ impl World {
         if let NodeEvent::Cleaner(event) = event {
             self.on_cleaner_event(machine, event);
         }
+        if let NodeEvent::Throttled { conn, delay, .. } = event {
+            self.checker.connection_throttled(*conn, *delay);
+        }
         if let NodeEvent::Ready { .. } = event {
             self.machines[machine].ready_at = self.now;
             self.signal(machine, Signal::Ready);

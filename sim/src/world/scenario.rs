@@ -338,6 +338,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::Probe(_)
         | Client::TxnWriter(_)
         | Client::TxnReader(_)
+        | Client::QuotaAdmin(_)
         | Client::Stranger(_) => {
             unreachable!("the clients of a script are its callers")
         }

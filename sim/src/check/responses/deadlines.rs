@@ -101,7 +101,7 @@ impl Checker {
             .filter_map(|waiting| waiting.front());
         let firsts = firsts.filter(|request| request.machine == sight.machine);
         for request in firsts.cloned().collect::<Vec<_>>() {
-            self.check_deadline(&request, sight);
+            self.check_deadline(&request, &self.after_throttling(request.conn, sight));
         }
     }
 

@@ -195,7 +195,10 @@ impl Checker {
             }
         }
         // Who reads from disk reserves what was asked for, and may bring less, or nothing if that fails.
-        let room = match answered.failed {
+        let has_quota = self.door.quotas.are_used && ask.follower.is_none();
+        let is_throttled = has_quota && answer.throttle_time_ms > 0 && answer.responses.is_empty();
+        answered.failed |= is_throttled;
+        let room = match answered.failed || has_quota {
             true => 0,
             false => most - answered.reserved,
         };

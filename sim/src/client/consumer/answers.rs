@@ -248,7 +248,7 @@ impl Consumer {
             let records = told.records.as_ref().map_or(0, |records| records.len());
             told.error_code == ErrorCode::NONE && records == 0
         };
-        if !told.all(is_silent) {
+        if !told.all(is_silent) || answer.throttle_time_ms > 0 {
             return;
         }
         let overdue = asked.iter().find(|(tp, from, bounds)| {

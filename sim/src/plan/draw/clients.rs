@@ -11,7 +11,7 @@ use super::{Context, Ids, connection, groups, pipelines};
 use crate::check::{TopicNo, Tp};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
-use crate::client::{MILLISECOND, SECOND, consumer, producer};
+use crate::client::{MILLISECOND, SECOND, consumer, producer, quota_admin};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::cluster::MetadataVersion;
 use crate::plan::document::Field;
@@ -40,6 +40,7 @@ pub(in crate::plan) fn clients(
         "admin",
         "fuzzers",
         "malformed",
+        "quota_admins",
         "probe_interval",
     ])?;
     let list = |name: &str, counts: &[usize]| {
@@ -68,15 +69,26 @@ pub(in crate::plan) fn clients(
         cx.draws("probes", 0).pick(&[0, 100, 400, 400])
     };
     let malformed = list("malformed", if cx.is_custom() { &[0] } else { &[0, 0, 1] })?;
+    let quota_admins = list(
+        "quota_admins",
+        if cx.is_custom() { &[0] } else { &[0, 0, 0, 1] },
+    )?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
     let pipelines = list("pipelines", if has_pipeline { &[0, 1] } else { &[0] })?;
     let members = |owners| each(owners, |owner| owner.get("members").items(0));
     let members = [members(&groups)?, members(&pipelines)?].concat().concat();
     let mut ids = Ids::new(
-        [&producers, &consumers, &members, &fuzzers, &malformed]
-            .into_iter()
-            .flatten(),
+        [
+            &producers,
+            &consumers,
+            &members,
+            &fuzzers,
+            &malformed,
+            &quota_admins,
+        ]
+        .into_iter()
+        .flatten(),
     )?;
 
     let (loose, shared): (Vec<_>, Vec<_>) = topics
@@ -144,6 +156,16 @@ pub(in crate::plan) fn clients(
                 },
                 &[],
             )
+        })?,
+        quota_admins: each(&quota_admins, |item| {
+            let id = ids.of(item, 75);
+            let mut draws = cx.draws("client", id);
+            let drawn = quota_admin::Settings {
+                id: id as usize,
+                interval: Nanos(draws.pick(&[200, 500, 1500]) * MILLISECOND),
+                connection: connection(&mut draws, AGE_MAX),
+            };
+            item.over(drawn, &[])
         })?,
         probe_interval: field
             .get("probe_interval")
