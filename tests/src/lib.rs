@@ -3,6 +3,8 @@
 //! Nothing here is deployed. Under `--cfg madsim` only the pure modules exist.
 
 #[cfg(not(madsim))]
+pub mod authorization;
+#[cfg(not(madsim))]
 pub mod broker;
 #[cfg(not(madsim))]
 pub mod cli;

@@ -3,6 +3,7 @@
 //! Each part measures and returns its lines. Nothing here passes or fails: a person reads the figures.
 #![cfg(not(madsim))]
 
+mod acls;
 mod compaction;
 mod datapath;
 mod disk;
@@ -53,7 +54,7 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 13] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 14] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
@@ -63,6 +64,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 13] = [
     ("transactions-single", transactions::measure_single),
     ("transactions-replicated", transactions::measure_replicated),
     ("metrics", metrics::measure),
+    ("acls", acls::measure),
     ("requests", requests::measure),
     ("simulation", simulation::measure),
     ("steps", steps::measure),

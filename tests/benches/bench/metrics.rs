@@ -79,7 +79,7 @@ fn cpu_per_request(broker: &Broker) -> f64 {
 }
 
 /// The run time of all live threads. `Broker::cpu_seconds` counts in steps of 10 ms, which is too coarse for a round.
-fn precise_cpu_seconds(broker: &Broker) -> f64 {
+pub fn precise_cpu_seconds(broker: &Broker) -> f64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("a process");
     let nanoseconds = threads.filter_map(|thread| {
         let stat = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
@@ -132,7 +132,7 @@ fn latencies_during(client: &mut Client, work: impl FnOnce() + Send) -> Vec<f64>
     })
 }
 
-fn quantile(mut values: Vec<f64>, share: f64) -> f64 {
+pub fn quantile(mut values: Vec<f64>, share: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     values[((values.len() - 1) as f64 * share) as usize]
 }

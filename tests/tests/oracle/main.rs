@@ -1,6 +1,7 @@
 //! Apache Kafka as the judge: its classes read our bytes, its tools our files, and its broker answers the same requests.
 #![cfg(not(madsim))]
 
+mod authorization;
 mod codec_java;
 mod compaction_java;
 mod differential;

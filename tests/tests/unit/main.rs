@@ -1,6 +1,7 @@
 //! What needs nothing but this repository: the tree's own rules, the codec, the simulator, and the built binary as people and strangers use it.
 #![cfg(not(madsim))]
 
+mod authorization;
 mod codec_crate;
 mod codec_hostile;
 mod commands;
