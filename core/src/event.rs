@@ -2,12 +2,14 @@
 
 mod cleaner;
 mod cluster;
+mod denial;
 mod groups;
 mod login;
 mod requests;
 
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
+pub use denial::Denial;
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use login::LoginEvent;
 pub use requests::{CompletedRequest, Flow};
@@ -66,6 +68,8 @@ pub enum Event {
         /// How long the client has to wait.
         delay: Duration,
     },
+    /// The authorizer denied a request, or a part of it.
+    Denied(Box<Denial>),
     /// A change in the cluster.
     Cluster(ClusterEvent),
     /// A SASL login has ended.
@@ -185,6 +189,8 @@ pub enum CloseWhy {
     },
     /// The active controller changed or cannot be reached, so the outcome of the request is unknown.
     NewController,
+    /// The listener is not in `early.start.listeners`, and the node has not loaded its ACLs yet.
+    NotReady,
     /// This node opened the connection, and needs it no more.
     Done,
 }

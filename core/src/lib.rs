@@ -5,6 +5,7 @@
 //! file or socket, and draws no randomness but from the seed that it was given.
 #![forbid(unsafe_code)]
 
+pub mod acl;
 pub mod api;
 mod broker;
 pub mod config;

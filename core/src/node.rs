@@ -27,6 +27,16 @@ macro_rules! writer {
     };
 }
 
+/// The rights of the sender of a request.
+macro_rules! access {
+    ($node:expr, $ctx:expr) => {
+        $ctx.client.access(
+            &$node.config,
+            $node.has_loaded_acls.then_some(&$node.image.acls),
+        )
+    };
+}
+
 /// Lends a read-only view of the cluster, as the sender of a request sees it.
 macro_rules! view {
     ($node:expr, $ctx:expr) => {
@@ -37,6 +47,7 @@ macro_rules! view {
             listener: $ctx.listener_name(&$node.config),
             node: $node.id,
             partitions: &$node.partitions,
+            access: access!($node, $ctx),
         }
     };
 }
@@ -102,6 +113,8 @@ pub struct Node {
     controller: Controller,
     /// The committed metadata.
     image: Image,
+    /// The image has once included everything that was committed. Until then its ACLs may be outdated.
+    has_loaded_acls: bool,
     replay: metadata::Replay,
     changes: ChangeReporter,
 
@@ -161,6 +174,7 @@ impl Node {
             coordinators: coordinators::Coordinators::new(),
             outbound: transactions::Outbound::new(&config),
             outage: Outage::default(),
+            has_loaded_acls: false,
             replay: metadata::Replay::default(),
             changes: ChangeReporter::default(),
             broker: Broker::new(&config, boot),
@@ -333,6 +347,7 @@ impl Node {
         let mut did_chunk = false;
         for _ in 0..ROUNDS {
             let mut progressed = self.route_events(cx);
+            self.note_loaded_acls();
             self.take_controller_replies(cx);
             if !did_chunk && self.phase != Phase::Halted {
                 did_chunk = self.do_chunk(cx);
@@ -350,10 +365,12 @@ impl Node {
             progressed |= self.start_requests(cx);
             progressed |= self.poll_transactions(cx);
             progressed |= self.poll_forwarding(cx);
-            progressed |=
-                self.api
-                    .groups
-                    .collect(cx, &mut self.conns, &mut self.coordinators.groups);
+            progressed |= self.api.groups.collect(
+                cx,
+                &mut self.conns,
+                &logs!(self),
+                &mut self.coordinators.groups,
+            );
             progressed |= self.api.fetch.retire_sessions(&mut logs!(self));
             if !progressed {
                 self.more = did_chunk || self.replay.is_step_full();
@@ -581,6 +598,7 @@ impl Node {
                 return self.halt(cx, Halt::Fatal(message));
             }
             self.phase = Phase::Ready;
+            self.has_loaded_acls = true;
             self.conns.serving = Serving::AllListeners;
             let partitions = self.partitions.len() as u64;
             cx.out.event(Event::Ready { partitions });

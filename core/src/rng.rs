@@ -27,6 +27,8 @@ pub enum Purpose {
     PeerPause = 11,
     /// The key of the hash function with which a cleaning pass compares record keys.
     KeyHash = 12,
+    /// Ids of ACLs.
+    AclId = 20,
 }
 
 /// A keyed source of randomness; copying it copies the key, not a position.

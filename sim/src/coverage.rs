@@ -102,12 +102,15 @@ error_fields! {
     BrokerRegistrationRequest: [];
     ConsumerGroupDescribeRequest: [groups];
     ConsumerGroupHeartbeatRequest: [];
+    CreateAclsRequest: [results];
     CreatePartitionsRequest: [results];
     CreateTopicsRequest: [topics];
+    DeleteAclsRequest: [filter_results];
     DeleteGroupsRequest: [results];
     DeleteRecordsRequest: [topics.partitions];
     DeleteTopicsRequest: [responses];
     DescribeClientQuotasRequest: [];
+    DescribeAclsRequest: [];
     DescribeClusterRequest: [];
     DescribeConfigsRequest: [results];
     DescribeGroupsRequest: [groups];

@@ -351,6 +351,7 @@ impl Roll {
                 self.word(u64::from(*limit));
             }
             CloseWhy::NewController => self.word(7),
+            CloseWhy::NotReady => self.word(20),
             CloseWhy::Done => self.word(8),
             CloseWhy::ConnectionRate { of_address } => self.word(20 + u64::from(*of_address)),
             CloseWhy::NotAuthenticated { .. }

@@ -25,9 +25,10 @@ pub fn apis() -> String {
                     continue;
                 }
             };
+        let permission = api_table::permission(api).unwrap_or_default();
         supported += &match served_versions(api).into_inner() {
-            (min, max) if min == max => format!("{row} {min} | {listeners} |\n"),
-            (min, max) => format!("{row} {min}-{max} | {listeners} |\n"),
+            (min, max) if min == max => format!("{row} {min} | {listeners} | {permission} |\n"),
+            (min, max) => format!("{row} {min}-{max} | {listeners} | {permission} |\n"),
         };
     }
     format!(
@@ -41,8 +42,8 @@ The APIs of Apache Kafka 4.4.0. See [Compatibility](compatibility.md) for differ
 
 The two SASL APIs only return an error, as on a PLAINTEXT listener of Kafka.
 
-| Key | API | Versions | Listeners |
-|---|---|---|---|
+| Key | API | Versions | Listeners | [Permission](acls.md) |
+|---|---|---|---|---|
 {supported}
 ## Unsupported APIs
 

@@ -44,7 +44,7 @@ pub const LAYERS: &[&[&str]] = &[
     // An Effect carries Events, so the boundary stands on them.
     &["io"],
     &["event", "situation"],
-    &["work"],
+    &["work", "acl"],
     &["wire"],
     &["ids", "time", "rng", "mark", "mutant", "config"],
 ];

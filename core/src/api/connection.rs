@@ -495,6 +495,7 @@ impl Connections {
             size_bytes: u32::try_from(frame.len()).unwrap_or(u32::MAX),
             from_replica: false,
             envelope: None,
+            denied: None,
         };
         self.charge_start(cx, &ctx);
         Some(Incoming { ctx, body, frame })

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use super::authorization::Denied;
+use crate::acl::{Access, Acls};
 use crate::config::Config;
 use crate::ids::{ConnId, ListenerId, RequestId};
 use crate::time::Instant;
@@ -26,6 +28,13 @@ pub struct Client {
     pub address: Str,
 }
 
+impl Client {
+    /// Its rights. `acls` is `None` until the node has loaded the metadata.
+    pub fn access<'a>(&'a self, config: &Config, acls: Option<&'a Acls>) -> Access<'a> {
+        Access::new(config, acls, &self.principal.0, &self.address)
+    }
+}
+
 /// Accompanies a request from its decoding to its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestContext {
@@ -45,6 +54,8 @@ pub struct RequestContext {
     pub from_replica: bool,
     /// The header of the Envelope, if a broker forwarded the request.
     pub envelope: Option<EnvelopeHeader>,
+    /// The errors for the parts of the request that the authorizer removed.
+    pub denied: Option<Box<Denied>>,
 }
 
 /// What is needed to respond to an Envelope.
@@ -90,6 +101,7 @@ impl RequestContext {
             size_bytes: 0,
             from_replica: false,
             envelope: None,
+            denied: None,
         }
     }
 }

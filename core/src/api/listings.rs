@@ -36,17 +36,18 @@ impl Listings {
         conns: &mut Connections,
         view: View,
         creation: &mut AutoCreation,
-        ctx: RequestContext,
+        ctx: &RequestContext,
         mut request: MetadataRequest,
     ) {
-        if let Some(topics) = Topics::start(conns, view, &ctx, &mut request) {
+        if let Some(topics) = Topics::start(conns, view, ctx, &mut request) {
             return self
                 .queue
-                .push_back((ctx, Source::Topics(topics), Chunks::default()));
+                .push_back((ctx.clone(), Source::Topics(topics), Chunks::default()));
         }
         let (response, missing) = metadata::handle(&request, ctx.version, view);
-        creation.request(cx, view.config, view.image, missing);
-        conns.respond(cx, &ctx, &response);
+        metadata::report_denial(cx, ctx, view, &response.topics);
+        creation.request_for(cx, view.config, view.image, missing, Some(&ctx.client));
+        conns.respond(cx, ctx, &response);
     }
 
     pub fn describe_configs(

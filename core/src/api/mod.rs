@@ -4,6 +4,7 @@
 //! requests. Each takes the components that it uses as arguments, which `node/api_table.rs` supplies. Handlers implement no rule of
 //! partitions, groups or metadata.
 
+pub(crate) mod authorization;
 mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod configs;

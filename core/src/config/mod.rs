@@ -2,6 +2,7 @@
 //!
 //! Owns the values of one node; never reads a file and decides nothing but whether the values may stand together.
 
+pub mod authorizer;
 pub mod cache;
 pub mod connections;
 mod double;
@@ -45,6 +46,7 @@ pub struct Config {
     /// `controller.listener.names`: each request asks for them.
     controller_listeners: Vec<String>,
     voters: Vec<Voter>,
+    authorizer: Option<authorizer::Authorizer>,
     /// By address.
     max_connections_overrides: BTreeMap<String, u32>,
 }
@@ -110,6 +112,7 @@ impl Config {
             advertised: Vec::new(),
             controller_listeners: Vec::new(),
             voters: Vec::new(),
+            authorizer: None,
             max_connections_overrides: BTreeMap::new(),
         };
         config
@@ -344,6 +347,7 @@ impl Config {
             .map(|item| listeners::voter(item))
             .collect::<Result<_, _>>()
             .map_err(at("controller.quorum.voters"))?;
+        self.resolve_authorizer()?;
         const OVERRIDES: &str = connections::OVERRIDES;
         self.max_connections_overrides = connections::overrides(self.text(OVERRIDES))
             .map_err(|why| ConfigError::new(OVERRIDES, format!("{OVERRIDES}: {why}")))?;
@@ -605,7 +609,6 @@ impl Config {
     /// A property must not seem to protect, replicate or move data when nothing here does what it says.
     fn require_available(&self, require: &mut Require) {
         for (name, what) in [
-            ("authorizer.class.name", "no authorization"),
             ("create.topic.policy.class.name", "no policies"),
             ("alter.config.policy.class.name", "no policies"),
             ("client.quota.callback.class", "no quota callbacks"),
@@ -642,7 +645,8 @@ type Require<'a> = dyn FnMut(bool, &str, &dyn Fn() -> String) + 'a;
 
 /// True for the known properties that [`table::BROKER`] does not list.
 fn is_outside_table(name: &str) -> bool {
-    connections::is_of_listener(name)
+    authorizer::is_property(name)
+        || connections::is_of_listener(name)
         || security::SecurityName::parse(name).is_some_and(|parsed| parsed.listener.is_some())
         || name.starts_with("config.providers.")
         || name == cache::NAME

@@ -110,9 +110,9 @@ fn what_may_not_be_is_named() {
         (
             &[(
                 "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                "kafka.security.authorizer.AclAuthorizer",
             )],
-            "no authorization",
+            "AclAuthorizer: Trialog cannot load Java classes",
         ),
         (
             &[

@@ -4,6 +4,7 @@
 //! It may run ahead of what is committed, so the response to a request must wait until its records are. Never writes to a log,
 //! never waits and never answers by itself; KIP-500, KIP-631.
 
+mod acls;
 mod alter_partition;
 mod assign_directories;
 mod balance;

@@ -1,7 +1,7 @@
 //! Events of partitions, brokers, the metadata quorum and the connections between nodes.
 
 use crate::ids::{LeaderEpoch, NodeId, PartitionIndex};
-use crate::wire::Str;
+use crate::wire::{ApiKey, Str};
 
 /// A change in the cluster, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +73,13 @@ pub enum ClusterEvent {
         cause: PeerFailure,
         /// Consecutive failures of this connection, including this one.
         failures: u32,
+    },
+    /// Another node's authorizer denied a request of this node. The sender retries.
+    PeerDenied {
+        /// The other node.
+        peer: NodeId,
+        /// The request's API.
+        api: ApiKey,
     },
     /// A connection works again after [`ClusterEvent::PeerFailed`].
     PeerRecovered {

@@ -90,6 +90,8 @@ struct Session {
     next_place: u64,
     /// The places of those to look at next. One that a request in work looks at is not among them, unless it moved since.
     due: BTreeSet<u64>,
+    /// [`Sessions::generation`] at its last request.
+    generation: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -219,6 +221,8 @@ pub struct Sessions {
     retired_held: usize,
     /// How many ids were drawn.
     drawn: u64,
+    /// Counts the calls of [`Sessions::make_all_due`].
+    generation: u64,
 }
 
 impl Sessions {
@@ -236,6 +240,7 @@ impl Sessions {
             dropped: Vec::new(),
             retired_held: 0,
             drawn: 0,
+            generation: 0,
         }
     }
 
@@ -294,6 +299,9 @@ impl Sessions {
             id: request.id,
             epoch: session.epoch,
         };
+        if std::mem::replace(&mut session.generation, self.generation) != self.generation {
+            session.due = session.order.keys().copied().collect();
+        }
         let asks = session.take_due();
         self.touch(now, request.id);
         Ok((context, asks))
@@ -352,6 +360,11 @@ impl Sessions {
         let place = session.partitions.get(&key)?.place;
         session.due.insert(place);
         Some(key)
+    }
+
+    /// Makes all partitions of each session due at its next request.
+    pub fn make_all_due(&mut self) {
+        self.generation += 1;
     }
 
     /// Takes one partition of a session, as [`Sessions::open`] does with those that are due.
@@ -441,6 +454,7 @@ impl Sessions {
             partitions: BTreeMap::new(),
             next_place: 0,
             due: BTreeSet::new(),
+            generation: self.generation,
         };
         let mut detached = DetachedKeys::default();
         for result in results {

@@ -53,6 +53,8 @@ pub struct Asked {
     pub client_id: Str,
     /// The client's address as Kafka writes it: `/127.0.0.1`.
     pub client_host: Str,
+    /// The name of the client's principal.
+    pub user: Str,
 }
 
 /// What is asked of one group. The connection's frame is not kept: what outlives the request is detached from it.

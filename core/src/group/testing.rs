@@ -121,6 +121,7 @@ impl Bench {
             version,
             client_id: client_id.into(),
             client_host: Str::from_static("/127.0.0.1"),
+            user: Str::from_static("ANONYMOUS"),
         };
         let replies = self.turn(|groups, turn| groups.handle(turn, asked, request));
         (waiter, replies)

@@ -33,6 +33,8 @@ pub struct Delta {
     pub cluster: bool,
     /// Feature levels changed.
     pub features: bool,
+    /// ACLs were created or deleted.
+    pub acls: bool,
 }
 
 impl Delta {
@@ -44,6 +46,7 @@ impl Delta {
             quotas: image.quotas.keys().cloned().collect(),
             cluster: true,
             features: true,
+            acls: !image.acls.is_empty(),
             ..Delta::default()
         };
         for topic in image.topics.iter() {
@@ -59,6 +62,7 @@ impl Delta {
         let mut delta = Delta {
             cluster: before.brokers != after.brokers || before.controllers != after.controllers,
             features: before.features != after.features,
+            acls: before.acls != after.acls,
             ..Delta::default()
         };
         for topic in before.topics.iter() {

@@ -45,6 +45,8 @@ pub const DIRECTORIES_FROM: i16 = 17;
 const ELIGIBLE_LEADER_REPLICAS_FROM: i16 = 23;
 /// From here registrations name cordoned directories (4.3-IV0).
 pub const CORDONED_DIRECTORIES_FROM: i16 = 30;
+/// From here the host of an ACL may be a range in CIDR notation (4.4-IV1).
+pub const HOST_RANGES_FROM: i16 = 32;
 /// From here registrations carry the migration flag (3.4-IV0).
 const MIGRATION_FROM: i16 = 8;
 

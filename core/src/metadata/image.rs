@@ -10,14 +10,15 @@ use super::features;
 use super::quotas::{self, QuotaEntity};
 use super::transaction::Transaction;
 use super::{Delta, Partition, Topic, Topics};
+use crate::acl::Acls;
 use crate::config::Dynamic;
 use crate::ids::Uuid;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::{
-    AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
-    DelegationTokenRecord, F64Bits, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord,
-    RegisterControllerRecord, Str, UserScramCredentialRecord,
+    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord,
+    F64Bits, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    Str, UserScramCredentialRecord,
 };
 
 /// What has properties: Kafka's resource type and a name.
@@ -108,8 +109,8 @@ pub struct Image {
     pub configs: BTreeMap<Resource, BTreeMap<String, String>>,
     /// The first producer id that no block holds yet.
     pub next_producer_id: i64,
-    /// Access control entries by id.
-    pub acls: BTreeMap<Uuid, AccessControlEntryRecord>,
+    /// The ACLs.
+    pub acls: Acls,
     /// SCRAM credentials by user and mechanism.
     pub scram: BTreeMap<(Str, i8), UserScramCredentialRecord>,
     /// Client quotas by entity and key.
@@ -131,7 +132,7 @@ impl Default for Image {
             controllers: BTreeMap::new(),
             configs: BTreeMap::new(),
             next_producer_id: 0,
-            acls: BTreeMap::new(),
+            acls: Acls::default(),
             scram: BTreeMap::new(),
             quotas: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -326,10 +327,12 @@ impl Image {
                 })?;
             }
             MetadataRecord::AccessControlEntry(record) => {
-                self.acls.insert(record.id, record);
+                delta.acls = true;
+                self.acls.insert(record);
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                self.acls.remove(&record.id);
+                delta.acls = true;
+                self.acls.remove(record.id);
             }
             MetadataRecord::UserScramCredential(record) => {
                 self.scram

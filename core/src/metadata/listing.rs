@@ -3,6 +3,7 @@
 //! The image must not change between the pieces of one listing: who lists it lets it rest until the end.
 
 use super::{Image, Resource, features, quotas};
+use crate::ids::Uuid;
 use crate::wire::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord, Str, TopicRecord,
 };
@@ -17,6 +18,8 @@ pub enum Listing {
     Topics(Str, i32),
     /// Properties, after this one of this resource.
     Configs(Option<(Resource, String)>),
+    /// ACLs, after the one with this id.
+    Acls(Option<Uuid>),
     /// Everything else.
     Others,
     /// The end.
@@ -34,6 +37,7 @@ impl Image {
                 Listing::Cluster => self.list_cluster(&mut records),
                 Listing::Topics(topic, index) => self.list_topics(topic, index, most, &mut records),
                 Listing::Configs(after) => self.list_configs(after, most, &mut records),
+                Listing::Acls(after) => self.list_acls(after, most, &mut records),
                 Listing::Others | Listing::Done => self.list_others(&mut records),
             };
         }
@@ -129,6 +133,21 @@ impl Image {
                 }
             }
         }
+        Listing::Acls(None)
+    }
+
+    fn list_acls(
+        &self,
+        after: Option<Uuid>,
+        most: usize,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Listing {
+        for acl in self.acls.after(after) {
+            records.push(acl.clone().into());
+            if records.len() >= most {
+                return Listing::Acls(Some(acl.id));
+            }
+        }
         Listing::Others
     }
 
@@ -147,7 +166,6 @@ impl Image {
             };
             records.push(record.into());
         }
-        records.extend(self.acls.values().cloned().map(MetadataRecord::from));
         records.extend(self.scram.values().cloned().map(MetadataRecord::from));
         records.extend(self.tokens.values().cloned().map(MetadataRecord::from));
         Listing::Done

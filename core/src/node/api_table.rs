@@ -1,10 +1,14 @@
-//! The API table: for each of Kafka's APIs, the listeners that serve it, where it is decided, and its handler.
+//! The API table: for each of Kafka's APIs, the listeners that serve it, where it is decided, the permission that it needs, and its handler.
 //!
 //! Dispatch, forwarding, ApiVersions and the API reference all derive from this table. An API gets a row once all its versions work.
 
 use super::Node;
+use crate::acl::Operation::{Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs};
+use crate::api::authorization::{Cluster, InHandler, Open, admin, groups, records, transactions};
 pub use crate::api::cluster::api_versions::served_versions;
-use crate::api::cluster::{api_versions, describe_cluster, describe_topic_partitions};
+use crate::api::cluster::{
+    api_versions, describe_acls, describe_cluster, describe_topic_partitions,
+};
 use crate::api::configs::{alter, describe_quotas, list_resources};
 use crate::api::context::Incoming;
 use crate::api::controller::commits::Decision;
@@ -21,7 +25,9 @@ use crate::wire::ApiKey;
 pub(super) struct Row {
     listeners: Listeners,
     pub route: Route,
-    /// Decodes the body, passes the request to [`Node::admit`], and runs the handler.
+    /// Describes the permission.
+    permission: fn() -> String,
+    /// Decodes the body, passes the request to [`Node::admit`] and [`Node::authorize`], and runs the handler.
     pub serve: fn(&mut Node, &mut Cx, Incoming),
 }
 
@@ -45,14 +51,14 @@ pub(super) enum Route {
     ForwardWrite,
 }
 
-/// Builds [`row`] from lines of the form `Api(listeners, route[, check]): handler [=> finish];`.
+/// Builds [`row`] from lines of the form `Api(listeners, route, permission[, check]): handler [=> finish];`.
 ///
-/// `check` may return a response that rejects the decoded request. `finish` is the method in `pipeline.rs` that takes the handler's
+/// `permission` is one of `api/authorization`. `check` may return a response that rejects the decoded request. `finish` is the method in `pipeline.rs` that takes the handler's
 /// result; a handler without one completes the request itself.
 macro_rules! api_table {
     (
         |$node:ident, $cx:ident, $ctx:ident, $request:ident|
-        served { $($api:ident($listeners:ident, $route:ident $(, $check:expr)?): $handler:expr $(=> $finish:ident)?;)* }
+        served { $($api:ident($listeners:ident, $route:ident, $permission:expr $(, $check:expr)?): $handler:expr $(=> $finish:ident)?;)* }
         unsupported { $($unsupported:ident)* }
     ) => {
         /// The match is exhaustive, so a new API in the schemas does not compile until it is listed.
@@ -61,10 +67,12 @@ macro_rules! api_table {
                 $(ApiKey::$api => Some(Row {
                     listeners: Listeners::$listeners,
                     route: Route::$route,
+                    permission: || $permission.to_string(),
                     serve: |$node, $cx, incoming| {
-                        let Some($request) = $node.decode($cx, &incoming) else { return };
+                        let Some(mut $request) = $node.decode($cx, &incoming) else { return };
                         let rejection = None$(.or({ let $ctx = &incoming.ctx; $check }))?;
                         let Some($ctx) = $node.admit($cx, Route::$route, incoming, rejection) else { return };
+                        let Some($ctx) = $node.authorize($cx, Route::$route, $ctx, &$permission, &mut $request) else { return };
                         let _result = $handler;
                         $($node.$finish($cx, $ctx, _result);)?
                     },
@@ -91,99 +99,116 @@ api_table! {
     |node, cx, ctx, request|
     served {
         // Records
-        Produce(Broker, Local): node.api.produce.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
-        Fetch(Both, Local): match ctx.on_controller_listener {
+        Produce(Broker, Local, records::PRODUCE): node.api.produce.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        Fetch(Both, Local, records::FETCH): match ctx.on_controller_listener {
             true => node.api.metadata_fetch.fetch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request),
             false => node.fetch(cx, ctx, &request),
         };
-        ListOffsets(Broker, Local): node.api.list_offsets.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
-        DeleteRecords(Broker, Local): node.api.delete_records.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
-        OffsetForLeaderEpoch(Broker, Local): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
-        DescribeLogDirs(Broker, Local): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
+        ListOffsets(Broker, Local, records::LIST_OFFSETS): node.api.list_offsets.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        DeleteRecords(Broker, Local, records::DELETE_RECORDS): node.api.delete_records.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
+        OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
+        DescribeLogDirs(Broker, Local, Cluster(Describe)): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
 
         // Producers and transactions
-        InitProducerId(Broker, Local): node.init_producer_id(cx, ctx, request);
-        AddPartitionsToTxn(Broker, Local): txn::add_partitions(request, ctx.version, &node.image) => transact;
-        AddOffsetsToTxn(Broker, Local): txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => transact;
-        TxnOffsetCommit(Broker, Local): node.txn_offset_commit(cx, ctx, request);
-        EndTxn(Broker, Local): txn::end(request, ctx.version) => transact;
-        WriteTxnMarkers(Broker, Local):
+        InitProducerId(Broker, Local, transactions::INIT_PRODUCER_ID): node.init_producer_id(cx, ctx, request);
+        AddPartitionsToTxn(Broker, Local, transactions::ADD_PARTITIONS): txn::add_partitions(request, ctx.version, &node.image) => transact;
+        AddOffsetsToTxn(Broker, Local, transactions::ADD_OFFSETS):
+            txn::add_offsets(cx, request, &node.image, &node.config, &mut node.api.auto_creation) => transact;
+        TxnOffsetCommit(Broker, Local, transactions::OFFSET_COMMIT): node.txn_offset_commit(cx, ctx, request);
+        EndTxn(Broker, Local, transactions::END): txn::end(request, ctx.version) => transact;
+        WriteTxnMarkers(Broker, Local, transactions::WRITE_MARKERS):
             node.api.markers.handle(cx, &mut node.conns, &mut logs!(node), &mut node.coordinators.groups, ctx, request);
-        DescribeProducers(Broker, Local): describe_producers::handle(&request, &logs!(node)) => respond;
-        ListTransactions(Broker, Local): txn::list(request) => transact;
-        DescribeTransactions(Broker, Local): txn::describe(request) => transact;
+        DescribeProducers(Broker, Local, records::DESCRIBE_PRODUCERS): describe_producers::handle(&request, &logs!(node)) => respond;
+        ListTransactions(Broker, Local, InHandler("Lists each TransactionalId with Describe")): txn::list(request) => transact;
+        DescribeTransactions(Broker, Local, transactions::DESCRIBE): txn::describe(request) => transact;
 
         // Groups
-        FindCoordinator(Broker, Local):
+        FindCoordinator(Broker, Local, groups::FIND_COORDINATOR):
             find_coordinator::handle(cx, &request, ctx.version, view!(node, ctx), &mut node.api.auto_creation) => respond;
-        JoinGroup(Broker, Local): split::join(request) => coordinate;
-        SyncGroup(Broker, Local): split::sync(request) => coordinate;
-        Heartbeat(Broker, Local): split::heartbeat(request) => coordinate;
-        LeaveGroup(Broker, Local): split::leave(request) => coordinate;
-        ConsumerGroupHeartbeat(Broker, Local): split::consumer_heartbeat(request) => coordinate;
-        OffsetCommit(Broker, Local): split::offset_commit(request) => coordinate;
-        OffsetFetch(Broker, Local): split::offset_fetch(request, ctx.version) => coordinate;
-        OffsetDelete(Broker, Local): split::offset_delete(request) => coordinate;
-        ListGroups(Broker, Local): split::list(request) => coordinate;
-        DescribeGroups(Broker, Local): split::describe(request) => coordinate;
-        ConsumerGroupDescribe(Broker, Local): split::consumer_describe(request) => coordinate;
-        DeleteGroups(Broker, Local): split::delete(request) => coordinate;
+        JoinGroup(Broker, Local, groups::JOIN): split::join(request) => coordinate;
+        SyncGroup(Broker, Local, groups::SYNC): split::sync(request) => coordinate;
+        Heartbeat(Broker, Local, groups::HEARTBEAT): split::heartbeat(request) => coordinate;
+        LeaveGroup(Broker, Local, groups::LEAVE): split::leave(request) => coordinate;
+        ConsumerGroupHeartbeat(Broker, Local, groups::CONSUMER_HEARTBEAT): split::consumer_heartbeat(request) => coordinate;
+        OffsetCommit(Broker, Local, groups::OFFSET_COMMIT): split::offset_commit(request) => coordinate;
+        OffsetFetch(Broker, Local, groups::OFFSET_FETCH): split::offset_fetch(request, ctx.version) => coordinate;
+        OffsetDelete(Broker, Local, groups::OFFSET_DELETE): split::offset_delete(request) => coordinate;
+        ListGroups(Broker, Local, InHandler("Lists each Group with Describe, or all with Describe on Cluster")): split::list(request) => coordinate;
+        DescribeGroups(Broker, Local, groups::DESCRIBE): split::describe(request) => coordinate;
+        ConsumerGroupDescribe(Broker, Local, groups::CONSUMER_DESCRIBE): split::consumer_describe(request) => coordinate;
+        DeleteGroups(Broker, Local, groups::DELETE): split::delete(request) => coordinate;
 
         // Connection setup and cluster metadata
-        ApiVersions(Both, Local): {
+        ApiVersions(Both, Local, Open): {
             let (controller, kraft_version) = (ctx.on_controller_listener, node.quorum.kraft_version());
             api_versions::handle(&request, ctx.version, controller, view!(node, ctx), kraft_version, &apis(controller))
         } => respond;
-        SaslHandshake(Both, Local): node.api.logins.handshake(cx, &mut node.conns, ctx, &request);
-        SaslAuthenticate(Both, Local): node.api.logins.authenticate(cx, &mut node.conns, ctx, request);
-        Metadata(Broker, Local): node.api.listings.metadata(cx, &mut node.conns, view!(node, ctx), &mut node.api.auto_creation, ctx, request);
-        DescribeTopicPartitions(Broker, Local): describe_topic_partitions::handle(&request, view!(node, ctx)) => respond;
-        DescribeCluster(Both, Local): match ctx.on_controller_listener {
+        SaslHandshake(Both, Local, Open): node.api.logins.handshake(cx, &mut node.conns, ctx, &request);
+        SaslAuthenticate(Both, Local, Open): node.api.logins.authenticate(cx, &mut node.conns, ctx, request);
+        Metadata(Broker, Local, InHandler("Describe on Topic; to create it, also Create on Topic or on Cluster")):
+            node.api.listings.metadata(cx, &mut node.conns, view!(node, ctx), &mut node.api.auto_creation, &ctx, request);
+        DescribeTopicPartitions(Broker, Local, InHandler("Describe on Topic")):
+            describe_topic_partitions::handle(cx, &ctx, &request, view!(node, ctx)) => respond;
+        DescribeCluster(Both, Local, admin::DESCRIBE_CLUSTER): match ctx.on_controller_listener {
             true => describe_cluster::handle_by_controller(&request, ctx.version, view!(node, ctx), node.quorum.leader()),
             false => describe_cluster::handle(&request, ctx.version, view!(node, ctx)),
         } => respond;
 
         // Configuration
-        DescribeConfigs(Both, Local): node.api.listings.describe_configs(&mut node.conns, ctx, request);
-        ListConfigResources(Broker, Local): list_resources::handle(&request, ctx.version, &node.image) => respond;
-        AlterConfigs(Both, ForwardWrite, alter::check(cx, ctx, &request, receiver!(node, ctx))):
+        DescribeConfigs(Both, Local, admin::DESCRIBE_CONFIGS): node.api.listings.describe_configs(&mut node.conns, ctx, request);
+        ListConfigResources(Broker, Local, Cluster(DescribeConfigs)): list_resources::handle(&request, ctx.version, &node.image) => respond;
+        AlterConfigs(Both, ForwardWrite, admin::ALTER_CONFIGS, alter::check(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
-        IncrementalAlterConfigs(Both, ForwardWrite, alter::check_incremental(cx, ctx, &request, receiver!(node, ctx))):
+        IncrementalAlterConfigs(Both, ForwardWrite, admin::INCREMENTAL_ALTER_CONFIGS, alter::check_incremental(cx, ctx, &request, receiver!(node, ctx))):
             Decision::admin(alter::handle_incremental(&request, receiver!(node, ctx), &mut node.controller, cx.mutants)) => commit;
-        DescribeClientQuotas(Broker, Local): describe_quotas::handle(&request, &node.image) => respond;
-        AlterClientQuotas(Both, ForwardWrite): Decision::admin(node.controller.alter_client_quotas(&request)) => commit;
+        DescribeClientQuotas(Broker, Local, Cluster(DescribeConfigs)): describe_quotas::handle(&request, &node.image) => respond;
+        AlterClientQuotas(Both, ForwardWrite, Cluster(AlterConfigs)): Decision::admin(node.controller.alter_client_quotas(&request)) => commit;
 
         // Administration
-        CreateTopics(Both, ForwardWrite): Decision::new_topics(node.create_topics(cx, &ctx, &request)) => commit;
-        CreatePartitions(Both, ForwardWrite): Decision::new_partitions(node.create_partitions(cx, &ctx, &request)) => commit;
-        DeleteTopics(Both, ForwardWrite): Decision::admin(node.delete_topics(cx, &ctx, &request)) => commit;
-        ElectLeaders(Both, ForwardWrite): Decision::admin(node.controller.elect_leaders(&request)) => commit;
-        AlterPartitionReassignments(Both, ForwardWrite): Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
-        ListPartitionReassignments(Both, ForwardRead): list_partition_reassignments(&node.image, &request) => respond;
-        DescribeUserScramCredentials(Both, Local): describe_scram_credentials(&node.image, &request) => respond;
-        AlterUserScramCredentials(Both, ForwardWrite): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
-        UnregisterBroker(Both, ForwardWrite): Decision::admin(node.controller.unregister_broker(&request)) => commit;
-        UpdateFeatures(Both, ForwardWrite):
+        CreateTopics(Both, ForwardWrite, admin::CREATE_TOPICS): {
+            let outcome = node.create_topics(cx, &ctx, &request);
+            Decision::new_topics(admin::filter_created(access!(node, ctx), ctx.version, outcome))
+        } => commit;
+        CreatePartitions(Both, ForwardWrite, admin::CREATE_PARTITIONS):
+            Decision::new_partitions(node.create_partitions(cx, &ctx, &request)) => commit;
+        DeleteTopics(Both, ForwardWrite, admin::DELETE_TOPICS): Decision::admin(node.delete_topics(cx, &ctx, &request)) => commit;
+        ElectLeaders(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.elect_leaders(&request)) => commit;
+        AlterPartitionReassignments(Both, ForwardWrite, Cluster(Alter)):
+            Decision::admin(node.controller.alter_partition_reassignments(&request)) => commit;
+        ListPartitionReassignments(Both, ForwardRead, Cluster(Describe)): list_partition_reassignments(&node.image, &request) => respond;
+        DescribeUserScramCredentials(Both, Local, Cluster(Describe)): describe_scram_credentials(&node.image, &request) => respond;
+        AlterUserScramCredentials(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
+        UnregisterBroker(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_broker(&request)) => commit;
+        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)):
             Decision::admin(node.controller.update_features(&request, ctx.version, node.quorum.kraft_version())) => commit;
 
+        // ACLs
+        CreateAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.create_acls(&request, cx.rng)) => commit;
+        DeleteAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.delete_acls(&request)) => commit;
+        DescribeAcls(Both, Local, Cluster(Describe)): describe_acls::handle(&request, &node.config, &node.image.acls) => respond;
+
         // From brokers to the controller
-        Envelope(Controller, Local): node.open_envelope(cx, &ctx, request);
-        BrokerRegistration(Controller, Local): node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
-        BrokerHeartbeat(Controller, Local): Decision::heartbeat(heartbeat::handle(cx, &request, &mut node.controller, &node.image)) => commit;
-        AllocateProducerIds(Controller, Write): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
-        AlterPartition(Controller, Write): Decision::broker(node.controller.alter_partition(&request, cx.mutants)) => commit;
-        AssignReplicasToDirs(Controller, Write): Decision::broker(node.controller.assign_directories(&request)) => commit;
+        Envelope(Controller, Local, Cluster(ClusterAction)): node.open_envelope(cx, &ctx, request);
+        BrokerRegistration(Controller, Local, Cluster(ClusterAction)):
+            node.api.commits.register_broker(cx, &mut node.conns, &mut writer!(node), ctx, &request);
+        BrokerHeartbeat(Controller, Local, Cluster(ClusterAction)):
+            Decision::heartbeat(heartbeat::handle(cx, &request, &mut node.controller, &node.image)) => commit;
+        AllocateProducerIds(Controller, Write, Cluster(ClusterAction)): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
+        AlterPartition(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.alter_partition(&request, cx.mutants)) => commit;
+        AssignReplicasToDirs(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.assign_directories(&request)) => commit;
 
         // The metadata quorum
-        Vote(Controller, Local): node.api.elections.vote(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
-        BeginQuorumEpoch(Controller, Local): node.api.elections.begin_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
-        EndQuorumEpoch(Controller, Local): node.api.elections.end_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
-        FetchSnapshot(Controller, Local):
+        Vote(Controller, Local, Cluster(ClusterAction)):
+            node.api.elections.vote(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        BeginQuorumEpoch(Controller, Local, Cluster(ClusterAction)):
+            node.api.elections.begin_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        EndQuorumEpoch(Controller, Local, Cluster(ClusterAction)):
+            node.api.elections.end_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        FetchSnapshot(Controller, Local, Cluster(ClusterAction)):
             node.api.metadata_fetch.fetch_snapshot(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request);
-        DescribeQuorum(Both, ForwardRead): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
+        DescribeQuorum(Both, ForwardRead, Cluster(Describe)): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
     }
     unsupported {
-        DescribeAcls CreateAcls DeleteAcls
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
         ControllerRegistration UnregisterController AddRaftVoter RemoveRaftVoter UpdateRaftVoter
@@ -199,6 +224,12 @@ pub fn apis(controller: bool) -> Vec<ApiKey> {
     let all = ApiKey::ALL.iter().copied();
     all.filter(|api| is_served(controller, *api, api.latest_stable_version()))
         .collect()
+}
+
+/// The permission that `api` needs, for the API reference; `None` if it is not served.
+#[must_use]
+pub fn permission(api: ApiKey) -> Option<String> {
+    row(api).map(|row| (row.permission)())
 }
 
 /// True if that kind of listener serves this version of `api`.

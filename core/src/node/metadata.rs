@@ -93,6 +93,13 @@ impl Node {
         }
     }
 
+    /// A snapshot or a part of the log may lack later denials, so the ACLs count only once the image has caught up with the quorum.
+    pub(super) fn note_loaded_acls(&mut self) {
+        self.has_loaded_acls = self.has_loaded_acls
+            || (self.image.metadata_version() > 0
+                && (self.controller.is_active() || self.quorum.is_caught_up()));
+    }
+
     /// Applies committed records to the image.
     fn apply(
         &mut self,
@@ -144,6 +151,9 @@ impl Node {
         if let Err(message) = self.broker.incarnation.check_not_replaced(cx, &self.image) {
             self.halt(cx, Halt::Fatal(message));
         }
+        if delta.acls {
+            self.api.fetch.on_acls_changed();
+        }
         self.notify_groups(cx, &delta);
         self.broker.lifecycle.on_metadata(cx.now.mono, &self.image);
         self.followers.guard.note(self.id, &self.image, &delta);
@@ -151,7 +161,7 @@ impl Node {
         self.compare_logs();
     }
 
-    /// Notifies the group coordinator of created, extended and deleted topics.
+    /// Notifies the group coordinator of created, extended and deleted topics. New ACLs change the topics that regular expressions match.
     fn notify_groups(&mut self, cx: &mut Cx, delta: &Delta) {
         let topics = &self.image.topics;
         let single = delta.partitions_created.iter().map(|(id, _)| id);
@@ -164,7 +174,7 @@ impl Node {
         let changed: Vec<Str> = changed.map(|topic| topic.name.clone()).collect();
         let removed = delta.topics_removed.iter();
         let removed: Vec<Str> = removed.map(|topic| topic.name.clone()).collect();
-        if !changed.is_empty() || !removed.is_empty() {
+        if !changed.is_empty() || !removed.is_empty() || delta.acls {
             self.coordinators
                 .groups
                 .on_topics(cx, &mut logs!(self), &changed, &removed);

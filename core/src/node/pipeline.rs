@@ -1,7 +1,8 @@
-//! The path of every request: look up its row in the API table, decode it, admit it, run its handler, complete it.
+//! The path of every request: look up its row in the API table, decode it, admit it, authorize it, run its handler, complete it.
 
 use super::Node;
 use super::api_table::{self, Route};
+use crate::api::authorization::{Gate, Permission};
 use crate::api::cluster::api_versions;
 use crate::api::connection::{Response, Serving};
 use crate::api::context::{Incoming, RequestContext};
@@ -38,7 +39,13 @@ impl Node {
     /// so that a newer client can retry (KIP-511).
     pub(super) fn dispatch(&mut self, cx: &mut Cx, incoming: Incoming) {
         let ctx = &incoming.ctx;
-        if let Some(row) = api_table::row(ctx.api)
+        if !self.has_loaded_acls
+            && let Some(authorizer) = self.config.authorizer()
+            && !authorizer.starts_early(ctx.listener_name(&self.config))
+        {
+            self.conns
+                .complete(cx, ctx, Response::Close(CloseWhy::NotReady));
+        } else if let Some(row) = api_table::row(ctx.api)
             && api_table::is_served(ctx.on_controller_listener, ctx.api, ctx.version)
         {
             (row.serve)(self, cx, incoming);
@@ -101,13 +108,56 @@ impl Node {
         None
     }
 
+    /// Checks the row's permission, and removes the forbidden parts of `request`. Returns the context if the handler may run; otherwise
+    /// completes the request. A forwarded request is authorized only by the controller, as in Kafka.
+    pub(super) fn authorize<R: Request<Response: 'static>>(
+        &mut self,
+        cx: &mut Cx,
+        route: Route,
+        mut ctx: RequestContext,
+        permission: &impl Permission<R>,
+        request: &mut R,
+    ) -> Option<RequestContext> {
+        let access = access!(self, ctx);
+        if access.is_unrestricted() {
+            return Some(ctx);
+        }
+        // The controller decides on its own image, which has the uncommitted topics too.
+        let image = if route.writes() {
+            self.controller.image()
+        } else {
+            &self.image
+        };
+        let mut gate = Gate::with_access(access, &ctx, &self.config, &image.topics);
+        let checked = permission.check(&mut gate, request);
+        gate.report(cx);
+        match (gate.into_denied(), checked) {
+            (Ok(denied), Ok(())) => return Some(RequestContext { denied, ..ctx }),
+            (Ok(denied), Err(response)) => {
+                ctx.denied = denied;
+                self.conns.respond(cx, &ctx, &response);
+            }
+            (Err(_), _) => {
+                let why = "the request has too many denied parts to fit in a response".to_owned();
+                self.conns
+                    .complete(cx, &ctx, Response::Close(CloseWhy::Malformed(why)));
+            }
+        }
+        None
+    }
+
     /// Finishes a row whose handler returns the response.
-    pub(super) fn respond<M: Message>(&mut self, cx: &mut Cx, ctx: RequestContext, response: M) {
+    pub(super) fn respond<M: Message + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: RequestContext,
+        response: M,
+    ) {
         self.conns.respond(cx, &ctx, &response);
     }
 
     /// Finishes a row whose handler returns a decision of the controller.
-    pub(super) fn commit<M: Message>(
+    pub(super) fn commit<M: Message + 'static>(
         &mut self,
         cx: &mut Cx,
         ctx: RequestContext,
@@ -140,10 +190,11 @@ impl Node {
         let is_forwardable = |inner: &Incoming| {
             api_table::row(inner.ctx.api).is_some_and(|row| row.route.forwards())
         };
-        let error = match envelope::open(ctx, request).filter(is_forwardable) {
+        let error = match envelope::open(ctx, request, self.config.authorizer().is_some()) {
             _ if !self.controller.is_active() => ErrorCode::NOT_CONTROLLER,
-            Some(inner) => return self.dispatch(cx, inner),
-            None => ErrorCode::INVALID_REQUEST,
+            Ok(inner) if is_forwardable(&inner) => return self.dispatch(cx, inner),
+            Ok(_) => ErrorCode::INVALID_REQUEST,
+            Err(error) => error,
         };
         envelope::reject(cx, &mut self.conns, ctx, error);
     }

@@ -1,5 +1,6 @@
 //! Whole stories through wire bytes: a client's frames in, a broker's frames out, over a disk in memory.
 
+mod acls;
 mod altering;
 mod cluster;
 mod connections;

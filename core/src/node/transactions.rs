@@ -147,7 +147,7 @@ impl Node {
             progressed = true;
             verifier.on_local_response(waiter, &response);
             api.transactions
-                .on_response(cx, &mut self.conns, waiter, response);
+                .on_response(cx, &mut self.conns, logs, waiter, response);
         }
         progressed
     }

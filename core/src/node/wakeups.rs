@@ -253,7 +253,7 @@ impl Node {
     pub(super) fn resume_requests(&mut self, cx: &mut Cx) -> bool {
         let (api, conns) = (&mut self.api, &mut self.conns);
         let mut resumed = false;
-        if let Some(ctx) = api.listings.next_request() {
+        if let Some(ctx) = api.listings.next_request().cloned() {
             let view = view!(self, ctx);
             api.listings
                 .resume(cx, conns, view, &self.file, &mut api.auto_creation);

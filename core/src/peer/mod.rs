@@ -5,6 +5,7 @@
 //! again. Never knows what a request means.
 
 mod ask;
+mod denial;
 mod login;
 mod setup_timeout;
 
@@ -146,6 +147,7 @@ struct Waiting<W> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sent<W> {
+    api: ApiKey,
     correlation_id: i32,
     version: i16,
     until: Instant,
@@ -342,6 +344,11 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                     Some(sent) if answered == Some(sent.correlation_id) => {
                         let version = sent.version;
                         let answer = Answer { version, frame };
+                        if denial::is_denial(sent.api, &answer) {
+                            let (peer, api) = (node.into(), sent.api);
+                            cx.out
+                                .event(Event::Cluster(ClusterEvent::PeerDenied { peer, api }));
+                        }
                         self.reply(node, sent.waiter, Ok(answer));
                         self.go_on(cx, node);
                         true
@@ -597,6 +604,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                     };
                     cx.out.push(Effect::Send { conn, parts });
                     peer.sent.push_back(Sent {
+                        api,
                         correlation_id,
                         version,
                         until: waiting.until,

@@ -136,6 +136,10 @@ impl ClusterLog {
                         cause = cause.name(), failures, "A connection to another node failed.");
                 }
             }
+            ClusterEvent::PeerDenied { peer, api } => {
+                log!(limiter, super::DISTINCT, (peer, api); warn, "peer_denied", peer = peer.0, api = api.name(),
+                    "Another node denied a request of this node, which will retry. Add this node's principal to super.users on all nodes.");
+            }
             ClusterEvent::PeerRecovered { peer } => {
                 if self.failing.remove(peer).is_some() {
                     log!(limiter, CHANGES, peer; Level::Info, "peer_recovered", peer = peer.0, "Reconnected to another node.");

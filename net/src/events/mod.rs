@@ -149,6 +149,12 @@ impl EventLog {
                 log!(self.limiter, CHANGES, reason; Level::Warn, "login_failed", address = peer(*conn), mechanism = mechanism.map(|own| own.name()),
                     reason = shorten(reason), "Rejected a SASL login.");
             }
+            Event::Denied(denial) => {
+                let (user, operation) = (shorten(&denial.user), denial.operation.name());
+                log!(self.limiter, CHANGES, (user, operation, shorten(&denial.resource)); Level::Info, "authorization_denied", user,
+                    address = denial.address.as_str(), api = denial.api.name(), operation, resource_type = denial.resource_type.name(),
+                    resource = shorten(&denial.resource), "Denied a request: the ACLs do not allow the operation.");
+            }
             Event::Cluster(event) => self.cluster.log(&mut self.limiter, event),
             Event::Group(group, event) => self.log_group(shorten(group), event),
             Event::PropertyIgnored {
@@ -321,6 +327,7 @@ impl EventLog {
             | CloseWhy::Shutdown
             | CloseWhy::AcksZeroFailed
             | CloseWhy::NewController
+| CloseWhy::NotReady
             | CloseWhy::Done => {
                 debug!(event = "connection_closed", ?why, "Closed connection {conn} with {peer}.");
             }

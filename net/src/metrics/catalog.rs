@@ -93,6 +93,11 @@ impl Snapshot {
             "Open incoming connections.",
             listeners.zip(self.gauges.connections.iter().copied()),
         )?;
+        out.counters(
+            "trialog_authorization_denials_total",
+            "Requests that the ACLs denied entirely or in part, by the type of the first denied resource.",
+            (self.counters.denials.iter()).map(|(kind, count)| ([("resource_type", Text(kind.name()))], *count)),
+        )?;
         out.counter(
             "kafka_server_socket_server_metrics_successful_authentication_total",
             "Successful SASL logins, including re-authentications.",

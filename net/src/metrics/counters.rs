@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use trialog_core::acl::ResourceType;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
@@ -48,6 +49,7 @@ pub struct Counters {
     pub peer_failures: u64,
     pub logins: u64,
     pub failed_logins: u64,
+    pub denials: BTreeMap<ResourceType, u64>,
     pub rebalances: BTreeMap<RebalanceReason, u64>,
     pub evictions: BTreeMap<EvictionReason, u64>,
 }
@@ -155,6 +157,9 @@ impl Observer for SharedCounters {
             }
             Event::Login(LoginEvent::Succeeded { .. }) => self.lock().logins += 1,
             Event::Login(LoginEvent::Failed { .. }) => self.lock().failed_logins += 1,
+            Event::Denied(denial) => {
+                *self.lock().denials.entry(denial.resource_type).or_default() += 1
+            }
             Event::Cluster(event) => self.lock().count_cluster_event(event),
             Event::Group(_, GroupEvent::RebalanceStarted { reason, .. }) => {
                 *self.lock().rebalances.entry(*reason).or_default() += 1

@@ -3,6 +3,7 @@
 //!
 //! `TRIALOG_TARGET=kafka` holds Apache Kafka to the same.
 
+mod acls;
 mod groups;
 mod quotas;
 mod replicas;
@@ -160,6 +161,7 @@ fn every_version_that_is_advertised_does_its_work() {
     groups::consumer(&mut asker);
     groups::configuration(&mut asker);
     quotas::set_and_described(&mut asker);
+    acls::disabled(&mut asker);
     replicas::moved(&mut asker);
     transactions::ended(&mut asker);
     transactions::coordinated(&mut asker);

@@ -165,6 +165,7 @@ mod tests {
             image,
             config: &Config::single(9, &["/a"], &[]).expect("valid"),
             cluster_id: "c",
+            access: crate::acl::Access::UNRESTRICTED,
             listener: "PLAINTEXT",
             node: NodeId(9),
             partitions: &Partitions::default(),

@@ -1,6 +1,6 @@
 //! DescribeCluster: the brokers of the cluster, or its controllers (KIP-919), and where to reach them (KIP-700).
 
-use super::metadata::{CLUSTER_OPERATIONS, View};
+use super::metadata::View;
 use crate::ids::NodeId;
 use crate::metadata::features::CONTROLLER_REGISTRATION_FROM;
 use crate::wire::describe_cluster_response::DescribeClusterBroker;
@@ -84,7 +84,7 @@ fn build_response(
         controller_id: if listed { controller } else { -1 },
         brokers,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
+            view.access.cluster_operations()
         } else {
             i32::MIN
         },

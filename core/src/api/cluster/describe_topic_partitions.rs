@@ -4,8 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use super::metadata::{TOPIC_OPERATIONS, View};
+use super::metadata::View;
+use crate::acl::Operation;
+use crate::api::authorization::Gate;
+use crate::api::context::RequestContext;
 use crate::controller::{check_topic_name, is_internal_topic};
+use crate::io::Cx;
 use crate::metadata::{Partition, Topic};
 use crate::wire::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -18,6 +22,8 @@ use crate::wire::{
 const LIKE_METADATA: i16 = 13;
 
 pub fn handle(
+    cx: &mut Cx,
+    ctx: &RequestContext,
     request: &DescribeTopicPartitionsRequest,
     view: View,
 ) -> DescribeTopicPartitionsResponse {
@@ -42,17 +48,31 @@ pub fn handle(
     let first_of = |name: &str| if name == from { first } else { 0 };
     if named.is_empty() {
         let at_cursor = view.image.topics.by_name(from).into_iter();
-        for topic in at_cursor.chain(view.image.topics.after(from)) {
+        let topics = at_cursor.chain(view.image.topics.after(from));
+        for topic in topics.filter(|topic| view.may_describe(&topic.name)) {
             if !page.add(&topic.name, Some(topic), first_of(&topic.name)) {
                 break;
             }
         }
     } else {
-        for name in named.into_iter().filter(|name| ***name >= *from) {
+        let named = named.into_iter().filter(|name| ***name >= *from);
+        let (visible, denied): (Vec<&Str>, Vec<&Str>) =
+            named.partition(|name| view.may_describe(name));
+        for name in visible {
             if !page.add(name, view.image.topics.by_name(name), first_of(name)) {
                 break;
             }
         }
+        if let Some(name) = denied.first() {
+            Gate::report_topic(cx, ctx, Operation::Describe, name);
+        }
+        page.response.topics.extend(denied.into_iter().map(|name| {
+            DescribeTopicPartitionsResponseTopic {
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                name: Some(name.clone()),
+                ..Default::default()
+            }
+        }));
     }
     page.response
 }
@@ -75,7 +95,7 @@ impl Page<'_> {
         let mut entry = DescribeTopicPartitionsResponseTopic {
             name: Some(name.clone()),
             is_internal: is_internal_topic(name),
-            topic_authorized_operations: TOPIC_OPERATIONS,
+            topic_authorized_operations: self.view.operations(name, true),
             ..Default::default()
         };
         let Some(topic) = topic else {

@@ -2,9 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::acl::Operation::{Create, Describe};
+use crate::acl::{Access, ResourceType};
+use crate::api::authorization::Gate;
+use crate::api::context::RequestContext;
 use crate::config::Config;
 use crate::controller::{check_topic_name, is_internal_topic};
 use crate::ids::{NodeId, PartitionIndex, Uuid};
+use crate::io::Cx;
 use crate::metadata::{Image, Partition, Topic};
 use crate::partition::Partitions;
 use crate::wire::metadata_request::MetadataRequestTopic;
@@ -13,12 +18,6 @@ use crate::wire::metadata_response::{
 };
 use crate::wire::register_broker_record::BrokerEndpoint;
 use crate::wire::{ErrorCode, MetadataRequest, MetadataResponse, RegisterBrokerRecord, Str};
-
-/// Every operation on a topic, as bits of Kafka's operation numbers: read, write, create, delete, alter, describe, describe and
-/// alter configs. Without authorization everybody may do everything.
-pub(super) const TOPIC_OPERATIONS: i32 = 0xdf8;
-/// Every operation on the cluster: create, alter, describe, cluster action, describe and alter configs, idempotent write.
-pub(super) const CLUSTER_OPERATIONS: i32 = 0x1fa0;
 
 /// The first version with LISTENER_NOT_FOUND.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
@@ -44,6 +43,8 @@ pub struct View<'a> {
     pub node: NodeId,
     /// The local partitions. They appear a little after their records are in the image.
     pub partitions: &'a Partitions,
+    /// The client's rights.
+    pub access: Access<'a>,
 }
 
 /// True if the request is for all topics.
@@ -74,8 +75,8 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
     }
     let requested = request.topics.as_deref().unwrap_or_default();
     let mut topics = Vec::new();
-    let mut create = Vec::new();
-    let operations = topic_operations(request, version);
+    let (mut create, mut denied) = (Vec::new(), Vec::new());
+    let operations = wants_operations(request, version);
     let ids: Vec<Uuid> = once(
         requested
             .iter()
@@ -87,6 +88,7 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
             view.image
                 .topics
                 .iter()
+                .filter(|topic| view.may_describe(&topic.name))
                 .map(|topic| view.topic(topic, version, operations)),
         );
     } else if !ids.is_empty() {
@@ -103,9 +105,21 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
         let known = known
             .into_iter()
             .filter_map(|id| view.image.topics.by_id(id));
-        topics.extend(known.map(|topic| view.topic(topic, version, operations)));
+        for topic in known {
+            match view.may_describe(&topic.name) {
+                true => topics.push(view.topic(topic, version, operations)),
+                false => denied.push(MetadataResponseTopic {
+                    topic_id: topic.id,
+                    ..denied_topic(None)
+                }),
+            }
+        }
     } else {
-        let names: Vec<&Str> = once(requested.iter().filter_map(|topic| topic.name.as_ref()));
+        let mut names: Vec<&Str> = once(requested.iter().filter_map(|topic| topic.name.as_ref()));
+        // The check precedes the lookup, so that the error does not reveal whether the topic exists.
+        let hidden: Vec<&Str> = names
+            .extract_if(.., |name| !view.may_describe(name))
+            .collect();
         let (known, unknown): (Vec<&Str>, Vec<&Str>) = names
             .iter()
             .partition(|name| view.image.topics.id(name).is_some());
@@ -116,6 +130,13 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
         let may_create =
             request.allow_auto_topic_creation && view.config.flag("auto.create.topics.enable");
         for name in unknown {
+            if may_create && !view.may_create(name) {
+                denied.push(MetadataResponseTopic {
+                    is_internal: is_internal_topic(name),
+                    ..denied_topic(Some(name))
+                });
+                continue;
+            }
             let valid = check_topic_name(name).is_ok();
             if valid && may_create {
                 create.push(name.detached());
@@ -129,43 +150,78 @@ pub fn handle(request: &MetadataRequest, version: i16, view: View) -> (MetadataR
                 error_code,
                 name: Some(name.clone()),
                 is_internal: is_internal_topic(name),
-                topic_authorized_operations: operations,
+                topic_authorized_operations: view.operations(name, operations),
                 ..Default::default()
             });
         }
+        denied.extend(hidden.into_iter().map(|name| denied_topic(Some(name))));
     }
+    topics.append(&mut denied);
     (build_response(request, version, view, topics), create)
 }
 
-/// The authorized operations of each topic.
-fn topic_operations(request: &MetadataRequest, version: i16) -> i32 {
-    if version >= OPERATIONS_FROM && request.include_topic_authorized_operations {
-        TOPIC_OPERATIONS
-    } else {
-        i32::MIN
+fn denied_topic(name: Option<&Str>) -> MetadataResponseTopic {
+    MetadataResponseTopic {
+        error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        name: name.cloned(),
+        ..Default::default()
     }
 }
 
-/// The topics after `after` in name order, until either limit is reached.
+/// Logs the first denial among the topics of a response.
+pub fn report_denial(
+    cx: &mut Cx,
+    ctx: &RequestContext,
+    view: View,
+    topics: &[MetadataResponseTopic],
+) {
+    let denied = topics
+        .iter()
+        .find(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let name = denied.and_then(|topic| {
+        topic
+            .name
+            .as_ref()
+            .or_else(|| Some(&view.image.topics.by_id(topic.topic_id)?.name))
+    });
+    if let Some(name) = name {
+        let operation = if view.may_describe(name) {
+            Create
+        } else {
+            Describe
+        };
+        Gate::report_topic(cx, ctx, operation, name);
+    }
+}
+
+fn wants_operations(request: &MetadataRequest, version: i16) -> bool {
+    version >= OPERATIONS_FROM && request.include_topic_authorized_operations
+}
+
+/// The topics after `cursor` in name order, until either limit is reached, and moves `cursor` past them. `None` after the last topic.
 #[must_use]
 pub fn topics_after(
     request: &MetadataRequest,
     version: i16,
     view: View,
-    after: &str,
+    cursor: &mut Str,
     (topics_max, partitions_max): (usize, usize),
-) -> Vec<MetadataResponseTopic> {
-    let operations = topic_operations(request, version);
-    let mut topics = Vec::new();
-    let mut partitions = 0;
-    for topic in view.image.topics.after(after) {
+) -> Option<Vec<MetadataResponseTopic>> {
+    let operations = wants_operations(request, version);
+    let (mut topics, mut partitions, mut last) = (Vec::new(), 0, None);
+    // A hidden topic costs little, but a step must stay short if all are hidden.
+    for topic in view.image.topics.after(cursor).take(10 * topics_max) {
         if topics.len() == topics_max || partitions >= partitions_max {
             break;
         }
-        partitions += topic.partitions.len();
-        topics.push(view.topic(topic, version, operations));
+        last = Some(topic.name.clone());
+        if view.may_describe(&topic.name) {
+            partitions += topic.partitions.len();
+            topics.push(view.topic(topic, version, operations));
+        }
     }
-    topics
+    *cursor = last?;
+    Some(topics)
 }
 
 /// Adds the brokers and the cluster's fields to `topics`.
@@ -184,7 +240,7 @@ pub fn build_response(
         controller_id: view.any_broker(),
         topics,
         cluster_authorized_operations: if cluster {
-            CLUSTER_OPERATIONS
+            view.access.cluster_operations()
         } else {
             i32::MIN
         },
@@ -216,6 +272,23 @@ fn error_response(request: &MetadataRequest, error_code: ErrorCode) -> MetadataR
 }
 
 impl View<'_> {
+    pub(super) fn may_describe(&self, topic: &Str) -> bool {
+        self.access.allows(Describe, ResourceType::Topic, topic)
+    }
+
+    fn may_create(&self, topic: &Str) -> bool {
+        self.access.allows_on_cluster(Create)
+            || self.access.allows(Create, ResourceType::Topic, topic)
+    }
+
+    /// The authorized operations of a topic.
+    pub(super) fn operations(&self, topic: &Str, are_requested: bool) -> i32 {
+        match are_requested {
+            true => self.access.operations(ResourceType::Topic, topic),
+            false => i32::MIN,
+        }
+    }
+
     /// Where clients of this listener reach `broker`.
     pub(super) fn endpoint<'b>(
         &self,
@@ -250,7 +323,7 @@ impl View<'_> {
             .collect()
     }
 
-    fn topic(&self, topic: &Topic, version: i16, operations: i32) -> MetadataResponseTopic {
+    fn topic(&self, topic: &Topic, version: i16, operations: bool) -> MetadataResponseTopic {
         let partitions = topic.partitions.iter();
         MetadataResponseTopic {
             name: Some(topic.name.clone()),
@@ -259,7 +332,7 @@ impl View<'_> {
             partitions: partitions
                 .map(|(index, partition)| self.partition(topic.id, *index, partition, version))
                 .collect(),
-            topic_authorized_operations: operations,
+            topic_authorized_operations: self.operations(&topic.name, operations),
             ..Default::default()
         }
     }
@@ -430,6 +503,7 @@ mod tests {
                 image: controller.image(),
                 config: &config,
                 cluster_id: "c",
+                access: Access::UNRESTRICTED,
                 listener,
                 node: NodeId(9),
                 partitions: &Partitions::default(),
@@ -606,6 +680,7 @@ mod tests {
             image: controller.image(),
             config: &config,
             cluster_id: "c",
+            access: Access::UNRESTRICTED,
             listener: "PLAINTEXT",
             node: NodeId(9),
             partitions: &Partitions::default(),

@@ -130,14 +130,9 @@ impl Topics {
         let version = ctx.version;
         let topics = match &mut self.next {
             Next::After(last) => {
-                let topics =
-                    metadata::topics_after(&self.request, version, view, last, (ITEMS, PARTITIONS));
-                if let Some(name) = topics.last().and_then(|topic| topic.name.clone()) {
-                    *last = name;
-                }
-                topics
+                metadata::topics_after(&self.request, version, view, last, (ITEMS, PARTITIONS))
             }
-            Next::Named(left) if left.is_empty() => Vec::new(),
+            Next::Named(left) if left.is_empty() => None,
             Next::Named(left) => {
                 let request = MetadataRequest {
                     topics: Some(next_named(left, view)),
@@ -147,20 +142,22 @@ impl Topics {
                 if self.missing.len() <= CREATED_MAX {
                     self.missing.extend(missing);
                 }
-                chunk.topics
+                metadata::report_denial(cx, ctx, view, &chunk.topics);
+                Some(chunk.topics)
             }
         };
         let end = after_topics(version);
-        if topics.is_empty() {
-            creation.request(
+        let Some(topics) = topics else {
+            creation.request_for(
                 cx,
                 view.config,
                 view.image,
                 std::mem::take(&mut self.missing),
+                Some(&ctx.client),
             );
-            let head = metadata::build_response(&self.request, version, view, topics);
+            let head = metadata::build_response(&self.request, version, view, Vec::new());
             return chunks.assemble(ctx, &head, end).map(Some);
-        }
+        };
         let items = topics.len();
         let chunk = MetadataResponse {
             topics,

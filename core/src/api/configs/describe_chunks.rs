@@ -128,6 +128,15 @@ impl Configs {
             return Ok(None);
         }
         let head = DescribeConfigsResponse::default();
+        if let Some(denied) = &ctx.denied {
+            for results in denied.complete(&head).results.chunks(ITEMS) {
+                let chunk = DescribeConfigsResponse {
+                    results: results.to_vec(),
+                    ..Default::default()
+                };
+                chunks.push(&chunk, results.len(), ctx.version, after)?;
+            }
+        }
         chunks.assemble(ctx, &head, after).map(Some)
     }
 }

@@ -23,8 +23,14 @@ pub enum Response {
 }
 
 impl Response {
-    /// Encodes a response in the version of its request.
-    pub fn encode<M: Message>(cx: &mut Cx, ctx: &RequestContext, message: &M) -> Response {
+    /// Encodes a response in the version of its request, with the errors for the request's denied parts.
+    pub fn encode<M: Message + 'static>(
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        message: &M,
+    ) -> Response {
+        let completed = ctx.denied.as_ref().map(|denied| denied.complete(message));
+        let message = completed.as_ref().unwrap_or(message);
         match counted_response_frame(ctx.api, ctx.version, ctx.correlation_id, message) {
             Ok((frame, errors)) => Response::Frame(frame, errors),
             Err(error) => Response::unencodable(cx, ctx, &error),
@@ -74,7 +80,12 @@ impl Response {
 
 impl Connections {
     /// Completes a request with `message`.
-    pub fn respond<M: Message>(&mut self, cx: &mut Cx, ctx: &RequestContext, message: &M) {
+    pub fn respond<M: Message + 'static>(
+        &mut self,
+        cx: &mut Cx,
+        ctx: &RequestContext,
+        message: &M,
+    ) {
         let response = Response::encode(cx, ctx, message);
         self.complete(cx, ctx, response);
     }

@@ -5,22 +5,26 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Purpose;
+use super::{Purpose, envelope};
+use crate::api::context::Client;
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
 use crate::event::{Event, Level};
 use crate::io::Cx;
 use crate::metadata::Image;
 use crate::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::wire::{CreateTopicsRequest, Str};
+use crate::wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Every controller with a metadata quorum serves this version of CreateTopics.
+const ENVELOPED_VERSION: i16 = 7;
 /// No further creation starts while this many topics are pending.
 const PENDING_MAX: usize = 200;
 
 #[derive(Clone, Debug, Default)]
 pub struct AutoCreation {
-    unsent: Vec<CreateTopicsRequest>,
+    /// Each with the client whose rights the controller must check, if any.
+    unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
     pending: BTreeSet<Str>,
     /// Replication factors for which the log has warned of too few brokers.
@@ -28,8 +32,20 @@ pub struct AutoCreation {
 }
 
 impl AutoCreation {
-    /// Queues the creation of those `missing` topics that are not pending already.
-    pub fn request(&mut self, cx: &mut Cx, config: &Config, image: &Image, mut missing: Vec<Str>) {
+    /// Queues the creation of the coordinators' `missing` topics, with this broker's rights.
+    pub fn request(&mut self, cx: &mut Cx, config: &Config, image: &Image, missing: Vec<Str>) {
+        self.request_for(cx, config, image, missing, None);
+    }
+
+    /// Queues the creation of those `missing` topics that are not pending already. The caller has checked that `client` may create them.
+    pub fn request_for(
+        &mut self,
+        cx: &mut Cx,
+        config: &Config,
+        image: &Image,
+        mut missing: Vec<Str>,
+        client: Option<&Client>,
+    ) {
         if self.pending.len() >= PENDING_MAX {
             return;
         }
@@ -52,14 +68,20 @@ impl AutoCreation {
                 cx.out.event(Event::Note { level, message });
             }
         }
-        self.unsent.push(create);
+        let client = client.filter(|_| config.authorizer().is_some());
+        self.unsent.push((create, client.cloned()));
     }
 
     /// Passes the queued creations to the controller client.
     pub fn flush(&mut self, client: &mut ControllerClient<Purpose>) {
-        for request in self.unsent.drain(..) {
+        for (request, sender) in self.unsent.drain(..) {
             let names = request.topics.iter().map(|topic| topic.name.clone());
-            client.send(Purpose::Topics(names.collect()), request, TIMEOUT);
+            let purpose = Purpose::Topics(names.collect());
+            let sender = sender.filter(|_| client.active() != Some(client.node()));
+            match sender.and_then(|sender| in_envelope(&sender, &request)) {
+                Some(envelope) => client.send(purpose, envelope, TIMEOUT),
+                None => client.send(purpose, request, TIMEOUT),
+            }
         }
     }
 
@@ -69,6 +91,12 @@ impl AutoCreation {
             self.pending.remove(name);
         }
     }
+}
+
+/// A remote controller checks the client's rights, so that the broker's principal does not need Create.
+fn in_envelope(client: &Client, request: &CreateTopicsRequest) -> Option<EnvelopeRequest> {
+    let frame = request_frame(ENVELOPED_VERSION, 0, Some(client.id.clone()), request).ok()?;
+    Some(envelope::wrap(client, frame.to_bytes().slice(4..)))
 }
 
 /// The request that creates `names`. `alone`: this node is the entire cluster.

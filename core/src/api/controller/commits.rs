@@ -111,7 +111,7 @@ pub struct Commits {
 
 impl Commits {
     /// Appends the records of a decision, and responds once they are committed.
-    pub fn submit<M: Message>(
+    pub fn submit<M: Message + 'static>(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,

@@ -4,6 +4,7 @@ use core::net::IpAddr;
 
 use bytes::Bytes;
 
+use crate::acl::client_address;
 use crate::api::connection::Connections;
 use crate::api::context::{Client, EnvelopeHeader, Incoming, Principal, RequestContext};
 use crate::io::Cx;
@@ -15,32 +16,40 @@ use crate::wire::{
 /// The version that precedes Kafka's serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
 
-pub(super) fn wrap(request: &Incoming) -> EnvelopeRequest {
-    let client = &request.ctx.client;
+/// Wraps the `frame` of a request, without its length prefix.
+pub(super) fn wrap(client: &Client, frame: Bytes) -> EnvelopeRequest {
     EnvelopeRequest {
-        request_data: request.frame.clone(),
+        request_data: frame,
         request_principal: encode_principal(&client.principal),
-        client_host_address: match client.address.parse() {
-            Ok(IpAddr::V4(address)) => Bytes::copy_from_slice(&address.octets()),
-            Ok(IpAddr::V6(address)) => Bytes::copy_from_slice(&address.octets()),
-            Err(_) => Bytes::from_static(&[127, 0, 0, 1]),
+        client_host_address: match client_address(&client.address) {
+            Some(IpAddr::V4(address)) => Bytes::copy_from_slice(&address.octets()),
+            Some(IpAddr::V6(address)) => Bytes::copy_from_slice(&address.octets()),
+            None => Bytes::from_static(&[0; 4]),
         },
         ..Default::default()
     }
 }
 
-/// The request inside an Envelope; `None` if its header is malformed.
-pub fn open(outer: &RequestContext, envelope: EnvelopeRequest) -> Option<Incoming> {
+/// The request inside an Envelope. Under an authorizer it must have a valid principal and address; otherwise they only label the client.
+pub fn open(
+    outer: &RequestContext,
+    envelope: EnvelopeRequest,
+    has_authorizer: bool,
+) -> Result<Incoming, ErrorCode> {
+    let principal = envelope.request_principal.and_then(decode_principal);
+    let principal = principal.or((!has_authorizer).then_some(Principal::ANONYMOUS));
+    let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+    let address =
+        decode_address(&envelope.client_host_address).or((!has_authorizer).then_some(Str::EMPTY));
     let frame = envelope.request_data;
     let mut body = Reader::new(frame.clone());
-    let header = RequestHeader::decode(&mut body).ok()?;
+    let (Some(address), Ok(header)) = (address, RequestHeader::decode(&mut body)) else {
+        return Err(ErrorCode::INVALID_REQUEST);
+    };
     let client = Client {
-        principal: envelope
-            .request_principal
-            .and_then(decode_principal)
-            .unwrap_or(Principal::ANONYMOUS),
+        principal,
         id: header.client_id.unwrap_or_default(),
-        address: decode_address(&envelope.client_host_address).unwrap_or_default(),
+        address,
     };
     let ctx = RequestContext {
         client,
@@ -51,9 +60,10 @@ pub fn open(outer: &RequestContext, envelope: EnvelopeRequest) -> Option<Incomin
             version: outer.version,
             correlation_id: outer.correlation_id,
         }),
+        denied: None,
         ..*outer
     };
-    Some(Incoming { ctx, body, frame })
+    Ok(Incoming { ctx, body, frame })
 }
 
 /// Fails an Envelope, given its own context or that of the request inside.
@@ -116,7 +126,13 @@ mod tests {
                 frame,
             };
             let outer = RequestContext::for_test(ApiKey::Envelope, 0);
-            let inner = open(&outer, wrap(&request)).expect("decoded").ctx;
+            let inner = open(
+                &outer,
+                wrap(&request.ctx.client, request.frame.clone()),
+                true,
+            )
+            .expect("decoded")
+            .ctx;
             assert_eq!(inner.client, request.ctx.client);
             assert_eq!((inner.api, inner.correlation_id), (ApiKey::CreateTopics, 9));
         }

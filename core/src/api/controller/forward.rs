@@ -22,6 +22,7 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout of one attempt. No decision takes this long, so the connection must be dead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const DENIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// With this many forwarded requests pending, further ones close their connections.
 const PENDING_MAX: usize = 10_000;
 
@@ -44,7 +45,7 @@ impl Forwards {
         let id = ctx.id;
         client.send(
             Purpose::Forward(id),
-            envelope::wrap(&request),
+            envelope::wrap(&ctx.client, request.frame.clone()),
             ATTEMPT_TIMEOUT,
         );
         self.0.insert(id, request, None);
@@ -62,6 +63,10 @@ impl Forwards {
         {
             None | Some((ErrorCode::NOT_CONTROLLER, _)) => {
                 return self.0.set_deadline(id, Some(cx.now.mono + RETRY_BACKOFF));
+            }
+            // The controller denies this broker, not the client. It may not have loaded its ACLs yet.
+            Some((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _)) => {
+                return self.0.set_deadline(id, Some(cx.now.mono + DENIAL_BACKOFF));
             }
             // The controller has counted the errors in the body.
             Some((ErrorCode::NONE, body)) => {

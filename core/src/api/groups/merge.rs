@@ -1,10 +1,13 @@
 //! Merges the coordinator's responses for the parts of a request into the response of its API and version.
 
 use super::split::{Shape, txn_offset_commit_error};
+use crate::acl::ResourceType;
+use crate::api::authorization::{Gate, groups as permitted};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::group::Response;
 use crate::io::Cx;
+use crate::partition::LocalLogs;
 use crate::wire::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
@@ -22,11 +25,18 @@ const NULL_PROTOCOL_SINCE: i16 = 7;
 pub(super) fn respond(
     cx: &mut Cx,
     conns: &mut Connections,
+    logs: &LocalLogs,
     ctx: &RequestContext,
     shape: Shape,
     parts: Vec<Option<Response>>,
 ) {
     let mut parts = parts.into_iter().flatten();
+    let mut gate = Gate::new(ctx, logs.config, logs.image);
+    let access = gate.access;
+    let operations_on = |group: &Str, are_requested: bool| match are_requested {
+        true => access.operations(ResourceType::Group, group),
+        false => i32::MIN,
+    };
     macro_rules! all {
         ($variant:ident) => {
             Vec::from_iter(parts.filter_map(|part| match part {
@@ -44,7 +54,7 @@ pub(super) fn respond(
         Shape::DescribeGroups { operations } => {
             let mut groups = all!(DescribeGroup);
             for group in &mut groups {
-                group.authorized_operations = operations;
+                group.authorized_operations = operations_on(&group.group_id, operations);
             }
             let response = DescribeGroupsResponse {
                 groups,
@@ -55,7 +65,8 @@ pub(super) fn respond(
         Shape::ConsumerGroupDescribe { operations } => {
             let mut groups = all!(ConsumerGroupDescribe);
             for group in &mut groups {
-                group.authorized_operations = operations;
+                group.authorized_operations = operations_on(&group.group_id, operations);
+                permitted::filter_description(&mut gate, group);
             }
             let response = ConsumerGroupDescribeResponse {
                 groups,
@@ -80,11 +91,17 @@ pub(super) fn respond(
                     Err(error) => response.error_code = error,
                 }
             }
+            permitted::filter_list(&gate, &mut response.groups);
             conns.respond(cx, ctx, &response);
         }
-        Shape::OffsetFetch => {
+        Shape::OffsetFetch(unnamed) => {
+            let mut groups = all!(OffsetFetch);
+            for group in &mut groups {
+                let are_topics_named = !unnamed.contains(&group.group_id);
+                permitted::filter_offsets(&mut gate, group, are_topics_named);
+            }
             let response = OffsetFetchResponse {
-                groups: all!(OffsetFetch),
+                groups,
                 ..Default::default()
             };
             conns.respond(cx, ctx, &response);
@@ -93,11 +110,16 @@ pub(super) fn respond(
             let commit = all!(OffsetCommit).pop().unwrap_or_default();
             conns.respond(cx, ctx, &txn_offset_commit(commit, ctx.version));
         }
-        Shape::LegacyOffsetFetch(requested) => {
-            let group = all!(OffsetFetch).pop().unwrap_or_default();
+        Shape::LegacyOffsetFetch {
+            are_topics_named,
+            requested,
+        } => {
+            let mut group = all!(OffsetFetch).pop().unwrap_or_default();
+            permitted::filter_offsets(&mut gate, &mut group, are_topics_named);
             conns.respond(cx, ctx, &legacy_offset_fetch(group, requested));
         }
     }
+    gate.report(cx);
 }
 
 fn respond_single(cx: &mut Cx, conns: &mut Connections, ctx: &RequestContext, response: Response) {

@@ -64,7 +64,7 @@ impl GroupRequests {
         };
         let missing = requests.len();
         if missing == 0 {
-            return merge::respond(cx, conns, &ctx, shape, Vec::new());
+            return merge::respond(cx, conns, logs, &ctx, shape, Vec::new());
         }
         let client_host = Str::from(format!("/{}", ctx.client.address));
         for (part, (partition, request)) in (0_u32..).zip(requests) {
@@ -77,6 +77,7 @@ impl GroupRequests {
                 version: ctx.version,
                 client_id: ctx.client.id.clone(),
                 client_host: client_host.clone(),
+                user: ctx.client.principal.0.clone(),
             };
             groups.ask(cx, logs, (partition, waiter), origin, request);
         }
@@ -97,6 +98,7 @@ impl GroupRequests {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
+        logs: &LocalLogs,
         groups: &mut Coordinator<Groups>,
     ) -> bool {
         let mut progressed = false;
@@ -113,7 +115,7 @@ impl GroupRequests {
             if request.missing == 0
                 && let Some(request) = self.0.remove(&waiter.request)
             {
-                merge::respond(cx, conns, &request.ctx, request.shape, request.parts);
+                merge::respond(cx, conns, logs, &request.ctx, request.shape, request.parts);
             }
         }
         progressed

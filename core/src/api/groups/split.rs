@@ -1,5 +1,7 @@
 //! Splits the request of each group API into one coordinator request per group.
 
+use std::collections::BTreeSet;
+
 use crate::group::Request;
 use crate::ids::ProducerId;
 use crate::wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -15,8 +17,6 @@ use crate::wire::{
 const BATCHED_FETCH_SINCE: i16 = 8;
 /// The first version in which OffsetFetch has a top-level error code.
 const FETCH_ERROR_SINCE: i16 = 2;
-/// Every operation on a group, as bits of Kafka's operation numbers: read, delete, describe, describe and alter configs.
-const GROUP_OPERATIONS: i32 = 0xd48;
 
 /// The parts of a request, and how to merge their responses.
 pub struct Split {
@@ -37,17 +37,23 @@ pub(super) enum Shape {
     /// The response of the only part.
     Single,
     DescribeGroups {
-        operations: i32,
+        /// The client wants the authorized operations.
+        operations: bool,
     },
     ConsumerGroupDescribe {
-        operations: i32,
+        /// The client wants the authorized operations.
+        operations: bool,
     },
     DeleteGroups,
     ListGroups,
-    OffsetFetch,
+    /// The groups whose topics the request does not name.
+    OffsetFetch(BTreeSet<Str>),
     TxnOffsetCommit,
     /// OffsetFetch before version 8. Before version 2 it lists the requested partitions, which carry an error of the group.
-    LegacyOffsetFetch(Option<Vec<(Str, Vec<i32>)>>),
+    LegacyOffsetFetch {
+        are_topics_named: bool,
+        requested: Option<Vec<(Str, Vec<i32>)>>,
+    },
 }
 
 impl Split {
@@ -125,7 +131,7 @@ pub fn txn_offset_commit_error(version: i16, error: ErrorCode) -> ErrorCode {
 }
 
 pub fn describe(request: DescribeGroupsRequest) -> Split {
-    let operations = operations(request.include_authorized_operations);
+    let operations = request.include_authorized_operations;
     Split::by_id(
         Shape::DescribeGroups { operations },
         request.groups,
@@ -134,7 +140,7 @@ pub fn describe(request: DescribeGroupsRequest) -> Split {
 }
 
 pub fn consumer_describe(request: ConsumerGroupDescribeRequest) -> Split {
-    let operations = operations(request.include_authorized_operations);
+    let operations = request.include_authorized_operations;
     Split::by_id(
         Shape::ConsumerGroupDescribe { operations },
         request.group_ids,
@@ -171,7 +177,9 @@ pub fn offset_fetch(request: OffsetFetchRequest, version: i16) -> Split {
         )
     };
     if version >= BATCHED_FETCH_SINCE {
-        return Split::new(Shape::OffsetFetch, request.groups.into_iter().map(part));
+        let unnamed = request.groups.iter().filter(|group| group.topics.is_none());
+        let shape = Shape::OffsetFetch(unnamed.map(|group| group.group_id.clone()).collect());
+        return Split::new(shape, request.groups.into_iter().map(part));
     }
     let topics = request.topics.as_ref();
     let group = OffsetFetchRequestGroup {
@@ -189,13 +197,12 @@ pub fn offset_fetch(request: OffsetFetchRequest, version: i16) -> Split {
     let requested = topics.into_iter().flatten();
     let requested = requested.map(|topic| (topic.name.clone(), topic.partition_indexes.clone()));
     let requested = (version < FETCH_ERROR_SINCE).then(|| requested.collect());
-    Split::new(Shape::LegacyOffsetFetch(requested), [part(group)])
-}
-
-fn operations(requested: bool) -> i32 {
-    if requested {
-        GROUP_OPERATIONS
-    } else {
-        i32::MIN
-    }
+    let are_topics_named = topics.is_some();
+    Split::new(
+        Shape::LegacyOffsetFetch {
+            are_topics_named,
+            requested,
+        },
+        [part(group)],
+    )
 }

@@ -120,7 +120,7 @@ impl Elections {
         self.respond_when_saved(cx, conns, quorum, ctx, &response);
     }
 
-    fn respond_when_saved<M: Message>(
+    fn respond_when_saved<M: Message + 'static>(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,

@@ -82,7 +82,7 @@ impl TransactionRequests {
         }
         let (shape, missing) = (split.shape, parts.iter().filter(|p| p.is_none()).count());
         if missing == 0 {
-            return merge::respond(cx, conns, &ctx, shape, parts);
+            return merge::respond(cx, conns, logs, &ctx, shape, parts);
         }
         let request = PendingRequest {
             ctx,
@@ -114,6 +114,7 @@ impl TransactionRequests {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
+        logs: &LocalLogs,
         waiter: Waiter,
         response: Response,
     ) {
@@ -127,7 +128,7 @@ impl TransactionRequests {
         if request.missing == 0
             && let Some(request) = self.pending.remove(&waiter.request)
         {
-            merge::respond(cx, conns, &request.ctx, request.shape, request.parts);
+            merge::respond(cx, conns, logs, &request.ctx, request.shape, request.parts);
         }
     }
 

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::split::{BATCHED_ADD_SINCE, Shape};
+use crate::api::authorization::{Gate, transactions as permitted};
 use crate::api::connection::Connections;
 use crate::api::context::RequestContext;
 use crate::io::Cx;
+use crate::partition::LocalLogs;
 use crate::txn::{Producer, Reply, Response, TopicPartition, by_topic};
 use crate::wire::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -19,12 +21,14 @@ use crate::wire::{
 pub(super) fn respond(
     cx: &mut Cx,
     conns: &mut Connections,
+    logs: &LocalLogs,
     ctx: &RequestContext,
     shape: Shape,
     parts: Vec<Option<Response>>,
 ) {
     let parts = parts.into_iter().flatten();
     let mut parts = parts.map(|part| part.map_err(|error| known_to_client(ctx, error)));
+    let gate = Gate::new(ctx, logs.config, logs.image);
     match shape {
         Shape::InitProducerId => {
             let (error_code, producer) = producer_of(parts.next());
@@ -64,10 +68,11 @@ pub(super) fn respond(
             conns.respond(cx, ctx, &response);
         }
         Shape::Describe(ids) => {
-            let response = DescribeTransactionsResponse {
+            let mut response = DescribeTransactionsResponse {
                 transaction_states: ids.into_iter().zip(parts).map(described).collect(),
                 ..Default::default()
             };
+            permitted::filter_description(&gate, &mut response);
             conns.respond(cx, ctx, &response);
         }
         Shape::List {
@@ -88,6 +93,7 @@ pub(super) fn respond(
                 let id = listed.transactional_id.as_bytes();
                 is_complete && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
             });
+            permitted::filter_list(&gate, &mut response);
             if is_complete {
                 response.unknown_state_filters = unknown_states;
             }

@@ -19,7 +19,7 @@ use crate::wire::{
 };
 
 /// From this version on, only brokers send AddPartitionsToTxn, and it has a list of transactions.
-pub(super) const BATCHED_ADD_SINCE: i16 = 4;
+pub const BATCHED_ADD_SINCE: i16 = 4;
 /// From this version on, EndTxn starts a new producer epoch (KIP-890).
 const END_BUMPS_EPOCH_SINCE: i16 = 5;
 /// States that Kafka passes through in memory only. They are valid filters that match nothing.

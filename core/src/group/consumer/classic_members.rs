@@ -68,7 +68,7 @@ impl Groups {
         let change = self.update_subscription(turn, &name, &id, |before| {
             before.told_by_classic(asked, request, told)
         });
-        self.bump_epoch_if_due(turn, &name, &id, change);
+        self.bump_epoch_if_due(turn, asked, &name, &id, change);
         let group = self.consumer_group(&name);
         let is_stale = group.is_none_or(|group| group.assignment_epoch < group.epoch);
         let brings_classic_group =

@@ -9,8 +9,10 @@ use std::time::Duration;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::{GroupTimer, Timer};
+use crate::acl::{Access, Operation, ResourceType};
+use crate::config::Config;
 use crate::event::RebalanceReason;
-use crate::group::{Groups, Turn};
+use crate::group::{Asked, Groups, Turn};
 use crate::metadata::Image;
 use crate::wire::{ErrorCode, Str};
 
@@ -66,6 +68,9 @@ pub(super) struct Resolved {
 /// A walk through all topics for each of some expressions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Search {
+    /// The principal and address of the member whose heartbeat began the search. As in Kafka, only topics that it may describe match.
+    user: Str,
+    address: Str,
     /// Those to come; the last one is in work.
     left: Vec<Str>,
     /// The last topic that the one in work was held against.
@@ -156,7 +161,7 @@ impl Expressions {
 
     /// Begins to look through the topics if that is due: for expressions that nobody has looked up yet, and for all of them when topics
     /// are new or `refresh_ms` have passed.
-    fn begin(&mut self, image: &Image, now: i64, refresh_ms: i64) -> bool {
+    fn begin(&mut self, asked: &Asked, image: &Image, now: i64, refresh_ms: i64) -> bool {
         if self.all.is_empty() || self.search.is_some() {
             return false;
         }
@@ -172,6 +177,8 @@ impl Expressions {
         }
         self.are_topics_known |= is_due;
         self.search = Some(Search {
+            user: asked.user.clone(),
+            address: asked.client_host.trim_start_matches('/').to_owned().into(),
             left,
             version: image.offset.0,
             timestamp: now,
@@ -181,8 +188,9 @@ impl Expressions {
     }
 
     /// Looks at some more topics. What was found, when everything was looked at.
-    fn go_on(&mut self, image: &Image) -> Option<Vec<(Str, Resolved)>> {
+    fn go_on(&mut self, config: &Config, image: &Image) -> Option<Vec<(Str, Resolved)>> {
         let search = self.search.as_mut()?;
+        let access = Access::new(config, Some(&image.acls), &search.user, &search.address);
         let mut budget = TOPICS_A_STEP;
         while budget > 0
             && let Some(expression) = search.left.last()
@@ -197,7 +205,9 @@ impl Expressions {
                 looked += 1;
                 search.after = topic.name.clone();
                 let matches = |own: &Regex| own.is_match(topic.name.as_bytes());
-                if compiled.as_ref().is_some_and(matches) {
+                if compiled.as_ref().is_some_and(matches)
+                    && access.allows(Operation::Describe, ResourceType::Topic, &topic.name)
+                {
                     search.topics.push(topic.name.clone());
                 }
             }
@@ -224,13 +234,19 @@ impl Expressions {
 impl Groups {
     /// Looks up what the group's expressions match, if that is due. True if the group has other topics by that. With many topics the rest is
     /// done later, and without `at_once` all of it: then the group's epoch is bumped in the end.
-    pub(super) fn resolve_if_due(&mut self, turn: &mut Turn, name: &Str, at_once: bool) -> bool {
+    pub(super) fn resolve_if_due(
+        &mut self,
+        turn: &mut Turn,
+        asked: &Asked,
+        name: &Str,
+        at_once: bool,
+    ) -> bool {
         let refresh_ms = turn.config.int("group.consumer.regex.refresh.interval.ms");
         let now = turn.now.wall.0;
         let Some(group) = self.consumer_group_mut(name) else {
             return false;
         };
-        if !group.expressions.begin(turn.image, now, refresh_ms) {
+        if !group.expressions.begin(asked, turn.image, now, refresh_ms) {
             return false;
         }
         if at_once {
@@ -263,7 +279,7 @@ impl Groups {
         if group.expressions.search.is_none() {
             return false;
         }
-        let Some(found) = group.expressions.go_on(turn.image) else {
+        let Some(found) = group.expressions.go_on(turn.config, turn.image) else {
             self.resolve_later(turn, name);
             return false;
         };

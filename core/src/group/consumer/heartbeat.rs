@@ -64,7 +64,7 @@ impl Groups {
         }
         let change =
             self.update_subscription(turn, &name, &id, |before| before.told(asked, request));
-        self.bump_epoch_if_due(turn, &name, &id, change);
+        self.bump_epoch_if_due(turn, asked, &name, &id, change);
         self.assign_if_due(turn, &name);
         let reassigned = self.reconcile(turn, &name, &id, change, owned);
         self.await_heartbeat(turn, &name, &id);

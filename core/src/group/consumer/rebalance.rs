@@ -110,6 +110,7 @@ impl Groups {
     pub(super) fn bump_epoch_if_due(
         &mut self,
         turn: &mut Turn,
+        asked: &super::Asked,
         name: &Str,
         member: &Str,
         change: Change,
@@ -118,7 +119,7 @@ impl Groups {
         let group = self.consumer_group(name);
         let subscriber = group.and_then(|group| group.members.get(member));
         let names_topics = subscriber.is_some_and(|own| !own.subscription.topics.is_empty());
-        let resolved = self.resolve_if_due(turn, name, !(change.names && names_topics));
+        let resolved = self.resolve_if_due(turn, asked, name, !(change.names && names_topics));
         if resolved || self.asks_for_assignment(name, member, change) {
             let (reason, member) = match change {
                 Change { joined: true, .. } => (RebalanceReason::MemberJoined, Some(member)),

@@ -39,7 +39,7 @@ pub(super) struct Member {
     config: Config,
     pub(super) disk: Disk,
     life: u8,
-    events: Vec<Event>,
+    pub(super) events: Vec<Event>,
     pub(super) marks: Vec<Mark>,
 }
 

@@ -3,6 +3,7 @@
 //! Unlike the other clients, a probe is built from the state of an idle node and reaches it without delay. So it can be off by exactly one
 //! epoch, and its response can be compared exactly. The group APIs have their own client.
 
+mod acls;
 mod admin;
 mod brokers;
 mod describe;
@@ -70,9 +71,13 @@ impl Probe {
         let controller = target.node.controller();
         let builders = match is_for_controller {
             true if controller.is_busy() => return None,
-            true if controller.is_active() => {
-                [quorum::BUILDERS, brokers::BUILDERS, admin::BUILDERS].concat()
-            }
+            true if controller.is_active() => [
+                quorum::BUILDERS,
+                brokers::BUILDERS,
+                admin::BUILDERS,
+                acls::BUILDERS,
+            ]
+            .concat(),
             true => [quorum::BUILDERS, brokers::STANDBY_BUILDERS].concat(),
             false => [partitions::BUILDERS, describe::BUILDERS].concat(),
         };

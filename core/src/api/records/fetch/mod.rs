@@ -3,6 +3,7 @@
 //! A fetch with too little data waits, and is woken only by its own partitions. It uses what is left of the response budget, and at least
 //! one batch, so it never waits for memory while it holds some. A fetch of many partitions waits only if the request budget covers it.
 
+mod permission;
 mod reader;
 mod request;
 mod response;
@@ -11,10 +12,12 @@ mod waiting;
 
 use std::collections::BTreeMap;
 
+use permission::ReadPermission;
 use reader::Reader;
 pub use request::PendingFetch;
 use slot::Slot;
 
+use crate::acl::Operation;
 use crate::api::connection::{Connections, FetchAllowance};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
@@ -64,7 +67,13 @@ impl Fetches {
         request: &FetchRequest,
     ) -> Option<PendingFetch> {
         let reader = Reader::of(ctx.version, request);
-        ctx.from_replica = reader.is_follower();
+        // Replicas are exempt from quotas, so a replica id alone must not count.
+        let is_node = || {
+            ctx.client
+                .access(logs.config, Some(&logs.image.acls))
+                .allows_on_cluster(Operation::ClusterAction)
+        };
+        ctx.from_replica = reader.is_follower() && is_node();
         let session = request::session_request(ctx.version, request);
         // The client has given up on its previous fetch, so the partitions of that one are due again.
         if let Some(earlier) = self
@@ -97,9 +106,11 @@ impl Fetches {
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
         fetch.slots.reserve_exact(positions.len());
         let mut rejected = Vec::new();
+        let mut permission = ReadPermission::new(&fetch.ctx, logs.config, logs.image, reader);
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
-            let target = slot::target_log(logs, &key, name);
+            let target = permission.check(&key.topic, name);
+            let target = target.and_then(|()| slot::target_log(logs, &key, name));
             let target = target.and_then(|log| reader.check(logs, log));
             match target {
                 Ok(log) => {
@@ -112,10 +123,11 @@ impl Fetches {
                 Err(error) => rejected.push(Slot::new(key, position, Err(error))),
             }
         }
+        permission.report(cx);
         let has_partitions = !fetch.slots.is_empty();
         fetch.slots.append(&mut rejected);
         if !super::is_isolation_level(request.isolation_level)
-            && fetch.slots.iter().any(|slot| !slot.is_unknown())
+            && fetch.slots.iter().any(|slot| !slot.is_unknown_or_denied())
         {
             self.sessions.give_back(session, fetch.keys());
             conns.respond(
@@ -250,6 +262,11 @@ impl Fetches {
         }
         let response = response::build(cx, logs, &ctx, fetch.reader, session_id, &results);
         conns.respond(cx, &ctx, &response);
+    }
+
+    /// Each session checks all its partitions in its next fetch, including those without new records.
+    pub fn on_acls_changed(&mut self) {
+        self.sessions.make_all_due();
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {

@@ -176,10 +176,12 @@ fn partition_data(version: i16, reader: Reader, result: &FetchResult) -> Partiti
         end_offset: end.0,
         ..Default::default()
     });
-    // The list is null for `read_uncommitted` and after errors, except that Kafka sends an empty one for an unknown partition.
+    // The list is null for `read_uncommitted` and after errors, except that Kafka sends an empty one for an unknown or denied partition.
     let unknown = matches!(
         result.error,
-        ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        ErrorCode::UNKNOWN_TOPIC_ID
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::TOPIC_AUTHORIZATION_FAILED
     );
     let committed = reader.reads_committed_only() && result.error == ErrorCode::NONE;
     let aborted = result

@@ -34,17 +34,20 @@ impl Slot {
         }
     }
 
-    /// True for a divergence, and for any error except an unknown partition, which may be about to appear in the metadata.
+    /// True for a divergence, and for any error except an unknown or denied partition, which the metadata may be about to change.
     pub fn is_urgent(&self) -> bool {
         let failed = self.result.error != ErrorCode::NONE;
-        (failed && (self.log.is_some() || !self.is_unknown())) || self.result.diverging.is_some()
+        (failed && (self.log.is_some() || !self.is_unknown_or_denied()))
+            || self.result.diverging.is_some()
     }
 
-    /// True if the metadata does not have the partition.
-    pub fn is_unknown(&self) -> bool {
+    /// True if the metadata does not have the partition, or the client may not read it.
+    pub fn is_unknown_or_denied(&self) -> bool {
         matches!(
             self.result.error,
-            ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
         )
     }
 

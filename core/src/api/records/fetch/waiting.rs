@@ -1,6 +1,7 @@
 //! The long poll: a fetch with too little data waits for its partitions, its session or its timeout.
 
 use super::Fetches;
+use super::permission::ReadPermission;
 use super::request::{PendingFetch, Watch};
 use super::slot::Slot;
 use crate::api::connection::{Connections, Response};
@@ -229,6 +230,15 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         self.stop_watching(logs, &mut fetch);
+        let mut permission = ReadPermission::new(&fetch.ctx, logs.config, logs.image, fetch.reader);
+        for slot in fetch.slots.iter_mut().filter(|slot| slot.log.is_some()) {
+            // A deleted topic has no name to check. Its read fails.
+            if let Err(error) = permission.check(&slot.result.key.topic, || None) {
+                slot.log = None;
+                slot.fail(error);
+            }
+        }
+        permission.report(cx);
         self.read_all(cx, conns, logs, &mut fetch);
         self.respond_after_reads(cx, conns, logs, fetch);
     }

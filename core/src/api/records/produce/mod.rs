@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use append::{Outcome, State};
 use request::{PendingProduce, Validation};
+pub use request::{TOPIC_IDS_SINCE, has_transactions};
 
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;

@@ -25,7 +25,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// The first version in which a batch may be compressed with zstd. KIP-110.
 const ZSTD_SINCE: i16 = 7;
 /// The first version that names topics by id. KIP-516.
-pub(super) const TOPIC_IDS_SINCE: i16 = 13;
+pub const TOPIC_IDS_SINCE: i16 = 13;
 /// A batch this many times smaller than its frame is copied, because a slice in the log's cache keeps the entire frame alive.
 const COPY_RATIO: u64 = 4;
 
@@ -350,7 +350,7 @@ fn occurs_again(repeated: &mut Repeated, topic: &Topic, index: PartitionIndex) -
 }
 
 /// Does a partition's first batch belong to a transaction?
-fn has_transactions(request: &ProduceRequest) -> bool {
+pub fn has_transactions(request: &ProduceRequest) -> bool {
     let topics = request.topic_data.iter();
     let mut records = topics
         .flat_map(|topic| &topic.partition_data)

@@ -24,7 +24,7 @@ pub(super) fn send(
     produce: PendingProduce,
 ) {
     let ctx = produce.ctx;
-    let mut failed = false;
+    let mut failed = ctx.denied.is_some();
     for slot in &produce.slots {
         if !matches!(&slot.state, State::Done(outcome) if outcome.error == ErrorCode::NONE) {
             failed = true;

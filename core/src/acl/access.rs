@@ -1,0 +1,163 @@
+//! What one client may do.
+
+use core::net::IpAddr;
+
+use super::index::{Grants, Pattern};
+use super::{
+    Acls, CLUSTER_NAME, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD, client_address,
+};
+use crate::config::Config;
+use crate::wire::Str;
+
+/// The rights of one client under the current ACLs. It is cheap to make, and valid for one step.
+#[derive(Clone, Copy, Debug)]
+pub struct Access<'a>(Rights<'a>);
+
+#[derive(Clone, Copy, Debug)]
+enum Rights<'a> {
+    Everything,
+    Nothing,
+    Listed(Subject<'a>),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Subject<'a> {
+    acls: &'a Acls,
+    user: &'a [u8],
+    address: Option<IpAddr>,
+    /// `allow.everyone.if.no.acl.found`.
+    allows_unlisted: bool,
+}
+
+impl<'a> Access<'a> {
+    /// The rights of a super user, and of everybody on a node without an authorizer.
+    pub const UNRESTRICTED: Access<'static> = Access(Rights::Everything);
+
+    /// The rights of `User:{user}`, connected from `address`. `acls` is `None` until the node has loaded the metadata; only super users
+    /// have rights then.
+    #[must_use]
+    pub fn new(
+        config: &Config,
+        acls: Option<&'a Acls>,
+        user: &'a Str,
+        address: &Str,
+    ) -> Access<'a> {
+        Access(match (config.authorizer(), acls) {
+            (None, _) => Rights::Everything,
+            (Some(authorizer), _) if authorizer.is_super_user(user) => Rights::Everything,
+            (Some(_), None) => Rights::Nothing,
+            (Some(authorizer), Some(acls)) => Rights::Listed(Subject {
+                acls,
+                user: user.as_bytes(),
+                address: client_address(address),
+                allows_unlisted: authorizer.allows_unlisted,
+            }),
+        })
+    }
+
+    /// True if no check can fail.
+    #[must_use]
+    pub fn is_unrestricted(&self) -> bool {
+        matches!(self.0, Rights::Everything)
+    }
+
+    /// True if the client may perform `operation` on the resource.
+    #[must_use]
+    pub fn allows(&self, operation: Operation, kind: ResourceType, name: &Str) -> bool {
+        self.permitted(kind, name.as_bytes()) & operation.bit() != 0
+    }
+
+    /// True if the client may perform `operation` on the cluster.
+    #[must_use]
+    pub fn allows_on_cluster(&self, operation: Operation) -> bool {
+        self.permitted(ResourceType::Cluster, CLUSTER_NAME.as_bytes()) & operation.bit() != 0
+    }
+
+    /// The `authorized_operations` of a resource (KIP-430).
+    #[must_use]
+    pub fn operations(&self, kind: ResourceType, name: &Str) -> i32 {
+        self.permitted(kind, name.as_bytes()) & kind.operations()
+    }
+
+    /// The `cluster_authorized_operations`, which are empty for a client that may not describe the cluster.
+    #[must_use]
+    pub fn cluster_operations(&self) -> i32 {
+        match self.allows_on_cluster(Operation::Describe) {
+            true => self.operations(ResourceType::Cluster, &CLUSTER_NAME.into()),
+            false => 0,
+        }
+    }
+
+    /// True if the client may perform `operation` on some resource of this type, existing or not (KIP-679). It may visit every ACL of
+    /// the type.
+    #[must_use]
+    pub fn allows_on_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        // Kafka first tries this name, which covers super users and `allow.everyone.if.no.acl.found`.
+        self.allows(operation, kind, &"hardcode".into())
+            || matches!(self.0, Rights::Listed(subject) if subject.has_effective_allow(operation.bit(), kind))
+    }
+
+    fn permitted(&self, kind: ResourceType, name: &[u8]) -> i32 {
+        match &self.0 {
+            Rights::Everything => !0,
+            Rights::Nothing => 0,
+            Rights::Listed(subject) => subject.permitted(kind, name),
+        }
+    }
+}
+
+impl Subject<'_> {
+    fn permitted(&self, kind: ResourceType, name: &[u8]) -> i32 {
+        let literals = [name, WILDCARD.as_bytes()].into_iter();
+        let literals = literals.filter_map(|name| self.acls.literal(kind, name));
+        let patterns = literals.chain(self.acls.prefixes(kind, name));
+        match patterns
+            .map(|pattern| self.grants(pattern))
+            .reduce(|a, b| a | b)
+        {
+            Some(grants) => with_implied(grants.allowed) & !grants.denied,
+            None if self.allows_unlisted => !0,
+            None => 0,
+        }
+    }
+
+    /// True if an ACL allows `operation` on a pattern that no denial covers entirely.
+    fn has_effective_allow(&self, operation: i32, kind: ResourceType) -> bool {
+        let denies = |pattern: &Pattern| self.grants(pattern).denied & operation != 0;
+        if self
+            .acls
+            .literal(kind, WILDCARD.as_bytes())
+            .is_some_and(denies)
+        {
+            return false;
+        }
+        [LITERAL, PREFIXED].into_iter().any(|pattern_type| {
+            self.acls
+                .patterns(kind, pattern_type)
+                .any(|(name, pattern)| {
+                    let (grants, is_wildcard) = (
+                        self.grants(pattern),
+                        pattern_type == LITERAL && name == WILDCARD.as_bytes(),
+                    );
+                    grants.allowed & !grants.denied & operation != 0
+                        && (is_wildcard || !self.acls.prefixes(kind, name).any(denies))
+                })
+        })
+    }
+
+    fn grants(&self, pattern: &Pattern) -> Grants {
+        pattern.grants(self.user, self.address)
+    }
+}
+
+/// Adds the operations that allowed ones imply. A denial implies nothing.
+fn with_implied(mut allowed: i32) -> i32 {
+    use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    if allowed & (Read.bit() | Write.bit() | Delete.bit() | Alter.bit()) != 0 {
+        allowed |= Describe.bit();
+    }
+    if allowed & AlterConfigs.bit() != 0 {
+        allowed |= DescribeConfigs.bit();
+    }
+    allowed
+}

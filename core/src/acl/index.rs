@@ -1,0 +1,253 @@
+//! All ACLs of the cluster, indexed by resource, user and host. A lookup visits only the entries that can apply, and does not allocate.
+
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{BitOr, Bound};
+
+use super::codes::MATCH;
+use super::host::Host;
+use super::{ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD};
+use crate::ids::Uuid;
+
+/// The ACLs in a metadata image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acls {
+    by_id: BTreeMap<Uuid, Acl>,
+    /// Exactly the ACLs of `by_id`, by resource type and pattern type. It has no empty entries.
+    index: BTreeMap<(i8, i8), Patterns>,
+}
+
+/// By resource name or prefix.
+type Patterns = BTreeMap<Box<[u8]>, Pattern>;
+
+/// The ACLs of one resource pattern.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Pattern {
+    /// By the name of a principal of type `User`.
+    users: BTreeMap<Box<[u8]>, BTreeMap<(Host, Uuid), Grants>>,
+    /// ACLs for other principal types. They match no client, but the resource counts as having an ACL.
+    others: BTreeSet<Uuid>,
+}
+
+/// Sets of operations, without the implied ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Grants {
+    pub allowed: i32,
+    pub denied: i32,
+}
+
+const LAST_ID: Uuid = Uuid([0xff; 16]);
+
+impl Acls {
+    /// The number of ACLs.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// True if there is no ACL.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// All ACLs, by id.
+    pub fn iter(&self) -> impl Iterator<Item = &Acl> {
+        self.by_id.values()
+    }
+
+    /// The ACLs with a greater id, by id; all of them for `None`.
+    pub fn after(&self, id: Option<Uuid>) -> impl Iterator<Item = &Acl> {
+        let from = id.map_or(Bound::Unbounded, Bound::Excluded);
+        self.by_id
+            .range((from, Bound::Unbounded))
+            .map(|(_, acl)| acl)
+    }
+
+    /// The ACL with this id.
+    #[must_use]
+    pub fn get(&self, id: Uuid) -> Option<&Acl> {
+        self.by_id.get(&id)
+    }
+
+    /// Adds an ACL, or replaces the one with its id.
+    pub fn insert(&mut self, acl: Acl) {
+        self.remove(acl.id);
+        let patterns = self
+            .index
+            .entry((acl.resource_type, acl.pattern_type))
+            .or_default();
+        let pattern = patterns
+            .entry(acl.resource_name.as_bytes().into())
+            .or_default();
+        if let Some(user) = user_of(&acl) {
+            let rules = pattern.users.entry(user.into()).or_default();
+            rules.insert((Host::parse(&acl.host), acl.id), Grants::of(&acl));
+        } else {
+            pattern.others.insert(acl.id);
+        }
+        self.by_id.insert(acl.id, acl);
+    }
+
+    /// Removes and returns the ACL with this id.
+    pub fn remove(&mut self, id: Uuid) -> Option<Acl> {
+        let acl = self.by_id.remove(&id)?;
+        let (types, name) = (
+            (acl.resource_type, acl.pattern_type),
+            acl.resource_name.as_bytes(),
+        );
+        let patterns = self.index.get_mut(&types)?;
+        let pattern = patterns.get_mut(name)?;
+        pattern.others.remove(&id);
+        if let Some(user) = user_of(&acl)
+            && let Some(rules) = pattern.users.get_mut(user)
+        {
+            rules.remove(&(Host::parse(&acl.host), id));
+            if rules.is_empty() {
+                pattern.users.remove(user);
+            }
+        }
+        if pattern.users.is_empty() && pattern.others.is_empty() {
+            patterns.remove(name);
+        }
+        if patterns.is_empty() {
+            self.index.remove(&types);
+        }
+        Some(acl)
+    }
+
+    /// True if an ACL equals `acl` in everything but its id.
+    #[must_use]
+    pub fn contains(&self, acl: &Acl) -> bool {
+        let patterns = self.index.get(&(acl.resource_type, acl.pattern_type));
+        let Some(pattern) = patterns.and_then(|all| all.get(acl.resource_name.as_bytes())) else {
+            return false;
+        };
+        let (host, filter) = (Host::parse(&acl.host), Filter::exactly(acl));
+        let is_equal = |id: &Uuid| filter.matches(&self.by_id[id]);
+        let Some(user) = user_of(acl) else {
+            return pattern.others.iter().any(is_equal);
+        };
+        let rules = pattern.users.get(user).into_iter();
+        let mut rules = rules.flat_map(|rules| rules.range((host, Uuid::ZERO)..=(host, LAST_ID)));
+        rules.any(|((_, id), _)| is_equal(id))
+    }
+
+    /// The ACLs that `filter` selects.
+    #[must_use]
+    pub fn select(&self, filter: &Filter) -> Vec<&Acl> {
+        let is_selected = |acl: &&Acl| filter.matches(acl);
+        let Some(name) = filter
+            .resource_name
+            .filter(|_| filter.pattern_type != MATCH)
+        else {
+            return self.iter().filter(is_selected).collect();
+        };
+        let patterns = self
+            .index
+            .values()
+            .filter_map(|all| all.get(name.as_bytes()));
+        let ids = patterns.flat_map(|pattern| {
+            let rules = pattern.users.values().flat_map(BTreeMap::keys);
+            rules.map(|(_, id)| id).chain(&pattern.others)
+        });
+        ids.map(|id| &self.by_id[id]).filter(is_selected).collect()
+    }
+
+    /// The literal pattern `name`.
+    pub(super) fn literal(&self, kind: ResourceType, name: &[u8]) -> Option<&Pattern> {
+        self.index.get(&(kind as i8, LITERAL))?.get(name)
+    }
+
+    /// The prefixed patterns that `name` starts with, longest first.
+    pub(super) fn prefixes<'a>(
+        &'a self,
+        kind: ResourceType,
+        name: &'a [u8],
+    ) -> impl Iterator<Item = &'a Pattern> {
+        let patterns = self.index.get(&(kind as i8, PREFIXED));
+        // Every prefix that is still to be found is a prefix of `rest`.
+        let mut rest = Some(name);
+        std::iter::from_fn(move || {
+            loop {
+                let upto = rest?;
+                let bounds = (Bound::Unbounded, Bound::Included(upto));
+                let (key, pattern) = patterns?.range::<[u8], _>(bounds).next_back()?;
+                let common = key.iter().zip(upto).take_while(|(a, b)| a == b).count();
+                if common == key.len() {
+                    rest = common.checked_sub(1).map(|shorter| &upto[..shorter]);
+                    return Some(pattern);
+                }
+                rest = Some(&upto[..common]);
+            }
+        })
+    }
+
+    /// All patterns of one resource type and pattern type, with their names.
+    pub(super) fn patterns(
+        &self,
+        kind: ResourceType,
+        pattern_type: i8,
+    ) -> impl Iterator<Item = (&[u8], &Pattern)> {
+        let patterns = self.index.get(&(kind as i8, pattern_type)).into_iter();
+        patterns.flatten().map(|(name, pattern)| (&**name, pattern))
+    }
+}
+
+impl Pattern {
+    /// What its ACLs say about a client.
+    pub fn grants(&self, user: &[u8], address: Option<IpAddr>) -> Grants {
+        let mut grants = Grants::default();
+        for rules in [user, WILDCARD.as_bytes()]
+            .into_iter()
+            .filter_map(|name| self.users.get(name))
+        {
+            let wide = rules
+                .iter()
+                .take_while(|((host, _), _)| *host < Host::Unmatched);
+            let exact = address.map(Host::Address).into_iter();
+            let exact = exact.flat_map(|host| rules.range((host, Uuid::ZERO)..=(host, LAST_ID)));
+            let matching = wide
+                .filter(|((host, _), _)| host.matches(address))
+                .chain(exact);
+            grants = matching.fold(grants, |all, (_, rule)| all | *rule);
+        }
+        grants
+    }
+}
+
+impl Grants {
+    fn of(acl: &Acl) -> Grants {
+        let operations = match Operation::from_code(acl.operation) {
+            Some(Operation::All) => !0,
+            Some(operation) => operation.bit(),
+            None => 0,
+        };
+        let if_type = |wanted| {
+            if acl.permission_type == wanted {
+                operations
+            } else {
+                0
+            }
+        };
+        Grants {
+            allowed: if_type(ALLOW),
+            denied: if_type(DENY),
+        }
+    }
+}
+
+impl BitOr for Grants {
+    type Output = Grants;
+
+    fn bitor(self, other: Grants) -> Grants {
+        Grants {
+            allowed: self.allowed | other.allowed,
+            denied: self.denied | other.denied,
+        }
+    }
+}
+
+fn user_of(acl: &Acl) -> Option<&[u8]> {
+    acl.principal.as_bytes().strip_prefix(b"User:")
+}

@@ -1,0 +1,74 @@
+//! Authorizes the partitions of a fetch. This happens on every read, because a session or a long poll may outlive a permission.
+
+use super::reader::Reader;
+use crate::acl::Operation;
+use crate::api::authorization::Gate;
+use crate::api::context::RequestContext;
+use crate::config::Config;
+use crate::fetch::TopicRef;
+use crate::io::Cx;
+use crate::metadata::Image;
+use crate::wire::{ErrorCode, Str};
+
+pub(super) struct ReadPermission<'a> {
+    gate: Gate<'a>,
+    image: &'a Image,
+    /// The result for all partitions, if it does not depend on the topic.
+    overall: Option<bool>,
+    /// The previous topic and its result. The partitions of a topic are usually adjacent.
+    last: Option<(TopicRef, bool)>,
+}
+
+impl<'a> ReadPermission<'a> {
+    pub fn new(
+        ctx: &'a RequestContext,
+        config: &'a Config,
+        image: &'a Image,
+        reader: Reader,
+    ) -> ReadPermission<'a> {
+        let mut gate = Gate::new(ctx, config, image);
+        // A follower reads uncommitted records and moves the high watermark, so Read is not enough.
+        let is_overall = reader.is_follower() || gate.access.is_unrestricted();
+        let overall = is_overall.then(|| gate.cluster(Operation::ClusterAction).is_ok());
+        ReadPermission {
+            gate,
+            image,
+            overall,
+            last: None,
+        }
+    }
+
+    /// `former_name` returns the name under which the session knows the id of a deleted topic. An id without any name passes, and its
+    /// lookup then fails.
+    pub fn check<'n>(
+        &mut self,
+        topic: &TopicRef,
+        former_name: impl FnOnce() -> Option<&'n Str>,
+    ) -> Result<(), ErrorCode> {
+        let is_allowed = match (self.overall, &self.last) {
+            (Some(is_allowed), _) => is_allowed,
+            (None, Some((last, is_allowed))) if last == topic => *is_allowed,
+            (None, _) => {
+                let name = match topic {
+                    TopicRef::Name(name) => Some(name),
+                    TopicRef::Id(id) => match self.image.topics.by_id(*id) {
+                        Some(topic) => Some(&topic.name),
+                        None => former_name(),
+                    },
+                };
+                let is_allowed =
+                    name.is_none_or(|name| self.gate.topic(Operation::Read, name).is_ok());
+                self.last = Some((topic.clone(), is_allowed));
+                is_allowed
+            }
+        };
+        is_allowed
+            .then_some(())
+            .ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    }
+
+    /// Logs the first denial, if any.
+    pub fn report(self, cx: &mut Cx) {
+        self.gate.report(cx);
+    }
+}

@@ -1,0 +1,54 @@
+//! Recognizes a response in which another node denies this node's principal, so that it is logged in one place.
+//!
+//! The sender of the request treats the error like any other, and retries.
+
+use super::Answer;
+use crate::wire::{self, ApiKey, ErrorCode};
+
+/// The first error code of a response lies within this many bytes: at most one topic name precedes it.
+const HEAD_BYTES: usize = 320;
+const DENIALS: [ErrorCode; 2] = [
+    ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+];
+
+pub(super) fn is_denial(api: ApiKey, response: &Answer) -> bool {
+    // This spares almost every response a second decoding.
+    let head = &response.frame[..response.frame.len().min(HEAD_BYTES)];
+    let is_candidate = |pair: &[u8]| DENIALS.iter().any(|code| pair == code.0.to_be_bytes());
+    head.windows(2).any(is_candidate)
+        && first_error(api, response).is_some_and(|code| DENIALS.contains(&code))
+}
+
+fn first_error(api: ApiKey, response: &Answer) -> Option<ErrorCode> {
+    macro_rules! error_of {
+        ($request:ident $(. $list:ident)*) => {
+            response.read::<wire::$request>()?$(.$list.first()?)*.error_code
+        };
+    }
+    Some(match api {
+        ApiKey::Fetch => {
+            let fetch = response.read::<wire::FetchRequest>()?;
+            match fetch.error_code {
+                ErrorCode::NONE => fetch.responses.first()?.partitions.first()?.error_code,
+                error => error,
+            }
+        }
+        ApiKey::AddPartitionsToTxn => error_of!(AddPartitionsToTxnRequest),
+        ApiKey::AllocateProducerIds => error_of!(AllocateProducerIdsRequest),
+        ApiKey::AlterPartition => error_of!(AlterPartitionRequest),
+        ApiKey::AssignReplicasToDirs => error_of!(AssignReplicasToDirsRequest),
+        ApiKey::BeginQuorumEpoch => error_of!(BeginQuorumEpochRequest),
+        ApiKey::BrokerHeartbeat => error_of!(BrokerHeartbeatRequest),
+        ApiKey::BrokerRegistration => error_of!(BrokerRegistrationRequest),
+        ApiKey::ControllerRegistration => error_of!(ControllerRegistrationRequest),
+        ApiKey::CreateTopics => error_of!(CreateTopicsRequest.topics),
+        ApiKey::EndQuorumEpoch => error_of!(EndQuorumEpochRequest),
+        ApiKey::Envelope => error_of!(EnvelopeRequest),
+        ApiKey::FetchSnapshot => error_of!(FetchSnapshotRequest),
+        ApiKey::ListOffsets => error_of!(ListOffsetsRequest.topics.partitions),
+        ApiKey::Vote => error_of!(VoteRequest),
+        ApiKey::WriteTxnMarkers => error_of!(WriteTxnMarkersRequest.markers.topics.partitions),
+        _ => return None,
+    })
+}
