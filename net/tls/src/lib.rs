@@ -1,0 +1,23 @@
+//! TLS for nodes and commands, configured by Kafka's `ssl.*` properties.
+//!
+//! A [`Context`] holds the settings and stores of one listener or client, and creates [`Session`]s. A session performs no I/O by itself:
+//! `trialog-net` drives it on tokio, and [`Stream`] drives it on a blocking socket. No error or `Debug` output contains a secret.
+#![forbid(unsafe_code)]
+
+mod certificate;
+mod context;
+mod der;
+mod distinguished_name;
+mod failure;
+mod principal;
+mod session;
+mod settings;
+mod store;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+pub use context::{Context, Listener, Reload};
+pub use failure::{Failure, FailureKind};
+pub use session::{Session, Stream};
+pub use settings::{CLIENT_PROPERTIES, ConfigError, Lookup};

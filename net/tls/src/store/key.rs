@@ -1,0 +1,75 @@
+//! Finds the certificate of a private key, and orders its chain.
+
+use std::sync::Arc;
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+
+use super::{StoreError, other};
+use crate::certificate::{Certificate, PublicKey};
+use crate::der::{self, BIT_STRING, INTEGER, Malformed, OCTET_STRING, Reader, SEQUENCE};
+
+pub(super) fn certify(
+    key: &PrivateKeyDer<'_>,
+    certificates: &[CertificateDer<'static>],
+) -> Result<CertifiedKey, StoreError> {
+    let mut unused = Vec::new();
+    for encoded in certificates {
+        unused.push((Certificate::parse(encoded)?, encoded));
+    }
+    let matching = |(index, (certificate, _)): (usize, &(Certificate<'_>, _))| {
+        Some((index, signing_key(key, certificate)?))
+    };
+    let Some((index, signer)) = unused.iter().enumerate().find_map(matching) else {
+        return Err(other(match any_supported_type(key) {
+            _ if certificates.is_empty() => "it has a private key, but no certificate",
+            Ok(_) => "the private key does not belong to any of its certificates",
+            Err(_) => {
+                "the private key does not belong to its certificate, or is not RSA (2048 to 4096 bits), EC (P-256 or P-384) or Ed25519"
+            }
+        }));
+    };
+    let mut chain = Vec::new();
+    let mut next = Some(index);
+    while let Some(index) = next {
+        let (certificate, encoded) = unused.remove(index);
+        chain.push(encoded.clone());
+        let issuer = certificate.issuer.content;
+        next = unused
+            .iter()
+            .position(|(other, _)| other.subject.content == issuer);
+        next = next.filter(|_| certificate.subject.content != issuer);
+    }
+    Ok(CertifiedKey::new(chain, signer))
+}
+
+/// `None` unless the key belongs to the certificate.
+fn signing_key(
+    key: &PrivateKeyDer<'_>,
+    certificate: &Certificate<'_>,
+) -> Option<Arc<dyn SigningKey>> {
+    let completed = || any_supported_type(&with_public_key(key, certificate).ok()?).ok();
+    let signer = any_supported_type(key).ok().or_else(completed)?;
+    let belongs = *signer.public_key()? == *certificate.key_info.encoded;
+    belongs.then_some(signer)
+}
+
+/// Java omits the public key from an EC private key (RFC 5915). `ring` requires it, and checks that the two agree.
+fn with_public_key(
+    key: &PrivateKeyDer<'_>,
+    certificate: &Certificate<'_>,
+) -> Result<PrivateKeyDer<'static>, Malformed> {
+    let mut pkcs8 = Reader(key.secret_der()).sequence()?;
+    let (_version, _algorithm) = (pkcs8.unsigned()?, pkcs8.sequence()?);
+    let mut fields = pkcs8.nested(OCTET_STRING)?.sequence()?;
+    let (version, secret) = (fields.element(INTEGER)?, fields.element(OCTET_STRING)?);
+    let public = der::encode(
+        BIT_STRING,
+        &[&[0], PublicKey::parse(certificate.key_info.content)?.key],
+    );
+    let public = der::encode(der::explicit(1), &[&public]);
+    Ok(PrivateKeyDer::Sec1(
+        der::encode(SEQUENCE, &[version.encoded, secret.encoded, &public]).into(),
+    ))
+}

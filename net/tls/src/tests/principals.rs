@@ -1,0 +1,70 @@
+//! Distinguished names and `ssl.principal.mapping.rules`.
+
+use super::*;
+use crate::principal::MappingRules;
+
+#[test]
+fn a_name_is_printed_as_java_prints_it() {
+    let server = server(&format!("{};ssl.client.auth=required", pem("node")));
+    let of_java = String::from_utf8(fixture("odd-name.txt")).unwrap();
+    assert_eq!(
+        connect(&server, &client(&pem("odd-name")), "localhost"),
+        Ok(Some(of_java))
+    );
+}
+
+#[test]
+fn a_client_that_no_rule_matches_is_rejected() {
+    let rules = "ssl.principal.mapping.rules=RULE:^CN=(a.*),O=Trialog$/$1/U";
+    let server = server(&format!("{};ssl.client.auth=required;{rules}", pem("node")));
+    assert_eq!(
+        connect(&server, &client(&pem("alice")), "localhost"),
+        Ok(Some("ALICE".to_owned()))
+    );
+    for failure in connect(&server, &client(&pem("node")), "localhost").unwrap_err() {
+        assert_says(failure, "ssl.principal.mapping.rules");
+    }
+}
+
+#[test]
+fn rules_map_names_as_in_kafka() {
+    for (rules, name) in [
+        ("DEFAULT", Some("CN=Jörg_1,OU=a/b,O=X")),
+        ("", None),
+        ("RULE:CN=(.*?)/$1/", Some("Jörg_1,OU=a/b,O=X")),
+        (
+            "RULE:^OU=.*$/x/, ,\n RULE:^CN=([^,]*),.*$/$1/L , DEFAULT",
+            Some("jörg_1"),
+        ),
+        (
+            r"RULE:^CN=(.{2}).*,OU=(a\/b),O=(\w)$/$2\/$1@$3/U",
+            Some("A/B/JÖ@X"),
+        ),
+        (r"RULE:^CN=(\w+),.*$/$1/", None),
+        ("RULE:CN=J/x/", None),
+        ("RULE:(.*)/x$1/", Some("xCN=Jörg_1,OU=a/b,O=Xx")),
+        (
+            "RULE:^.*O=(.)$/$1$4$12$0/",
+            Some("X$4X2CN=Jörg_1,OU=a/b,O=X"),
+        ),
+        ("RULE:(?i)^cn=(?<user>[^,]+),.*$/${user}/", Some("Jörg_1")),
+    ] {
+        let mapped = MappingRules::parse(rules)
+            .unwrap()
+            .apply("CN=Jörg_1,OU=a/b,O=X");
+        assert_eq!(mapped.as_deref(), name, "{rules}");
+    }
+    for rules in [
+        "default",
+        "DEFAULTS",
+        "RULE:a/b",
+        "RULE:a/b/LU",
+        "RULE:(/b/",
+        "RULE:a)(b/c/",
+        "RULE:(?=a)/b/",
+        "RULE:a/$1/",
+        "RULE:(a)/$x/",
+    ] {
+        assert!(MappingRules::parse(rules).is_err(), "{rules}");
+    }
+}

@@ -1,0 +1,359 @@
+//! Verifies the peer's certificate.
+//!
+//! rustls validates chains. This module adds three cases that Java accepts and that Kafka deployments rely on: a certificate that is itself
+//! in the trust store, a version 1 certificate that a trusted authority signed directly, and a host name in the common name.
+
+use std::cell::Cell;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
+};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
+    RootCertStore, SignatureScheme,
+};
+
+use crate::certificate::{Certificate, PublicKey};
+use crate::der::Malformed;
+use crate::principal::MappingRules;
+use crate::settings::{ClientAuth, ConfigError, Settings};
+
+thread_local! {
+    /// Describes the certificate that was last rejected on this thread. The errors of rustls cannot carry it.
+    pub(crate) static REJECTED: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+pub(crate) struct Verifier {
+    trusted: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+    /// `None` if no trusted certificate is an authority.
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+    /// Clients choose their certificate by these names.
+    subjects: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
+    verifies_host: bool,
+    client_auth: ClientAuth,
+    mapping_rules: MappingRules,
+}
+
+impl Verifier {
+    pub fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        settings: &Settings,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Verifier, ConfigError> {
+        let (mut roots, mut subjects) = (RootCertStore::empty(), Vec::new());
+        for encoded in &trusted {
+            if let Ok(certificate) = Certificate::parse(encoded) {
+                subjects.push(certificate.subject.encoded.to_vec().into());
+                // Otherwise a client whose own certificate is trusted could issue one for any name.
+                roots.add_parsable_certificates(certificate.can_issue.then(|| encoded.clone()));
+            }
+        }
+        if subjects.is_empty() {
+            return Err(ConfigError(
+                "the system has no certificate authorities. Set ssl.truststore.location".to_owned(),
+            ));
+        }
+        let roots = Arc::new(roots);
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider))
+                .build();
+        Ok(Verifier {
+            trusted,
+            roots,
+            clients: clients.ok(),
+            subjects,
+            algorithms: provider.signature_verification_algorithms,
+            verifies_host: settings.verifies_host,
+            client_auth: settings.client_auth,
+            mapping_rules: settings.mapping_rules.clone(),
+        })
+    }
+
+    /// Verifies a server's chain, but not its host name.
+    pub fn verify_server_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_chain(leaf, now, || {
+            let parsed = ParsedCertificate::try_from(leaf)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )
+        })
+    }
+
+    fn verify_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        now: UnixTime,
+        validate_path: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let certificate = Certificate::parse(leaf)?;
+        certificate.check_validity(now)?;
+        if self.trusted.contains(leaf) {
+            return Ok(());
+        }
+        if !certificate.is_version_1 {
+            return validate_path();
+        }
+        let algorithms = self.algorithms.all.iter().copied();
+        let algorithms = algorithms
+            .filter(|algorithm| *algorithm.signature_alg_id() == *certificate.signature_algorithm);
+        let algorithms = Vec::from_iter(algorithms);
+        // Only rustls can enforce name constraints.
+        let issuers = self.roots.roots.iter().filter(|root| {
+            *root.subject == *certificate.issuer.content && root.name_constraints.is_none()
+        });
+        let mut result = Err(CertificateError::UnknownIssuer.into());
+        for issuer in issuers {
+            result = result.or_else(|_| {
+                verify_signature(
+                    &algorithms,
+                    &issuer.subject_public_key_info,
+                    certificate.signed,
+                    certificate.signature,
+                )
+            });
+        }
+        result
+    }
+
+    fn verify_tls12(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let mapping = self
+            .algorithms
+            .mapping
+            .iter()
+            .find(|(scheme, _)| *scheme == signed.scheme);
+        let (_, algorithms) =
+            mapping.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        verify_signature(
+            algorithms,
+            Certificate::parse(leaf)?.key_info.content,
+            message,
+            signed.signature(),
+        )?;
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key_info = Certificate::parse(leaf)?.key_info.encoded;
+        verify_tls13_signature_with_raw_key(message, &key_info.into(), signed, &self.algorithms)
+    }
+
+    /// The user name of a client.
+    pub fn principal(&self, leaf: &CertificateDer<'_>) -> Result<String, Error> {
+        let name = self.mapping_rules.apply(&Certificate::parse(leaf)?.name);
+        Ok(name.ok_or(CertificateError::ApplicationVerificationFailure)?)
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verified = self.verify_server_chain(leaf, intermediates, now);
+        let verified = verified.and_then(|()| {
+            if self.verifies_host {
+                verify_host(leaf, host)
+            } else {
+                Ok(())
+            }
+        });
+        verified.inspect_err(|_| remember_rejected(leaf))?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_tls12(message, leaf, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_tls13(message, leaf, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn offer_client_auth(&self) -> bool {
+        self.client_auth != ClientAuth::None
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.client_auth == ClientAuth::Required
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.subjects
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.verify_chain(leaf, now, || {
+            let clients = self
+                .clients
+                .as_ref()
+                .ok_or(CertificateError::UnknownIssuer)?;
+            clients
+                .verify_client_cert(leaf, intermediates, now)
+                .map(drop)
+        });
+        verified
+            .and_then(|()| self.principal(leaf))
+            .inspect_err(|_| remember_rejected(leaf))?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_tls12(message, leaf, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_tls13(message, leaf, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").finish_non_exhaustive()
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(_: Malformed) -> Error {
+        CertificateError::BadEncoding.into()
+    }
+}
+
+/// `key_info` is the content of a `SubjectPublicKeyInfo`.
+fn verify_signature(
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    key_info: &[u8],
+    message: &[u8],
+    signature: &[u8],
+) -> Result<(), Error> {
+    let public = PublicKey::parse(key_info)?;
+    let mut algorithms = algorithms
+        .iter()
+        .filter(|algorithm| *algorithm.public_key_alg_id() == *public.algorithm);
+    let is_valid = algorithms.any(|algorithm| {
+        algorithm
+            .verify_signature(public.key, message, signature)
+            .is_ok()
+    });
+    is_valid
+        .then_some(())
+        .ok_or(CertificateError::BadSignature.into())
+}
+
+/// RFC 2818: the common name counts only for a host name, and only if the certificate has no DNS name.
+fn verify_host(leaf: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+    let certificate = Certificate::parse(leaf)?;
+    let mut names = certificate.dns_names();
+    let common_name = certificate.common_name().filter(|_| names.is_empty());
+    let matches = match (host, &common_name) {
+        (ServerName::DnsName(host), Some(common_name)) => {
+            matches_common_name(host.as_ref(), common_name)
+        }
+        _ => ParsedCertificate::try_from(leaf)
+            .and_then(|parsed| verify_server_name(&parsed, host))
+            .is_ok(),
+    };
+    if matches {
+        return Ok(());
+    }
+    names.extend(common_name);
+    names.extend(certificate.addresses().iter().map(IpAddr::to_string));
+    Err(CertificateError::NotValidForNameContext {
+        expected: host.to_owned(),
+        presented: names,
+    }
+    .into())
+}
+
+fn matches_common_name(host: &str, common_name: &str) -> bool {
+    match (common_name.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, parent))) => {
+            domain.contains('.') && domain.eq_ignore_ascii_case(parent)
+        }
+        _ => common_name.eq_ignore_ascii_case(host),
+    }
+}
+
+fn remember_rejected(leaf: &CertificateDer<'_>) {
+    // The peer chooses these names.
+    let quoted = |name: &str| format!("{:?}", String::from_iter(name.chars().take(256)));
+    REJECTED.set(Certificate::parse(leaf).ok().map(|certificate| {
+        let version = if certificate.is_version_1 {
+            ", X.509 version 1"
+        } else {
+            ""
+        };
+        format!(
+            "{} (issuer {}{version})",
+            quoted(&certificate.name),
+            quoted(&certificate.issuer_name())
+        )
+    }));
+}
