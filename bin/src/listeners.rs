@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
-use trialog_core::config::{Config, SecurityProtocol};
+use trialog_core::config::{Config, Listener, SecurityProtocol};
 use trialog_core::io::ListenerBoot;
 use trialog_net::listen::Listen;
 
@@ -22,8 +22,18 @@ pub fn to_bind(config: &Config, bind_all: bool) -> Vec<Listen> {
             host => host.to_owned(),
         },
         port: listener.port,
+        is_unprotected: is_unprotected(config, listener),
     });
     listens.collect()
+}
+
+fn is_unprotected(config: &Config, listener: &Listener) -> bool {
+    let client_auth = config.listener_property(&listener.name, "ssl.client.auth");
+    let requires_certificate = listener.protocol.has_tls()
+        && client_auth.is_some_and(|value| value.eq_ignore_ascii_case("required"));
+    !listener.protocol.has_sasl()
+        && !requires_certificate
+        && config.text("authorizer.class.name").is_empty()
 }
 
 /// The bound listeners as the node should publish them. As in Kafka, the host name stands in for a wildcard address.

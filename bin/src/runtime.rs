@@ -2,12 +2,13 @@
 
 use std::io;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle};
 use trialog_core::config::{Config, cache};
 use trialog_net::disk::Backend;
 use trialog_net::driver::Threads;
 use trialog_net::machine;
 use trialog_net::sasl::SaslThreads;
+use trialog_net::tls::Tls;
 use trialog_net::tuning::Tuning;
 use trialog_net::work::Work;
 
@@ -77,29 +78,30 @@ pub fn tune(config: &Config, driver: IoDriver) -> Result<Tuning, Failure> {
 }
 
 /// Starts the network and job threads.
-pub fn start_threads(tuning: &Tuning, sasl: SaslThreads) -> Result<Threads, Failure> {
+pub fn start_threads(tuning: &Tuning, sasl: SaslThreads, tls: Tls) -> Result<Threads, Failure> {
     let failed = |error| {
         Failure::failed(format_args!(
             "cannot start the network and worker threads: {error}. Check `ulimit -u` and `ulimit -n`."
         ))
     };
     let network = (tuning.network_threads > 0).then(|| network_runtime(tuning.network_threads));
+    // The stepping thread may serve plaintext sockets, but it never encrypts.
+    let tls_network = (network.is_none() && tls.is_used()).then(|| network_runtime(1));
     Ok(Threads {
         sasl,
-        network: network
-            .transpose()
-            .map_err(failed)?
-            .map(|runtime| runtime.handle().clone()),
+        tls,
+        network: network.transpose().map_err(failed)?,
+        tls_network: tls_network.transpose().map_err(failed)?,
         work: Work::start(tuning.job_threads, tuning.has_spare_cores).map_err(failed)?,
     })
 }
 
 /// The runtime lives until the process ends: dropping it would wait for DNS lookups in flight.
-fn network_runtime(threads: usize) -> io::Result<&'static Runtime> {
+fn network_runtime(threads: usize) -> io::Result<Handle> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("trialog-network")
         .enable_all()
         .build()?;
-    Ok(Box::leak(Box::new(runtime)))
+    Ok(Box::leak(Box::new(runtime)).handle().clone())
 }

@@ -18,6 +18,7 @@ use trialog_net::disk::files::FileDisk;
 use trialog_net::driver::{self, Ended, Hooks, Stop, Witness, World};
 use trialog_net::listen;
 use trialog_net::recorder::{LastPage, Origin, Recorder};
+use trialog_net::tls::Tls;
 use trialog_net::{machine, metrics};
 
 use crate::endpoint::Endpoint;
@@ -144,9 +145,7 @@ pub fn run(serve: Serve) -> Result<(), Failure> {
 
 async fn node(serve: Serve) -> Result<(), Failure> {
     let config = runtime::fit_cache(serve.config)?;
-    if config.listeners().iter().any(|own| own.protocol.has_tls()) {
-        return Err(Failure::config("this build has no TLS."));
-    }
+    let tls = Tls::load(&config, machine::cores()).map_err(Failure::config)?;
     let sasl = security::start(&config)?;
     let mut roots = Vec::new();
     for (n, path) in (0..).zip(config.log_dirs()) {
@@ -207,7 +206,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         },
         frame_memory_bytes,
         sockets: tuning.sockets,
-        threads: runtime::start_threads(&tuning, sasl)?,
+        threads: runtime::start_threads(&tuning, sasl, tls)?,
         hooks: Hooks {
             witness,
             ready: Some(ready),

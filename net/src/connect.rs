@@ -1,4 +1,4 @@
-//! Opens a TCP connection to another node: resolves its name and races its addresses, much as RFC 8305 describes.
+//! Opens a connection to another node: resolves its name, races its addresses much as RFC 8305 describes, and starts TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,6 +9,11 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 use trialog_core::io::ConnectError;
 
+use crate::conn::{self, Socket};
+use crate::events::ConnectionWarning;
+use crate::socket::SocketOptions;
+use crate::tls::{self, Endpoint};
+
 /// The head start of each address over the next one.
 const ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// A silent address gets a new SYN at this interval.
@@ -16,8 +21,55 @@ const SYN_INTERVAL: Duration = Duration::from_secs(1);
 /// A longer lookup is reported: it delays every failover.
 const SLOW_LOOKUP: Duration = Duration::from_secs(2);
 
-/// Connects within `limit`, the lookup included. Calls `warn` with what the operator should fix.
+/// Connects within `limit`, the lookup and the TLS handshake included. Calls `warn` with what the operator should fix.
 pub(crate) async fn connect(
+    (host, port): (&str, u16),
+    limit: Duration,
+    options: SocketOptions,
+    endpoint: Option<Endpoint>,
+    warn: impl Fn(ConnectionWarning, String),
+) -> Result<Socket, ConnectError> {
+    let started = Instant::now();
+    let mut stream = connect_tcp(host, port, limit, |line| {
+        warn(ConnectionWarning::Unreachable, line)
+    })
+    .await?;
+    options.apply_to_outgoing(&stream);
+    let Some(endpoint) = endpoint else {
+        return Ok(Socket { stream, tls: None });
+    };
+    conn::prepare(&stream);
+    let remaining = limit.saturating_sub(started.elapsed());
+    let (reason, kind, cause) = match timeout(remaining, endpoint.connect(&mut stream, host)).await
+    {
+        Ok(Ok(state)) => {
+            return Ok(Socket {
+                stream,
+                tls: Some(state),
+            });
+        }
+        Ok(Err(error)) => match tls::warning_for(&error) {
+            Some(kind) => (ConnectError::Tls, kind, error.to_string()),
+            None => (
+                ConnectError::Tls,
+                ConnectionWarning::TlsProtocol,
+                "it closed the connection. Check that its listener uses TLS, too".to_owned(),
+            ),
+        },
+        Err(_) => (
+            ConnectError::TimedOut,
+            ConnectionWarning::TlsTimeout,
+            format!("it did not respond within {} ms", limit.as_millis()),
+        ),
+    };
+    warn(
+        kind,
+        format!("The TLS handshake with the node at {host}:{port} failed: {cause}."),
+    );
+    Err(reason)
+}
+
+async fn connect_tcp(
     host: &str,
     port: u16,
     limit: Duration,

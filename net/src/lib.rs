@@ -22,5 +22,7 @@ mod pool;
 pub mod recorder;
 pub mod sasl;
 pub mod socket;
+#[cfg_attr(madsim, path = "tls/absent.rs")]
+pub mod tls;
 pub mod tuning;
 pub mod work;

@@ -15,9 +15,11 @@ pub struct Listen {
     pub host: String,
     /// Port; 0 takes a free one.
     pub port: u16,
+    /// Clients need no credential, and no authorizer limits them.
+    pub is_unprotected: bool,
 }
 
-/// Where to bind when nobody said: there is no authentication that would guard an open port.
+/// The address of a plaintext listener without a host.
 const LOOPBACK: &str = "127.0.0.1";
 
 /// A listener that could not be opened.
@@ -29,7 +31,9 @@ pub struct ListenError {
 
 impl fmt::Display for ListenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Listen { name, host, port } = &self.listen;
+        let Listen {
+            name, host, port, ..
+        } = &self.listen;
         write!(
             f,
             "cannot listen on {name}://{host}:{port}: {}. ",
@@ -62,7 +66,7 @@ pub async fn bind(
         if listen.host.is_empty() {
             listen.host = LOOPBACK.into();
             tracing::info!(
-                "Listener {} has no host, so it binds to {LOOPBACK} only: this release has no authentication. To accept remote connections, pass --bind-all or set a host in `listeners`.",
+                "Listener {} has no host, so it binds to {LOOPBACK} only, because it has neither TLS nor SASL. To accept remote connections, pass --bind-all or set a host in `listeners`.",
                 listen.name
             );
         }
@@ -70,11 +74,11 @@ pub async fn bind(
             Ok(opened) => opened,
             Err(cause) => return Err(ListenError { listen, cause }),
         };
-        if is_loopback(&socket) {
+        if is_loopback(&socket) || !listen.is_unprotected {
             tracing::info!("Listening on {}://{}:{port}.", listen.name, listen.host);
         } else {
             tracing::warn!(
-                "Listener {}://{}:{port} is reachable from other machines, and there is no authentication: anyone who connects can read and write all topics. Restrict the port to trusted hosts.",
+                "Listener {}://{}:{port} is reachable from other machines, and there is no authentication: anyone who connects can read and write all topics. Require SASL or client certificates, or restrict the port to trusted hosts.",
                 listen.name,
                 listen.host
             );

@@ -252,6 +252,24 @@ impl Setup {
         self
     }
 
+    /// Adds an advertised listener, such as `("SECURE", "SASL_SSL", "127.0.0.1:9094")`.
+    pub fn with_listener(mut self, name: &str, protocol: &str, address: &str) -> Setup {
+        for (property, item) in [
+            ("listeners", format!(",{name}://{address}")),
+            ("advertised.listeners", format!(",{name}://{address}")),
+            (
+                "listener.security.protocol.map",
+                format!(",{name}:{protocol}"),
+            ),
+        ] {
+            self.properties
+                .get_mut(property)
+                .expect("a broker has it")
+                .push_str(&item);
+        }
+        self
+    }
+
     /// The node is a broker and no controller.
     pub fn only_broker(self) -> Setup {
         let listener = format!("PLAINTEXT://{}", self.bootstrap());

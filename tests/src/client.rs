@@ -20,6 +20,8 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use crate::tls::Socket;
+
 /// Versions that the tests speak where the version does not matter: the last ones that name topics by name.
 pub const PRODUCE: i16 = 12;
 /// See [`PRODUCE`].
@@ -27,7 +29,7 @@ pub const FETCH: i16 = 12;
 
 /// One connection.
 pub struct Client {
-    stream: TcpStream,
+    stream: Socket,
     correlation: i32,
 }
 
@@ -43,14 +45,20 @@ fn malformed(error: impl std::fmt::Display) -> io::Error {
 impl Client {
     /// Connects; every read waits up to 30 seconds.
     pub fn connect(bootstrap: &str) -> io::Result<Client> {
-        let address = bootstrap.parse().map_err(malformed)?;
-        let stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-        Ok(Client {
+        Socket::connect(bootstrap, None).map(Client::over)
+    }
+
+    /// The same over TLS; see [`crate::tls::context`].
+    pub fn connect_tls(bootstrap: &str, context: &trialog_tls::Context) -> io::Result<Client> {
+        Socket::connect(bootstrap, Some(context)).map(Client::over)
+    }
+
+    /// Uses an open connection.
+    pub fn over(stream: Socket) -> Client {
+        Client {
             stream,
             correlation: 0,
-        })
+        }
     }
 
     /// Connects as soon as someone listens, for up to `patience`.
@@ -66,14 +74,14 @@ impl Client {
 
     /// How long a read waits.
     pub fn patience(&mut self, patience: Duration) {
-        self.stream
+        self.stream()
             .set_read_timeout(Some(patience))
             .expect("a positive time");
     }
 
     /// The connection itself, for bytes that no codec makes.
     pub fn stream(&mut self) -> &mut TcpStream {
-        &mut self.stream
+        self.stream.tcp()
     }
 
     /// Sends one request and returns its correlation id.
@@ -149,7 +157,7 @@ impl Client {
         let Ok(metadata) = self.metadata() else {
             return false;
         };
-        let port = self.stream.peer_addr().map_or(0, |own| own.port());
+        let port = self.stream().peer_addr().map_or(0, |own| own.port());
         let mut brokers = metadata.brokers.iter();
         let Some(own) = brokers.find(|broker| broker.port == i32::from(port)) else {
             return false;

@@ -34,4 +34,6 @@ pub mod metrics;
 pub mod reference;
 pub mod tidy;
 #[cfg(not(madsim))]
+pub mod tls;
+#[cfg(not(madsim))]
 pub mod transactional;

@@ -407,6 +407,7 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
         name: "PLAINTEXT".into(),
         host: "0.0.0.0".into(),
         port: PORT,
+        is_unprotected: true,
     };
     let (listeners, _) = listen::bind(&[listen]).await.expect("the port is free");
     let (stop, stopped) = mpsc::channel(1);

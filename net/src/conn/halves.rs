@@ -1,33 +1,41 @@
-//! The two halves of a socket, real or simulated.
+//! The two halves of a plaintext socket, real or simulated.
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-#[cfg(not(madsim))]
-pub(super) use tokio::net::tcp::{OwnedReadHalf as ReadHalf, OwnedWriteHalf as WriteHalf};
 
-#[cfg(madsim)]
-pub(super) type ReadHalf = tokio::io::ReadHalf<TcpStream>;
-#[cfg(madsim)]
-pub(super) type WriteHalf = tokio::io::WriteHalf<TcpStream>;
+/// The receiving half of a connection.
+pub(crate) trait Source: AsyncRead + Unpin {
+    /// Waits, without reading, until the connection is reset.
+    fn reset(&mut self) -> impl Future<Output = ()> + Send;
+}
 
 #[cfg(not(madsim))]
-pub(super) fn split(stream: TcpStream) -> (ReadHalf, WriteHalf) {
+pub(super) fn split(stream: TcpStream) -> (impl Source, impl AsyncWrite + Unpin) {
     stream.into_split()
 }
 
-#[cfg(madsim)]
-pub(super) fn split(stream: TcpStream) -> (ReadHalf, WriteHalf) {
-    tokio::io::split(stream)
+#[cfg(not(madsim))]
+impl Source for tokio::net::tcp::OwnedReadHalf {
+    fn reset(&mut self) -> impl Future<Output = ()> + Send {
+        reset((*self).as_ref())
+    }
 }
 
-/// Waits, without reading, until the connection is reset.
 #[cfg(not(madsim))]
-pub(super) async fn reset(socket: &mut ReadHalf) {
+pub(crate) async fn reset(socket: &TcpStream) {
     while matches!(socket.ready(tokio::io::Interest::ERROR).await, Ok(ready) if !ready.is_error()) {
     }
 }
 
+#[cfg(madsim)]
+pub(super) fn split(stream: TcpStream) -> (impl Source, impl AsyncWrite + Unpin) {
+    tokio::io::split(stream)
+}
+
 /// A simulated socket is never reset.
 #[cfg(madsim)]
-pub(super) async fn reset(_: &mut ReadHalf) {
-    std::future::pending().await
+impl Source for tokio::io::ReadHalf<TcpStream> {
+    fn reset(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }

@@ -1,11 +1,11 @@
 //! What the driver and the socket tasks exchange.
 
 use bytes::Bytes;
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError, Token};
 
+use super::Socket;
 use crate::events::ConnectionWarning;
 
 /// What the core decided about a connection.
@@ -27,7 +27,7 @@ pub enum Message {
         /// Which listener.
         listener: ListenerId,
         /// The socket.
-        stream: TcpStream,
+        socket: Socket,
         /// The peer's address and port.
         peer: String,
         /// The listener may accept another connection when the driver drops this.
@@ -38,7 +38,14 @@ pub enum Message {
         /// The token of the `Connect` effect.
         token: Token,
         /// The socket.
-        result: Result<TcpStream, ConnectError>,
+        result: Result<Socket, ConnectError>,
+    },
+    /// The client has completed the TLS handshake with a certificate. This precedes its frames.
+    Certified {
+        /// Which connection.
+        conn: ConnId,
+        /// The user name.
+        principal: String,
     },
     /// A connection on probation has had its time to send a request.
     ProbationExpired {

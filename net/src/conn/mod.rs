@@ -9,9 +9,10 @@ mod reader;
 mod tests;
 mod writer;
 
+use std::fmt;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::watch;
@@ -19,41 +20,89 @@ use tokio::time::timeout;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, Parts};
 
+pub(crate) use self::halves::Source;
+#[cfg(not(madsim))]
+pub(crate) use self::halves::reset;
 pub use self::message::{Control, Message};
 use crate::events::UNKNOWN_PEER;
 use crate::frame_memory::FrameMemory;
+use crate::tls;
 
 /// How long the peer may take to close its side. Closing first could reset the connection and discard responses in transit.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// Runs a connection to its end.
-pub async fn serve(
-    conn: ConnId,
-    stream: TcpStream,
-    control: watch::Receiver<Control>,
-    out: UnboundedReceiver<Parts>,
-    inbox: Sender<Message>,
-    memory: FrameMemory,
-) {
-    let peer = peer_name(&stream);
+/// A TCP connection, and its TLS state if it has one.
+pub struct Socket {
+    pub(crate) stream: TcpStream,
+    pub(crate) tls: Option<tls::State>,
+}
+
+/// Links a connection's task to the driver.
+pub(crate) struct Task {
+    pub(crate) conn: ConnId,
+    pub(crate) control: watch::Receiver<Control>,
+    pub(crate) out: UnboundedReceiver<Parts>,
+    pub(crate) inbox: Sender<Message>,
+    pub(crate) memory: FrameMemory,
+}
+
+/// Runs a plaintext connection to its end.
+pub(crate) async fn serve(stream: TcpStream, task: Task) {
+    let peer = prepare(&stream);
+    let (reading, writing) = halves::split(stream);
+    task.run(&peer, reading, writing).await;
+}
+
+impl Task {
+    /// Exchanges frames until the connection ends.
+    pub(crate) async fn run(
+        mut self,
+        peer: &str,
+        mut reading: impl Source,
+        mut writing: impl AsyncWrite + Unpin,
+    ) {
+        let Task {
+            conn,
+            control,
+            out,
+            inbox,
+            memory,
+        } = &mut self;
+        let reason = tokio::select! {
+            biased;
+            reason = writer::run(*conn, &mut writing, control.clone(), out, inbox) => reason,
+            reason = reader::run(*conn, peer, &mut reading, control.clone(), inbox, memory) => reason,
+        };
+        if reason == CloseReason::Asked {
+            linger(&mut reading, &mut writing).await;
+        }
+        self.end(reason).await;
+    }
+
+    pub(crate) async fn end(&self, reason: CloseReason) {
+        let conn = self.conn;
+        // Nobody reads the inbox once the driver has ended.
+        let _ = self.inbox.send(Message::Ended { conn, reason }).await;
+    }
+}
+
+impl fmt::Debug for Socket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.stream.fmt(f)
+    }
+}
+
+/// Sets the options of every connection. Returns the remote address.
+pub(crate) fn prepare(stream: &TcpStream) -> String {
+    let peer = peer_name(stream);
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!("Cannot set TCP_NODELAY on the connection with {peer}: {error}.");
     }
     #[cfg(not(madsim))]
-    if let Err(error) = crate::connect::enable_keepalive(&stream) {
+    if let Err(error) = crate::connect::enable_keepalive(stream) {
         tracing::debug!("Cannot enable TCP keepalive on the connection with {peer}: {error}.");
     }
-    let (mut reading, mut writing) = halves::split(stream);
-    let reason = tokio::select! {
-        biased;
-        reason = writer::run(conn, &mut writing, control.clone(), out, &inbox) => reason,
-        reason = reader::run(conn, &peer, &mut reading, control, &inbox, &memory) => reason,
-    };
-    if reason == CloseReason::Asked && writing.shutdown().await.is_ok() {
-        let _ = timeout(LINGER, discard(&mut reading)).await;
-    }
-    // Nobody reads the inbox once the driver has ended.
-    let _ = inbox.send(Message::Ended { conn, reason }).await;
+    peer
 }
 
 /// The remote address, for the log.
@@ -62,8 +111,16 @@ pub(crate) fn peer_name(stream: &TcpStream) -> String {
     address.map_or_else(|_| UNKNOWN_PEER.to_owned(), |address| address.to_string())
 }
 
-/// Reads until the peer ends.
-async fn discard(from: &mut halves::ReadHalf) {
-    let mut scratch = [0; 4096];
-    while matches!(from.read(&mut scratch).await, Ok(n) if n > 0) {}
+/// Closes this side, and discards input until the peer closes its side or [`LINGER`] has passed.
+pub(crate) async fn linger(
+    reading: &mut (impl AsyncRead + Unpin),
+    writing: &mut (impl AsyncWrite + Unpin),
+) {
+    let closing = async {
+        if writing.shutdown().await.is_ok() {
+            let mut scratch = vec![0; 4096];
+            while matches!(reading.read(&mut scratch).await, Ok(n) if n > 0) {}
+        }
+    };
+    let _ = timeout(LINGER, closing).await;
 }

@@ -16,7 +16,7 @@ use trialog_core::ids::ConnId;
 use trialog_core::io::CloseReason;
 use trialog_core::wire::frame::{FrameDecoder, FrameError, LENGTH_BYTES};
 
-use super::halves::{self, ReadHalf};
+use super::halves::Source;
 use super::message::{Control, Message};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::{FREE, FrameMemory, Reservation};
@@ -31,7 +31,7 @@ const SHARED_FRAME_MAX: usize = 2048;
 pub(super) async fn run(
     conn: ConnId,
     peer: &str,
-    socket: &mut ReadHalf,
+    socket: &mut impl Source,
     mut control: watch::Receiver<Control>,
     inbox: &Sender<Message>,
     memory: &FrameMemory,
@@ -84,7 +84,10 @@ pub(super) async fn run(
             (Ok(0), _) => return CloseReason::PeerClosed,
             (Ok(bytes), Some(reservation)) => reservation.received(bytes),
             (Ok(_), None) => {}
-            (Err(_), _) => return CloseReason::Failed,
+            (Err(error), _) => match crate::tls::warning_for(&error) {
+                Some(kind) => break (CloseReason::Failed, kind, format!("{error}.")),
+                None => return CloseReason::Failed,
+            },
         }
         // A login lifts the limit, and its client may respond before the change above is seen.
         buffer.decoder.set_limit(control.borrow().limit);
@@ -118,9 +121,7 @@ pub(super) async fn run(
             reservation = None;
         }
         if let Some(error) = error {
-            let cause = format!(
-                "{error}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or raise socket.request.max.bytes."
-            );
+            let cause = explain(&error);
             break (
                 CloseReason::FrameLimit,
                 ConnectionWarning::FrameLimit,
@@ -136,6 +137,16 @@ pub(super) async fn run(
     // The driver may have ended.
     let _ = inbox.send(Message::Warning { kind, line }).await;
     reason
+}
+
+fn explain(error: &FrameError) -> String {
+    match error {
+        // The first bytes of a TLS handshake record.
+        FrameError::TooLarge { length, .. } if length >> 16 == 0x1603 => {
+            "the peer began a TLS handshake, but this listener has no TLS. Check its port and security.protocol.".to_owned()
+        }
+        _ => format!("{error}. Check that the peer is a Kafka client with this listener's security.protocol, or raise socket.request.max.bytes."),
+    }
 }
 
 /// Sizes the decoder's buffer, so that a stream of large frames takes one read per frame and no copy, and small frames share a read.
@@ -201,14 +212,14 @@ impl FrameBuffer {
 
 /// Reads once, or else waits for a reset. A reset discards the unread data, whereas an orderly close does not.
 async fn read_or_wait(
-    socket: &mut ReadHalf,
+    socket: &mut impl Source,
     space: &mut impl BufMut,
     may_read: bool,
 ) -> io::Result<usize> {
     if may_read {
         socket.read_buf(space).await
     } else {
-        halves::reset(socket).await;
+        socket.reset().await;
         Err(io::ErrorKind::ConnectionReset.into())
     }
 }

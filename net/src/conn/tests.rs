@@ -33,12 +33,14 @@ async fn paused_in_a_frame() -> Served {
     let (sender, inbox) = mpsc::channel(8);
     let memory = FrameMemory::new(FRAME as u64);
     let serving = serve(
-        ConnId(1),
         stream,
-        controlled,
-        sending,
-        sender,
-        memory.clone(),
+        Task {
+            conn: ConnId(1),
+            control: controlled,
+            out: sending,
+            inbox: sender,
+            memory: memory.clone(),
+        },
     );
     drop(tokio::spawn(serving));
     peer.write_u32(u32::try_from(FRAME).unwrap()).await.unwrap();

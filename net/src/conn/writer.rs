@@ -5,14 +5,13 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, Parts};
 
-use super::halves::WriteHalf;
 use super::message::{Control, Message};
 
 /// `IOV_MAX`.
@@ -23,9 +22,9 @@ const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sends `out` in order, until the driver closes it.
 pub(super) async fn run(
     conn: ConnId,
-    to: &mut WriteHalf,
+    to: &mut (impl AsyncWrite + Unpin),
     mut control: watch::Receiver<Control>,
-    mut out: UnboundedReceiver<Parts>,
+    out: &mut UnboundedReceiver<Parts>,
     inbox: &Sender<Message>,
 ) -> CloseReason {
     let mut batch = Vec::new();
@@ -66,7 +65,10 @@ async fn closing_timeout(control: &mut watch::Receiver<Control>) {
 }
 
 /// One gathered write of the front of `slices`; takes off what was written.
-async fn write_some(to: &mut WriteHalf, slices: &mut VecDeque<Bytes>) -> io::Result<u64> {
+async fn write_some(
+    to: &mut (impl AsyncWrite + Unpin),
+    slices: &mut VecDeque<Bytes>,
+) -> io::Result<u64> {
     let gathered: Vec<IoSlice<'_>> = slices
         .iter()
         .take(SLICES_MAX)

@@ -9,6 +9,8 @@ use trialog_core::io::{DiskOp, Effect, Effects, Input, Token, Wake};
 use trialog_core::node::Node;
 use trialog_core::time::{self, Now};
 
+use crate::events::ConnectionWarning;
+
 /// What the loop steps: [`Node`], or a scripted stand-in in tests.
 pub trait Machine {
     /// See [`Node::step`].
@@ -42,6 +44,8 @@ pub trait Witness: Send {
 pub trait Observer: Send {
     /// The machine emitted `event`.
     fn event(&mut self, event: &Event);
+    /// A socket task reported a problem.
+    fn warned(&mut self, kind: ConnectionWarning);
     /// A [`DiskOp::Sync`] completed, `elapsed` after the machine issued it.
     fn synced(&mut self, elapsed: Duration);
 }

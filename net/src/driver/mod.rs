@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{OptionFuture, join_all};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::watch;
@@ -37,12 +37,13 @@ use self::network::Network;
 use self::step_time::StepTime;
 use crate::admission::{Admission, Class, ConnectionLimits, Decision};
 use crate::clock::Clock;
-use crate::conn::{self, Message};
+use crate::conn::{self, Message, Socket};
 use crate::disk::{Completion, Disk};
 use crate::events::{ConnectionWarning, EventLog};
 use crate::frame_memory::FrameMemory;
 use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
+use crate::tls::Tls;
 use crate::work::{JobResult, Work};
 
 /// The capacity of the inbox. Socket tasks wait while it is full.
@@ -101,13 +102,20 @@ pub struct Threads {
     pub work: Work,
     /// Runs the steps of SASL exchanges.
     pub sasl: SaslThreads,
+    /// The TLS settings, with the threads for handshakes.
+    pub tls: Tls,
+    /// The runtime for TLS connections, if there are no network threads.
+    pub tls_network: Option<Handle>,
 }
 
 /// Steps `machine` from [`Input::Start`] until it halts. Returns the disk too, because dropping it blocks while a device is stalled.
 pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Disk>) {
     let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
+    let runtime = world.threads.network.unwrap_or_else(Handle::current);
     let network = Network {
-        runtime: world.threads.network.unwrap_or_else(Handle::current),
+        tls_runtime: world.threads.tls_network.unwrap_or_else(|| runtime.clone()),
+        tls: world.threads.tls,
+        runtime,
         inbox: sender,
         frame_memory: FrameMemory::new(world.frame_memory_bytes),
         sockets: world.sockets,
@@ -324,18 +332,23 @@ impl<M: Machine> Driver<M> {
         match message {
             Message::Accepted {
                 listener,
-                stream,
+                socket,
                 peer,
                 ..
-            } => self.admit(listener, stream, &peer),
+            } => self.admit(listener, socket, &peer),
+            Message::Certified { conn, principal } => {
+                if self.connections.peer(conn).is_some() {
+                    self.step(Input::Certified { conn, principal });
+                }
+            }
             Message::ProbationExpired { conn } => {
                 if self.admission.end_probation(conn) {
                     self.evict(conn);
                 }
             }
             Message::Connected { token, result } => match result {
-                Ok(stream) => {
-                    _ = self.open(stream, Class::Outgoing, |conn| Input::Connected {
+                Ok(socket) => {
+                    _ = self.open(socket, Class::Outgoing, |conn| Input::Connected {
                         token,
                         conn,
                     })
@@ -356,7 +369,12 @@ impl<M: Machine> Driver<M> {
                     self.step(Input::Sent { conn, bytes });
                 }
             }
-            Message::Warning { kind, line } => self.event_log.warn(kind, format_args!("{line}")),
+            Message::Warning { kind, line } => {
+                if let Some(observer) = &mut self.hooks.observer {
+                    observer.warned(kind);
+                }
+                self.event_log.warn(kind, format_args!("{line}"));
+            }
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
@@ -367,19 +385,19 @@ impl<M: Machine> Driver<M> {
         }
     }
 
-    fn admit(&mut self, listener: ListenerId, stream: TcpStream, peer: &str) {
+    fn admit(&mut self, listener: ListenerId, socket: Socket, peer: &str) {
         let opened = |conn| Input::Opened {
             conn,
             listener,
             peer: peer.to_owned(),
         };
         match self.admission.decide(listener) {
-            Decision::Admit(class) => _ = self.open(stream, class, opened),
+            Decision::Admit(class) => _ = self.open(socket, class, opened),
             Decision::Probation { evict } => {
                 if let Some(oldest) = evict {
                     self.evict(oldest);
                 }
-                let conn = self.open(stream, Class::InterBroker, opened);
+                let conn = self.open(socket, Class::InterBroker, opened);
                 self.admission.start_probation(conn);
                 self.network.start_probation_timer(conn);
             }
@@ -390,14 +408,14 @@ impl<M: Machine> Driver<M> {
     /// Reports a new connection to the core first, so that its task starts with the core's frame limit.
     fn open(
         &mut self,
-        stream: TcpStream,
+        socket: Socket,
         class: Class,
         input: impl FnOnce(ConnId) -> Input,
     ) -> ConnId {
-        let (conn, control, out) = self.connections.add(conn::peer_name(&stream));
+        let (conn, control, out) = self.connections.add(conn::peer_name(&socket.stream));
         self.admission.opened(conn, class);
         self.step(input(conn));
-        let task = self.network.serve(conn, stream, control, out);
+        let task = self.network.serve(conn, socket, control, out);
         self.connections.set_task(conn, task);
         conn
     }

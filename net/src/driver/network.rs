@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, UnboundedReceiver};
 use tokio::sync::{Semaphore, watch};
@@ -13,10 +13,11 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{Parts, Token};
 
 use crate::admission::ACCEPTED_MAX;
-use crate::conn::{self, Control, Message};
+use crate::conn::{self, Control, Message, Socket, Task};
 use crate::events::ConnectionWarning;
 use crate::frame_memory::FrameMemory;
 use crate::socket::SocketOptions;
+use crate::tls::{self, Endpoint, State, Tls};
 
 /// The pause after a failed accept, whose likely cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -26,6 +27,9 @@ const PROBATION: Duration = Duration::from_secs(2);
 /// Sending to `inbox` fails only after the driver has ended, so the tasks ignore that error.
 pub(super) struct Network {
     pub(super) runtime: Handle,
+    /// Runs the tasks of TLS listeners and connections.
+    pub(super) tls_runtime: Handle,
+    pub(super) tls: Tls,
     pub(super) inbox: Sender<Message>,
     pub(super) frame_memory: FrameMemory,
     pub(super) sockets: SocketOptions,
@@ -40,8 +44,10 @@ impl Network {
         mut listening: watch::Receiver<()>,
     ) -> JoinHandle<()> {
         self.sockets.apply_to_listener(&socket);
-        let accepting = accept(socket, listener, self.inbox.clone());
-        self.runtime.spawn(async move {
+        let endpoint = self.tls.listener(listener);
+        let runtime = self.runtime_for(endpoint.as_ref());
+        let accepting = accept(socket, listener, endpoint, self.inbox.clone());
+        runtime.spawn(async move {
             tokio::select! {
                 biased;
                 _ = listening.changed() => {}
@@ -52,14 +58,12 @@ impl Network {
 
     pub(super) fn connect(&self, token: Token, host: String, port: u16, timeout: Duration) {
         let (inbox, sockets) = (self.inbox.clone(), self.sockets);
-        drop(self.runtime.spawn(async move {
-            let warn = |line| {
-                let kind = ConnectionWarning::Unreachable;
-                // A busy driver may miss a warning: the next attempt repeats it.
-                let _ = inbox.try_send(Message::Warning { kind, line });
-            };
-            let result = crate::connect::connect(&host, port, timeout, warn).await;
-            let result = result.inspect(|stream| sockets.apply_to_outgoing(stream));
+        let endpoint = self.tls.channel(token.room.channel());
+        drop(self.runtime_for(endpoint.as_ref()).spawn(async move {
+            // A busy driver may miss a warning: the next attempt repeats it.
+            let warn = |kind, line| _ = inbox.try_send(Message::Warning { kind, line });
+            let result =
+                crate::connect::connect((&host, port), timeout, sockets, endpoint, warn).await;
             let _ = inbox.send(Message::Connected { token, result }).await;
         }));
     }
@@ -67,13 +71,28 @@ impl Network {
     pub(super) fn serve(
         &self,
         conn: ConnId,
-        stream: TcpStream,
+        socket: Socket,
         control: watch::Receiver<Control>,
         out: UnboundedReceiver<Parts>,
     ) -> JoinHandle<()> {
         let (inbox, memory) = (self.inbox.clone(), self.frame_memory.clone());
-        self.runtime
-            .spawn(conn::serve(conn, stream, control, out, inbox, memory))
+        let task = Task {
+            conn,
+            control,
+            out,
+            inbox,
+            memory,
+        };
+        match socket.tls {
+            Some(state) => self
+                .tls_runtime
+                .spawn(tls::serve(socket.stream, state, task)),
+            None => self.runtime.spawn(conn::serve(socket.stream, task)),
+        }
+    }
+
+    fn runtime_for(&self, endpoint: Option<&Endpoint>) -> &Handle {
+        endpoint.map_or(&self.runtime, |_| &self.tls_runtime)
     }
 
     pub(super) fn start_probation_timer(&self, conn: ConnId) {
@@ -85,16 +104,22 @@ impl Network {
     }
 }
 
-pub(super) async fn accept(socket: TcpListener, listener: ListenerId, inbox: Sender<Message>) {
+pub(super) async fn accept(
+    socket: TcpListener,
+    listener: ListenerId,
+    endpoint: Option<Endpoint>,
+    inbox: Sender<Message>,
+) {
     let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         match socket.accept().await {
             Ok((stream, peer)) => {
-                let peer = peer.to_string();
+                let (peer, tls) = (peer.to_string(), endpoint.clone().map(State::Accepted));
+                let socket = Socket { stream, tls };
                 let _ = inbox
                     .send(Message::Accepted {
                         listener,
-                        stream,
+                        socket,
                         peer,
                         permit,
                     })

@@ -66,6 +66,16 @@ pub enum ConnectionWarning {
     FrameLimit,
     /// A frame came too slowly while others waited for its memory.
     SlowFrame,
+    /// One side of a connection uses TLS, and the other does not.
+    TlsPlaintext,
+    /// A certificate has expired or is not valid yet.
+    TlsExpired,
+    /// A certificate is missing, untrusted or for another host.
+    TlsUntrusted,
+    /// A TLS handshake took too long.
+    TlsTimeout,
+    /// Any other TLS failure.
+    TlsProtocol,
     /// [`CloseWhy::Malformed`]
     Malformed,
     /// [`CloseWhy::Unsupported`]
@@ -77,13 +87,28 @@ pub enum ConnectionWarning {
 }
 
 impl ConnectionWarning {
-    fn name(self) -> &'static str {
+    /// The kinds that count as TLS failures.
+    pub const TLS: [ConnectionWarning; 5] = [
+        Self::TlsPlaintext,
+        Self::TlsExpired,
+        Self::TlsUntrusted,
+        Self::TlsTimeout,
+        Self::TlsProtocol,
+    ];
+
+    /// The `event` field of the log line.
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::LimitReached => "connection_limit",
             Self::NotAccepted => "accept_failed",
             Self::Unreachable => "connect_failed",
             Self::FrameLimit => "frame_too_large",
             Self::SlowFrame => "frame_too_slow",
+            Self::TlsPlaintext => "tls_plaintext",
+            Self::TlsExpired => "tls_certificate_expired",
+            Self::TlsUntrusted => "tls_certificate_rejected",
+            Self::TlsTimeout => "tls_timeout",
+            Self::TlsProtocol => "tls_protocol_error",
             Self::Malformed => "request_malformed",
             Self::Unsupported => "request_unsupported",
             Self::Stalled => "client_stalled",

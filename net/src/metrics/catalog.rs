@@ -18,6 +18,7 @@ use super::counters::{Counters, RequestCounters, TopicCounters};
 use super::encoder::Label::{Number, Text};
 use super::encoder::{Encoder, Labels};
 use super::system;
+use crate::events::ConnectionWarning;
 
 /// The data of one scrape.
 #[derive(Debug)]
@@ -97,6 +98,12 @@ impl Snapshot {
             "trialog_authorization_denials_total",
             "Requests that the ACLs denied entirely or in part, by the type of the first denied resource.",
             (self.counters.denials.iter()).map(|(kind, count)| ([("resource_type", Text(kind.name()))], *count)),
+        )?;
+        let reasons = ConnectionWarning::TLS.map(|kind| [("event", Text(kind.name()))]);
+        out.counters(
+            "trialog_tls_failures_total",
+            "Incoming and outgoing connections that ended with a TLS error, by the event in the log.",
+            reasons.into_iter().zip(self.counters.tls_failures),
         )?;
         out.counter(
             "kafka_server_socket_server_metrics_successful_authentication_total",

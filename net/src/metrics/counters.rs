@@ -13,6 +13,7 @@ use trialog_core::event::{
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
 use crate::driver::Observer;
+use crate::events::ConnectionWarning;
 
 /// Further topics share one set of counters.
 const TOPICS_MAX: usize = 10_000;
@@ -50,6 +51,8 @@ pub struct Counters {
     pub logins: u64,
     pub failed_logins: u64,
     pub denials: BTreeMap<ResourceType, u64>,
+    /// In the order of [`ConnectionWarning::TLS`].
+    pub tls_failures: [u64; ConnectionWarning::TLS.len()],
     pub rebalances: BTreeMap<RebalanceReason, u64>,
     pub evictions: BTreeMap<EvictionReason, u64>,
 }
@@ -168,6 +171,12 @@ impl Observer for SharedCounters {
                 *self.lock().evictions.entry(*reason).or_default() += 1
             }
             _ => {}
+        }
+    }
+
+    fn warned(&mut self, kind: ConnectionWarning) {
+        if let Some(index) = ConnectionWarning::TLS.iter().position(|tls| *tls == kind) {
+            self.lock().tls_failures[index] += 1;
         }
     }
 

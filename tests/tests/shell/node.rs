@@ -53,6 +53,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
         name: listener.name.clone(),
         host: listener.host.clone(),
         port: listener.port,
+        is_unprotected: true,
     });
     let listens: Vec<Listen> = listens.collect();
     let (sockets, bound) = listen::bind(&listens).await.expect("the ports are free");

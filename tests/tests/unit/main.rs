@@ -30,5 +30,6 @@ mod sim_scenarios;
 mod sim_seeds;
 mod symlinks;
 mod tidy;
+mod tls;
 mod transactions;
 mod versions;
