@@ -65,6 +65,10 @@ enum Command {
     Group(tools::group::Args),
     /// End a transaction that blocks readers. `trialog status` finds them.
     Transaction(tools::transaction::Args),
+    /// List, set and delete the SCRAM credentials of users.
+    User(tools::user::Args),
+    /// List, add and remove ACLs.
+    Acl(tools::acl::Args),
     /// Write each line of stdin to a topic.
     Produce(tools::produce::Args),
     /// Print the records of topics, alone or in a consumer group.
@@ -91,6 +95,8 @@ fn main() -> ExitCode {
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),
         Command::Transaction(args) => tools::transaction::run(&args),
+        Command::User(args) => tools::user::run(&args),
+        Command::Acl(args) => tools::acl::run(&args),
         Command::Produce(args) => tools::produce::run(&args),
         Command::Consume(args) => tools::consume::run(&args),
         Command::Completions { shell } => print_completions(shell),

@@ -258,6 +258,16 @@ pub(super) fn change(
     })
 }
 
+/// Waits until every live broker shows a change. Clients connect to any of them.
+pub(super) fn await_on_all_brokers(
+    client: &mut Client,
+    mut is_visible: impl FnMut(&mut Client, &str) -> Result<bool>,
+) {
+    for broker in client.brokers().unwrap_or_default().values() {
+        await_propagation(|| is_visible(client, broker));
+    }
+}
+
 /// Waits until a change is visible, so that the next command sees it. The change is committed, so errors are ignored.
 fn await_propagation(mut is_visible: impl FnMut() -> Result<bool>) {
     let started = Instant::now();

@@ -1,7 +1,7 @@
 //! Routes requests to partition leaders, group coordinators and the controller, and retries when they move.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use trialog_core::ids::Uuid;
@@ -12,6 +12,7 @@ use trialog_core::wire::{
 };
 
 use super::connection::{Connection, address};
+use super::connector::Connector;
 use super::error::{Backoff, Error, Result};
 use super::topic_partition::TopicPartition;
 
@@ -21,6 +22,7 @@ const CONNECT_STAGGER: Duration = Duration::from_millis(250);
 /// A client of one cluster. Brokers are identified by their addresses.
 pub struct Client {
     bootstrap: Vec<String>,
+    connector: Arc<Connector>,
     /// How long an operation is retried.
     timeout: Duration,
     connections: BTreeMap<String, Connection>,
@@ -45,8 +47,12 @@ pub struct Routes {
 
 impl Client {
     /// Connects to one of the `bootstrap` servers. Does not retry, so that a wrong address fails at once.
-    pub fn connect(bootstrap: Vec<String>, timeout: Duration) -> Result<Client> {
-        let mut client = Client::new(bootstrap, timeout);
+    pub fn connect(
+        bootstrap: Vec<String>,
+        connector: Arc<Connector>,
+        timeout: Duration,
+    ) -> Result<Client> {
+        let mut client = Client::new(bootstrap, connector, timeout);
         client.any_broker()?;
         Ok(client)
     }
@@ -55,13 +61,18 @@ impl Client {
     pub fn duplicate(&self) -> Client {
         Client {
             brokers: self.brokers.clone(),
-            ..Client::new(self.bootstrap.clone(), self.timeout)
+            ..Client::new(
+                self.bootstrap.clone(),
+                Arc::clone(&self.connector),
+                self.timeout,
+            )
         }
     }
 
-    fn new(bootstrap: Vec<String>, timeout: Duration) -> Client {
+    fn new(bootstrap: Vec<String>, connector: Arc<Connector>, timeout: Duration) -> Client {
         Client {
             bootstrap,
+            connector,
             timeout,
             connections: BTreeMap::new(),
             default_broker: String::new(),
@@ -122,16 +133,18 @@ impl Client {
         let timeout = self.request_timeout();
         let connection = match self.connections.entry(broker.to_owned()) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
-            Entry::Vacant(entry) => match Connection::open(broker, timeout) {
+            Entry::Vacant(entry) => match Connection::open(broker, &self.connector, timeout) {
                 Ok(new) => Ok(entry.insert(new)),
                 Err(cause) if self.bootstrap.iter().any(|server| server == broker) => Err(cause),
                 // The user never typed this address, so say where it comes from.
-                Err(cause) => Err(format!("(from a broker's advertised.listeners) {cause}")),
+                Err(cause) => Err(cause.of("(from a broker's advertised.listeners)")),
             },
         };
-        connection.and_then(operation).map_err(|cause| {
+        let result = connection
+            .and_then(|connection| operation(connection).map_err(|cause| connection.error(cause)));
+        result.map_err(|error| {
             self.connections.remove(broker);
-            Error::retriable(format_args!("{broker} {cause}"))
+            error.of(broker)
         })
     }
 
@@ -339,7 +352,7 @@ impl Client {
     }
 
     /// The address of a connected broker.
-    fn any_broker(&mut self) -> Result<String> {
+    pub(super) fn any_broker(&mut self) -> Result<String> {
         if !self.connections.contains_key(&self.default_broker) {
             let mut candidates: Vec<&String> = self.brokers.values().collect();
             candidates.extend(
@@ -348,7 +361,8 @@ impl Client {
                     .filter(|server| !self.brokers.values().any(|broker| broker == *server)),
             );
             candidates.sort_by_key(|broker| **broker != self.default_broker);
-            let (broker, connection) = connect_first(&candidates, self.request_timeout())?;
+            let (broker, connection) =
+                connect_first(&candidates, &self.connector, self.request_timeout())?;
             self.connections.insert(broker.clone(), connection);
             self.default_broker = broker;
         }
@@ -367,22 +381,31 @@ pub fn partitions_of(topic: &MetadataResponseTopic) -> Vec<TopicPartition> {
 }
 
 /// Connects to the first of `brokers` that responds. Attempts overlap, so a hung broker causes only a short delay.
-fn connect_first(brokers: &[&String], timeout: Duration) -> Result<(String, Connection)> {
+fn connect_first(
+    brokers: &[&String],
+    connector: &Arc<Connector>,
+    timeout: Duration,
+) -> Result<(String, Connection)> {
     let (sender, results) = mpsc::channel();
     let (mut waiting, mut causes) = (brokers.iter(), Vec::new());
     while causes.len() < brokers.len() {
         if let Some(broker) = waiting.next() {
-            let (sender, broker) = (sender.clone(), (*broker).clone());
+            let (sender, broker, connector) =
+                (sender.clone(), (*broker).clone(), Arc::clone(connector));
             std::thread::spawn(move || {
-                drop(sender.send((Connection::open(&broker, timeout), broker)))
+                drop(sender.send((Connection::open(&broker, &connector, timeout), broker)))
             });
         }
         match results.recv_timeout(CONNECT_STAGGER) {
             Ok((Ok(connection), broker)) => return Ok((broker, connection)),
-            Ok((Err(cause), broker)) => causes.push(format!("{broker} {cause}")),
+            Ok((Err(cause), broker)) => causes.push(cause.of(broker)),
             Err(_) => {}
         }
     }
+    if let Some(rejected) = causes.iter().position(|cause| !cause.is_retriable) {
+        return Err(causes.swap_remove(rejected));
+    }
+    let causes = Vec::from_iter(causes.into_iter().map(|cause| cause.message));
     Err(Error::retriable(format_args!(
         "no broker responds: {}",
         causes.join("; ")

@@ -1,16 +1,25 @@
-//! One connection to one broker, with at most one request in flight. Negotiates API versions (KIP-35), and never retries.
+//! One connection to one broker, with at most one request in flight. Starts TLS, negotiates API versions (KIP-35), logs in with SASL
+//! and renews that session (KIP-368). It never retries.
 //!
 //! Errors are phrases that follow the broker's address, such as "cannot be reached". Drop the connection after an error.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use trialog_core::sasl::{Outcome, Secret, Step};
+use trialog_core::wire::frame::FrameError;
 use trialog_core::wire::{
-    ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, MetadataRequest, Request, decode_response,
-    request_frame,
+    ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, MetadataRequest, Request,
+    SaslAuthenticateRequest, SaslHandshakeRequest, decode_response, request_frame,
 };
+
+use super::connector::Connector;
+use super::error::Error;
+use crate::security::Login;
+use trialog_tls::{Failure, FailureKind, Stream};
 
 /// Enough for the metadata of a million partitions.
 const RESPONSE_BYTES_MAX: u32 = 256 << 20;
@@ -19,7 +28,12 @@ const API_VERSIONS_VERSION: i16 = 3;
 
 /// An open connection whose API versions are known.
 pub struct Connection {
-    stream: TcpStream,
+    socket: Box<dyn Socket>,
+    connector: Arc<Connector>,
+    /// When the SASL session must be renewed.
+    renew_at: Option<Instant>,
+    /// A certificate or credential was rejected, so another attempt would fail, too.
+    is_rejected: bool,
     buffer: Vec<u8>,
     frames: FrameDecoder,
     /// The broker's lowest and highest version, by API key.
@@ -28,6 +42,23 @@ pub struct Connection {
     correlation_id: i32,
     version: i16,
     timeout: Duration,
+}
+
+/// A TCP connection, with or without TLS.
+trait Socket: Read + Write + Send {
+    fn tcp(&mut self) -> &TcpStream;
+}
+
+impl Socket for TcpStream {
+    fn tcp(&mut self) -> &TcpStream {
+        self
+    }
+}
+
+impl Socket for Stream<TcpStream> {
+    fn tcp(&mut self) -> &TcpStream {
+        self.socket()
+    }
 }
 
 /// `host:port`, with an IPv6 address in brackets.
@@ -39,20 +70,43 @@ pub fn address(host: &str, port: impl std::fmt::Display) -> String {
 }
 
 impl Connection {
-    /// Connects to `host:port`. `timeout` applies to the TCP handshake and to each request.
-    pub fn open(address: &str, timeout: Duration) -> Result<Connection, String> {
-        let resolved = address
-            .trim()
-            .to_socket_addrs()
-            .map_err(|error| format!("is not a valid address: {error}"))?;
-        let mut cause = "has no address".to_owned();
-        for socket_address in resolved {
-            match TcpStream::connect_timeout(&socket_address, timeout) {
-                Ok(stream) => return Connection::handshake(stream, timeout),
-                Err(error) => cause = format!("cannot be reached: {error}"),
-            }
+    /// Connects to `host:port` and logs in. `timeout` applies to each handshake and request. The error is fatal if either side rejected the
+    /// other's certificate or credential.
+    pub fn open(
+        address: &str,
+        connector: &Arc<Connector>,
+        timeout: Duration,
+    ) -> Result<Connection, Error> {
+        let stream = connect(address.trim(), timeout).map_err(Error::retriable)?;
+        let socket: Box<dyn Socket> = match &connector.tls {
+            Some(context) => Box::new(start_tls(context, address.trim(), stream)?),
+            None => Box::new(stream),
+        };
+        let mut connection = Connection {
+            socket,
+            connector: Arc::clone(connector),
+            renew_at: None,
+            is_rejected: false,
+            buffer: vec![0; 256 << 10],
+            frames: FrameDecoder::new(RESPONSE_BYTES_MAX),
+            versions: BTreeMap::from([(ApiKey::ApiVersions.code(), (0, API_VERSIONS_VERSION))]),
+            correlation_id: 0,
+            version: 0,
+            timeout,
+        };
+        let opened = connection
+            .negotiate_versions()
+            .and_then(|()| connection.log_in());
+        opened.map_err(|cause| connection.error(cause))?;
+        Ok(connection)
+    }
+
+    /// Classifies the cause of a failed call.
+    pub fn error(&self, cause: String) -> Error {
+        match self.is_rejected {
+            true => Error::fatal(cause),
+            false => Error::retriable(cause),
         }
-        Err(cause)
     }
 
     /// The number of brokers in this broker's metadata.
@@ -79,6 +133,9 @@ impl Connection {
 
     /// Sends a request without waiting.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<(), String> {
+        if self.renew_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.log_in()?;
+        }
         self.version = self
             .version(R::API)
             .ok_or_else(|| format!("does not serve {:?} to clients", R::API))?;
@@ -86,11 +143,16 @@ impl Connection {
         let frame = request_frame(
             self.version,
             self.correlation_id,
-            Some("trialog".into()),
+            Some(
+                self.connector
+                    .client_id
+                    .clone()
+                    .unwrap_or_else(|| "trialog".into()),
+            ),
             request,
         )
         .map_err(|error| format!("cannot be sent the request: {error}"))?;
-        self.stream.write_all(&frame.to_bytes()).map_err(dropped)
+        self.socket.write_all(&frame.to_bytes()).map_err(dropped)
     }
 
     /// Waits for the response to the last request.
@@ -103,8 +165,13 @@ impl Connection {
     pub fn poll<R: Request>(&mut self, wait: Duration) -> Result<Option<R::Response>, String> {
         let deadline = Instant::now() + wait;
         let frame = loop {
-            // A TLS alert decodes as an oversized frame length.
-            let not_kafka = |_| "does not speak Kafka's protocol, or only over TLS";
+            let not_kafka = |error| match error {
+                // The first bytes of a TLS alert.
+                FrameError::TooLarge { length, .. } if length >> 16 == 0x1503 => {
+                    "requires TLS: pass --command-config with security.protocol=SSL or SASL_SSL"
+                }
+                _ => "does not speak Kafka's protocol",
+            };
             if let Some(frame) = self.frames.next_frame().map_err(not_kafka)? {
                 break frame;
             }
@@ -121,19 +188,8 @@ impl Connection {
         }
     }
 
-    fn handshake(stream: TcpStream, timeout: Duration) -> Result<Connection, String> {
-        stream.set_nodelay(true).map_err(dropped)?;
-        stream.set_write_timeout(Some(timeout)).map_err(dropped)?;
-        let mut connection = Connection {
-            stream,
-            buffer: vec![0; 256 << 10],
-            frames: FrameDecoder::new(RESPONSE_BYTES_MAX),
-            versions: BTreeMap::from([(ApiKey::ApiVersions.code(), (0, API_VERSIONS_VERSION))]),
-            correlation_id: 0,
-            version: 0,
-            timeout,
-        };
-        let response = connection.call(&ApiVersionsRequest {
+    fn negotiate_versions(&mut self) -> Result<(), String> {
+        let response = self.call(&ApiVersionsRequest {
             client_software_name: "trialog".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             ..Default::default()
@@ -141,29 +197,151 @@ impl Connection {
         if response.error_code != ErrorCode::NONE {
             return Err(format!("rejects clients: {}", response.error_code));
         }
-        connection.versions = response
+        self.versions = response
             .api_keys
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        Ok(connection)
+        Ok(())
+    }
+
+    /// Does nothing without SASL.
+    fn log_in(&mut self) -> Result<(), String> {
+        let connector = Arc::clone(&self.connector);
+        let Some(login) = &connector.login else {
+            return Ok(());
+        };
+        self.choose_mechanism(login)?;
+        let (mut step, mut lifetime_ms, started) = (Step::default(), 0, Instant::now());
+        loop {
+            let (token, state) = match login.step(&step) {
+                Outcome::Continue { token, state } => (token, state),
+                Outcome::Done { .. } | Outcome::NeedCredential { .. } => break,
+                Outcome::Failed { reason, .. } => {
+                    return self.reject(format!("cannot be logged in to: {reason}"));
+                }
+            };
+            let response = self.call(&SaslAuthenticateRequest {
+                auth_bytes: token.0,
+                ..Default::default()
+            })?;
+            if response.error_code != ErrorCode::NONE {
+                let reason = response
+                    .error_message
+                    .map_or_else(|| response.error_code.to_string(), |text| text.to_string());
+                return self.reject(format!(
+                    "rejected the login: {}. Check the credentials in --command-config",
+                    reason.trim_end_matches('.')
+                ));
+            }
+            lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
+            step = Step {
+                token: Secret(response.auth_bytes),
+                state,
+                ..Step::default()
+            };
+        }
+        self.renew_at = started
+            .checked_add(Duration::from_millis(lifetime_ms) / 5 * 4)
+            .filter(|_| lifetime_ms > 0);
+        Ok(())
+    }
+
+    fn choose_mechanism(&mut self, login: &Login) -> Result<(), String> {
+        let mechanism = login.mechanism();
+        let response = self.call(&SaslHandshakeRequest {
+            mechanism: mechanism.name().into(),
+            ..Default::default()
+        })?;
+        match response.error_code {
+            ErrorCode::NONE => Ok(()),
+            ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
+                let enabled = Vec::from_iter(response.mechanisms.iter().map(|name| name.as_str()));
+                self.reject(format!(
+                    "does not accept {mechanism}. Set sasl.mechanism to one of: {}",
+                    enabled.join(", ")
+                ))
+            }
+            code => self.reject(format!(
+                "does not use SASL ({code}). Check the port and security.protocol"
+            )),
+        }
+    }
+
+    fn reject(&mut self, cause: String) -> Result<(), String> {
+        self.is_rejected = true;
+        Err(cause)
     }
 
     fn read(&mut self, wait: Duration) -> Result<(), String> {
-        self.stream.set_read_timeout(Some(wait)).map_err(dropped)?;
-        match self.stream.read(&mut self.buffer) {
-            Ok(0) if self.correlation_id > 2 => return Err("closed the connection".to_owned()),
-            // A TLS listener closes at the first request, and a SASL listener at the second.
-            Ok(0) => {
-                return Err("closed the connection without a response; it may require TLS or authentication".to_owned());
+        self.socket
+            .tcp()
+            .set_read_timeout(Some(wait))
+            .map_err(dropped)?;
+        match self.socket.read(&mut self.buffer) {
+            // A SASL listener closes at the second request. Apache Kafka may close a TLS listener's connection without an alert.
+            Ok(0) if self.correlation_id <= 2 && self.connector.login.is_none() => {
+                return Err("closed the connection without a response; it may require TLS or SASL, which --command-config enables".to_owned());
             }
+            Ok(0) => return Err("closed the connection".to_owned()),
             Ok(count) => self.frames.push(&self.buffer[..count]),
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            Err(error) if is_about_certificate(&error) => {
+                return self.reject(format!("failed the TLS handshake: {error}"));
+            }
             Err(error) => return Err(dropped(error)),
         }
         Ok(())
     }
+}
+
+fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {
+    let resolved = address
+        .to_socket_addrs()
+        .map_err(|error| format!("is not a valid address: {error}"))?;
+    let mut cause = "has no address".to_owned();
+    for socket_address in resolved {
+        match TcpStream::connect_timeout(&socket_address, timeout) {
+            Ok(stream) => {
+                stream.set_nodelay(true).map_err(dropped)?;
+                stream.set_write_timeout(Some(timeout)).map_err(dropped)?;
+                stream.set_read_timeout(Some(timeout)).map_err(dropped)?;
+                return Ok(stream);
+            }
+            Err(error) => cause = format!("cannot be reached: {error}"),
+        }
+    }
+    Err(cause)
+}
+
+fn start_tls(
+    context: &trialog_tls::Context,
+    address: &str,
+    stream: TcpStream,
+) -> Result<Stream<TcpStream>, Error> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let session = context
+        .connect(host.trim_matches(['[', ']']))
+        .map_err(io::Error::from);
+    session
+        .and_then(|session| Stream::handshake(session, stream))
+        .map_err(|error| match error.kind() {
+            _ if Failure::of(&error).is_some() => {
+                Error::fatal(format_args!("failed the TLS handshake: {error}"))
+            }
+            ErrorKind::WouldBlock => Error::retriable("does not respond to the TLS handshake"),
+            _ => Error::retriable(
+                "closed the connection during the TLS handshake; the port may not use TLS",
+            ),
+        })
+}
+
+/// In TLS 1.3, the server's rejection of a client certificate arrives after the handshake.
+fn is_about_certificate(error: &io::Error) -> bool {
+    Failure::of(error).is_some_and(|failure| {
+        matches!(failure.kind, FailureKind::Expired | FailureKind::Untrusted)
+    })
 }
 
 /// The client identifies topics by name and sends one group per request. Later versions use topic ids or batches.
@@ -178,6 +356,6 @@ fn highest_version(api: ApiKey) -> i16 {
     }
 }
 
-fn dropped(error: std::io::Error) -> String {
+fn dropped(error: io::Error) -> String {
     format!("dropped the connection: {error}")
 }

@@ -37,6 +37,14 @@ impl Error {
         }
     }
 
+    /// Puts `subject` in front of the message.
+    pub fn of(self, subject: impl Display) -> Error {
+        Error {
+            message: format!("{subject} {}", self.message),
+            ..self
+        }
+    }
+
     /// A response lacks the entry for `subject`.
     pub fn omitted(subject: impl Display) -> Error {
         Error::fatal(format_args!("the broker's response omits {subject}"))
@@ -58,7 +66,7 @@ impl Error {
         let detail = detail
             .map(|text| text.trim_end_matches('.'))
             .filter(|text| !text.is_empty());
-        let message = match detail.or(explanation(code)) {
+        let message = match denial(code).or(detail).or(explanation(code)) {
             Some(detail) => format!("cannot {action}: {detail} ({code})"),
             None => format!("cannot {action}: {code}"),
         };
@@ -70,6 +78,28 @@ impl Error {
             message,
         })
     }
+}
+
+/// Replaces a broker's message, which is either empty or a dump of the request.
+fn denial(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "no ACL allows this user that operation on the cluster"
+        }
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+            "no ACL allows this user that operation on the group"
+        }
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            "no ACL allows this user that operation on the topic"
+        }
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
+            "no ACL allows this user that operation on the transactional id"
+        }
+        ErrorCode::SECURITY_DISABLED => {
+            "the cluster has no authorizer; set authorizer.class.name on all its nodes"
+        }
+        _ => return None,
+    })
 }
 
 /// Explains the common errors that brokers return without a message.

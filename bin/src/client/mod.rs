@@ -2,10 +2,12 @@
 //!
 //! Every socket is opened by [`Connection::open`].
 
+pub mod acls;
 pub mod admin;
 pub mod assignor;
 mod cluster;
 mod connection;
+mod connector;
 mod error;
 pub mod fetcher;
 pub mod groups;
@@ -15,8 +17,10 @@ pub mod producer;
 pub mod records;
 mod topic_partition;
 pub mod transactions;
+pub mod users;
 
 pub use cluster::{Client, partitions_of};
 pub use connection::{Connection, address};
+pub use connector::Connector;
 pub use error::Error;
 pub use topic_partition::{Offsets, TopicPartition};

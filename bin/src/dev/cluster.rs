@@ -319,11 +319,8 @@ impl Cluster {
 fn serves(address: &str, brokers: usize) -> bool {
     let until = Instant::now() + SERVES_WITHIN;
     loop {
-        let client = Connection::open(address, Duration::from_secs(1));
-        if client
-            .and_then(|mut client| client.brokers())
-            .is_ok_and(|known| known >= brokers)
-        {
+        let client = Connection::open(address, &Default::default(), Duration::from_secs(1));
+        if client.is_ok_and(|mut client| client.brokers().is_ok_and(|known| known >= brokers)) {
             return true;
         }
         if Instant::now() > until {

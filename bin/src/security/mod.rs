@@ -1,6 +1,5 @@
 //! The I/O around SASL: the JAAS file, randomness, the clock, and the endpoints of OAUTHBEARER.
 
-#[expect(dead_code)]
 mod client;
 mod http;
 mod oauth;
@@ -17,7 +16,6 @@ use trialog_core::sasl::{Mechanism, TokenSource, jaas};
 use trialog_core::time::WallMs;
 use trialog_net::sasl::SaslThreads;
 
-#[expect(unused_imports)]
 pub use client::Login;
 
 use self::http::Http;

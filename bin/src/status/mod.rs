@@ -7,7 +7,7 @@ mod show;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use trialog_core::wire::{
     Str, describe_quorum_response,
 };
 
-use crate::client::Connection;
+use crate::client::{Connection, Connector, Error};
 use crate::exit::{self, Failure};
 use crate::output::plain;
 use crate::tools::options::Bootstrap;
@@ -32,6 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// `ConfigResource.Type.TOPIC`.
 const TOPIC: i8 = 2;
+const DENIED: &str =
+    "denied the request: `trialog status` needs an ACL that allows describe on the cluster";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// What `trialog status` takes.
@@ -46,7 +48,8 @@ pub struct Args {
 
 /// Prints the status of the cluster. Fails if it has a problem.
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let responses = query_any(&args.bootstrap.servers())?;
+    let (servers, connector) = args.bootstrap.load()?;
+    let responses = query_any(&servers, &connector)?;
     let probes = probe_brokers(&responses);
     let cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
     match args.json {
@@ -64,6 +67,8 @@ type Probes = BTreeMap<i32, Result<Vec<DescribeLogDirsResult>, String>>;
 
 /// One broker's description of its cluster.
 pub struct Responses {
+    /// For further connections.
+    connector: Arc<Connector>,
     metadata: MetadataResponse,
     cluster: DescribeClusterResponse,
     /// What the active controller says of the metadata log, or why nobody does.
@@ -73,21 +78,25 @@ pub struct Responses {
 }
 
 /// Queries all servers at once, and takes the first that knows the active controller: others may be down, or cut off from it.
-fn query_any(servers: &[String]) -> Result<Responses, Failure> {
+fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses, Failure> {
     let (sender, receiver) = mpsc::channel();
     for server in servers {
-        let (sender, server) = (sender.clone(), server.clone());
+        let (sender, server, connector) = (sender.clone(), server.clone(), Arc::clone(connector));
         // Nobody listens any more if another one was faster.
-        thread::spawn(move || drop(sender.send((Responses::of(&server), server))));
+        thread::spawn(move || drop(sender.send((Responses::of(&server, connector), server))));
     }
     drop(sender);
-    let (mut without_quorum, mut reasons) = (None, Vec::new());
+    let (mut without_quorum, mut rejected, mut reasons) = (None, None, Vec::new());
     for (responses, server) in receiver {
         match responses {
             Ok(responses) if responses.quorum.is_ok() => return Ok(responses),
             Ok(responses) => without_quorum = Some(responses),
-            Err(why) => reasons.push(format!("{server} {why}")),
+            Err(error) if error.is_retriable => reasons.push(error.of(server).message),
+            Err(error) => rejected = Some(error.of(server)),
         }
+    }
+    if let (None, Some(error)) = (&without_quorum, rejected) {
+        return Err(error.into());
     }
     without_quorum.ok_or_else(|| Failure {
         code: 2,
@@ -103,7 +112,10 @@ fn probe_brokers(responses: &Responses) -> Probes {
     thread::scope(|scope| {
         let probes = responses.cluster.brokers.iter().map(|broker| {
             let address = cluster::address(broker);
-            (broker.broker_id, scope.spawn(move || log_dirs(&address)))
+            (
+                broker.broker_id,
+                scope.spawn(move || log_dirs(&address, &responses.connector)),
+            )
         });
         let probes: Vec<_> = probes.collect();
         let results = probes.into_iter();
@@ -114,19 +126,33 @@ fn probe_brokers(responses: &Responses) -> Probes {
 }
 
 /// The log directories of a broker; none if it is reachable but does not describe them.
-fn log_dirs(address: &str) -> Result<Vec<DescribeLogDirsResult>, String> {
-    let response = Connection::open(address, PROBE_TIMEOUT)?.call(&DescribeLogDirsRequest {
-        topics: Some(Vec::new()),
-        ..Default::default()
-    });
+fn log_dirs(
+    address: &str,
+    connector: &Arc<Connector>,
+) -> Result<Vec<DescribeLogDirsResult>, String> {
+    let opened = Connection::open(address, connector, PROBE_TIMEOUT);
+    let response = opened
+        .map_err(|error| error.message)?
+        .call(&DescribeLogDirsRequest {
+            topics: Some(Vec::new()),
+            ..Default::default()
+        });
     Ok(response
         .map(|response| response.results)
         .unwrap_or_default())
 }
 
 impl Responses {
-    fn of(server: &str) -> Result<Responses, String> {
-        let mut client = Connection::open(server, TIMEOUT)?;
+    fn of(server: &str, connector: Arc<Connector>) -> Result<Responses, Error> {
+        let client = Connection::open(server, &connector, TIMEOUT)?;
+        let responses = Responses::query(client, connector).map_err(Error::retriable)?;
+        match &responses.quorum {
+            Err(why) if why == DENIED => Err(Error::fatal(DENIED)),
+            Ok(_) | Err(_) => Ok(responses),
+        }
+    }
+
+    fn query(mut client: Connection, connector: Arc<Connector>) -> Result<Responses, String> {
         let metadata = client.call(&MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
@@ -144,6 +170,7 @@ impl Responses {
         // Last, for it may never be answered.
         let quorum = quorum(&mut client);
         Ok(Responses {
+            connector,
             metadata,
             cluster,
             quorum,
@@ -155,6 +182,7 @@ impl Responses {
 fn check_error(code: ErrorCode) -> Result<(), String> {
     match code {
         ErrorCode::NONE => Ok(()),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(DENIED.to_owned()),
         code => Err(format!("returned {code}")),
     }
 }

@@ -89,7 +89,8 @@ fn connect(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Broker> {
     for broker in &responses.cluster.brokers {
         if probes.get(&broker.broker_id).is_some_and(Result::is_ok)
             && !broker.is_fenced
-            && let Ok(connection) = Connection::open(&address(broker), TIMEOUT)
+            && let Ok(connection) =
+                Connection::open(&address(broker), &responses.connector, TIMEOUT)
         {
             let leads = Vec::new();
             brokers.insert(broker.broker_id, Broker { connection, leads });

@@ -1,19 +1,21 @@
 //! The flags that all client commands share: how to connect, and how to print.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
 
-use crate::client::{Client, Error};
+use crate::client::{Client, Connector, Error};
 use crate::dev;
 use crate::exit::{self, Failure};
 use crate::output::plain;
 
-/// Which cluster to connect to.
+/// Which cluster to connect to, and how.
 #[derive(clap::Args)]
 pub struct Bootstrap {
-    /// Brokers to connect to, separated by commas. Default: those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
+    /// Brokers to connect to, separated by commas. Default: bootstrap.servers of --command-config, else those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
     #[arg(
         short,
         long,
@@ -23,15 +25,35 @@ pub struct Bootstrap {
         env = "TRIALOG_BOOTSTRAP_SERVER"
     )]
     bootstrap_server: Vec<String>,
+    /// A Kafka client's properties file, with security.protocol, ssl.* and sasl.*.
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "TRIALOG_COMMAND_CONFIG"
+    )]
+    command_config: Option<PathBuf>,
 }
 
 impl Bootstrap {
-    /// The bootstrap addresses; never empty.
-    pub fn servers(&self) -> Vec<String> {
-        match self.bootstrap_server.is_empty() {
-            true => dev::addresses().unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
-            false => self.bootstrap_server.clone(),
+    /// The bootstrap addresses, of which there is at least one, and the settings of `--command-config`.
+    pub fn load(&self) -> Result<(Vec<String>, Arc<Connector>), Failure> {
+        let mut connector = Connector::default();
+        if let Some(path) = &self.command_config {
+            let sentence = |text| plain(&format!("--command-config {}: {text}.", path.display()));
+            let warnings;
+            (connector, warnings) =
+                Connector::load(path).map_err(|why| Failure::config(sentence(why)))?;
+            warnings.into_iter().map(sentence).for_each(exit::say);
         }
+        let given = [&self.bootstrap_server, &connector.servers]
+            .into_iter()
+            .find(|servers| !servers.is_empty());
+        let servers = given.cloned().or_else(dev::addresses);
+        Ok((
+            servers.unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
+            Arc::new(connector),
+        ))
     }
 }
 
@@ -50,14 +72,18 @@ pub struct Options {
 }
 
 impl Options {
-    /// Connects to the cluster, or fails with exit code 2.
+    /// Connects to the cluster. The exit code is 2 if no broker responds, and 1 if a certificate or credential is rejected.
     pub fn connect(&self) -> Result<Client, Failure> {
-        Client::connect(self.bootstrap.servers(), self.timeout).map_err(|error| Failure {
-            code: 2,
-            message: format!(
-                "{}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
-                plain(&error.message)
-            ),
+        let (servers, connector) = self.bootstrap.load()?;
+        Client::connect(servers, connector, self.timeout).map_err(|error| match error.is_retriable {
+            false => error.into(),
+            true => Failure {
+                code: 2,
+                message: format!(
+                    "{}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
+                    plain(&error.message)
+                ),
+            },
         })
     }
 

@@ -19,5 +19,6 @@ mod python;
 #[cfg(feature = "librdkafka")]
 mod rdkafka;
 mod replication;
+mod secure_commands;
 mod stalled_directory;
 mod transactions;

@@ -1,0 +1,406 @@
+//! `trialog acl`: lists, adds and removes ACLs.
+
+use clap::ValueEnum;
+use serde::Serialize;
+use trialog_core::wire::Str;
+
+use super::options::{Options, name};
+use crate::client::acls::{self, ANY, Acl};
+use crate::exit::Failure;
+use crate::output::{counted, table};
+
+/// In a filter: every ACL that applies to the name, including wildcards and prefixes.
+const MATCH: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// The arguments of `trialog acl`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// List all ACLs, or those of some principals and resources. A resource also shows the wildcards and prefixes that cover it.
+    List(Selection),
+    /// Allow or deny operations on resources.
+    #[command(
+        after_help = "Example: trialog acl add --principal alice --consumer --topic orders --group billing"
+    )]
+    Add {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        rights: Rights,
+    },
+    /// Remove the ACLs that `add` creates with the same flags.
+    Remove {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        rights: Rights,
+        /// Remove every ACL of the given principals and resources, whatever its operation, host and permission.
+        #[arg(long, conflicts_with = "Rights")]
+        all: bool,
+        /// Show the ACLs, and remove nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(clap::Args)]
+struct Selection {
+    /// A principal such as User:alice, or just alice. User:* is everyone. Repeatable.
+    #[arg(long, value_parser = principal)]
+    principal: Vec<Str>,
+    /// A topic, or * for all. Repeatable.
+    #[arg(long, value_parser = name)]
+    topic: Vec<Str>,
+    /// A group, or * for all. Repeatable.
+    #[arg(long, value_parser = name)]
+    group: Vec<Str>,
+    /// A transactional id, or * for all. Repeatable.
+    #[arg(long, value_name = "ID", value_parser = name)]
+    transactional_id: Vec<Str>,
+    /// The cluster.
+    #[arg(long)]
+    cluster: bool,
+    /// The names of the topics, groups and transactional ids are prefixes.
+    #[arg(long)]
+    prefixed: bool,
+}
+
+#[derive(clap::Args)]
+struct Rights {
+    /// Operations, separated by commas.
+    #[arg(long, value_delimiter = ',', ignore_case = true, conflicts_with_all = ["producer", "consumer"])]
+    operation: Vec<Operation>,
+    /// What a producer needs: write, describe and create on its topics, and write and describe on its transactional ids.
+    #[arg(long, requires = "topic")]
+    producer: bool,
+    /// What a consumer needs: read and describe on its topics, and read on its groups.
+    #[arg(long, requires_all = ["topic", "group"])]
+    consumer: bool,
+    /// Deny the operations. A denial overrides every ACL that allows them.
+    #[arg(long)]
+    deny: bool,
+    /// The client's IP address. Repeatable. Default: any.
+    #[arg(long, value_name = "ADDRESS", value_parser = name)]
+    host: Vec<Str>,
+}
+
+/// With Kafka's codes.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Operation {
+    All = 2,
+    Read,
+    Write,
+    Create,
+    Delete,
+    Alter,
+    Describe,
+    ClusterAction,
+    DescribeConfigs,
+    AlterConfigs,
+    IdempotentWrite,
+    #[value(hide = true)]
+    CreateTokens,
+    #[value(hide = true)]
+    DescribeTokens,
+    TwoPhaseCommit,
+}
+
+/// With Kafka's codes.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Resource {
+    Topic = 2,
+    Group,
+    Cluster,
+    TransactionalId,
+    DelegationToken,
+    User,
+}
+
+#[derive(Serialize)]
+struct Row {
+    principal: String,
+    permission: &'static str,
+    operation: String,
+    resource: String,
+    name: String,
+    pattern: &'static str,
+    host: String,
+}
+
+/// Runs an `acl` subcommand.
+pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
+    let (verb, acls) = match command {
+        Command::List(selection) => (
+            None,
+            acls::list(&mut options.connect()?, &selection.filters(MATCH))?,
+        ),
+        Command::Add { selection, rights } => {
+            let acls = rights.acls(selection)?;
+            acls::create(&mut options.connect()?, &acls)?;
+            (Some("Added"), acls)
+        }
+        Command::Remove {
+            selection,
+            rights,
+            all,
+            dry_run,
+        } => {
+            let filters = match all {
+                true if selection.principal.is_empty() && selection.resources().is_empty() => {
+                    return Err(Failure::usage("--all needs --principal or a resource."));
+                }
+                true => selection.filters(LITERAL),
+                false => rights.acls(selection)?,
+            };
+            match dry_run {
+                true => (
+                    Some("Would remove"),
+                    acls::list(&mut options.connect()?, &filters)?,
+                ),
+                false => (
+                    Some("Removed"),
+                    acls::delete(&mut options.connect()?, &filters)?,
+                ),
+            }
+        }
+    };
+    options.print(&Vec::from_iter(acls.iter().map(Row::of)), |rows| {
+        let header = [
+            "principal",
+            "permission",
+            "operation",
+            "resource",
+            "name",
+            "pattern",
+            "host",
+        ];
+        let table = table(header, rows.iter().map(Row::cells));
+        match verb {
+            Some(verb) if rows.is_empty() => {
+                format!("{verb} nothing: no ACL matches. See `trialog acl list`.")
+            }
+            Some(verb) => format!("{verb} {}:\n{table}", counted(rows.len(), "ACL")),
+            None => table,
+        }
+    })
+}
+
+impl Selection {
+    fn resources(&self) -> Vec<(Resource, Str)> {
+        let cluster = Vec::from_iter(self.cluster.then(|| Str::from("kafka-cluster")));
+        let named = [
+            (Resource::Topic, &self.topic),
+            (Resource::Group, &self.group),
+            (Resource::TransactionalId, &self.transactional_id),
+            (Resource::Cluster, &cluster),
+        ];
+        named
+            .into_iter()
+            .flat_map(|(resource, names)| names.iter().map(move |name| (resource, name.clone())))
+            .collect()
+    }
+
+    /// One filter for each principal and resource. `pattern` applies to names without `--prefixed`.
+    fn filters(&self, pattern: i8) -> Vec<Acl> {
+        let pattern = |resource| {
+            if self.prefixed && resource != Resource::Cluster {
+                PREFIXED
+            } else {
+                pattern
+            }
+        };
+        let resources = self.resources().into_iter();
+        let mut resources = Vec::from_iter(
+            resources.map(|(resource, name)| (resource as i8, Some(name), pattern(resource))),
+        );
+        if resources.is_empty() {
+            resources.push((ANY, None, if self.prefixed { PREFIXED } else { ANY }));
+        }
+        let principals = self
+            .principal
+            .iter()
+            .cloned()
+            .map(Some)
+            .chain(self.principal.is_empty().then_some(None));
+        let filters = principals.flat_map(|principal| {
+            resources
+                .iter()
+                .cloned()
+                .map(move |(resource_type, name, pattern)| Acl {
+                    principal: principal.clone(),
+                    resource_type,
+                    name,
+                    pattern,
+                    permission: ANY,
+                    operation: ANY,
+                    host: None,
+                })
+        });
+        filters.collect()
+    }
+}
+
+impl Rights {
+    /// One ACL for each principal, resource, operation and host.
+    fn acls(&self, selection: &Selection) -> Result<Vec<Acl>, Failure> {
+        if selection.principal.is_empty() {
+            return Err(Failure::usage("name a principal with --principal."));
+        }
+        let hosts = if self.host.is_empty() {
+            &["*".into()][..]
+        } else {
+            &self.host
+        };
+        let mut acls = Vec::new();
+        for filter in selection.filters(LITERAL) {
+            let resource = Resource::value_variants()
+                .iter()
+                .find(|resource| **resource as i8 == filter.resource_type);
+            let resource = resource.ok_or_else(|| {
+                Failure::usage(
+                    "name a resource with --topic, --group, --transactional-id or --cluster.",
+                )
+            })?;
+            for operation in self.operations(*resource)? {
+                acls.extend(hosts.iter().map(|host| Acl {
+                    permission: if self.deny { DENY } else { ALLOW },
+                    operation: operation as i8,
+                    host: Some(host.clone()),
+                    ..filter.clone()
+                }));
+            }
+        }
+        Ok(acls::sorted(acls))
+    }
+
+    /// Rejects an operation that no request checks on this type of resource, since its ACL would do nothing.
+    fn operations(&self, resource: Resource) -> Result<Vec<Operation>, Failure> {
+        use Operation::*;
+        let (valid, of_producer, of_consumer): (&[_], &[_], &[_]) = match resource {
+            Resource::Topic => (
+                &[
+                    All,
+                    Read,
+                    Write,
+                    Create,
+                    Delete,
+                    Alter,
+                    Describe,
+                    DescribeConfigs,
+                    AlterConfigs,
+                ],
+                &[Write, Describe, Create],
+                &[Read, Describe],
+            ),
+            Resource::Group => (
+                &[All, Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+                &[],
+                &[Read],
+            ),
+            Resource::TransactionalId => (
+                &[All, Write, Describe, TwoPhaseCommit],
+                &[Write, Describe],
+                &[],
+            ),
+            Resource::Cluster => (
+                &[
+                    All,
+                    Create,
+                    Delete,
+                    Alter,
+                    Describe,
+                    ClusterAction,
+                    DescribeConfigs,
+                    AlterConfigs,
+                    IdempotentWrite,
+                ],
+                &[],
+                &[],
+            ),
+            Resource::DelegationToken | Resource::User => (&[], &[], &[]),
+        };
+        let mut operations = self.operation.clone();
+        operations.extend(of_producer.iter().filter(|_| self.producer));
+        operations.extend(of_consumer.iter().filter(|_| self.consumer));
+        if operations.is_empty() || !operations.iter().all(|operation| valid.contains(operation)) {
+            let valid = Vec::from_iter(valid.iter().map(flag_value)).join(", ");
+            return Err(Failure::usage(format_args!(
+                "--{} needs --operation with some of: {valid}.",
+                flag_value(&resource)
+            )));
+        }
+        Ok(operations)
+    }
+}
+
+impl Row {
+    fn of(acl: &Acl) -> Row {
+        let text = |text: &Option<Str>| text.as_deref().unwrap_or_default().to_owned();
+        let operation = Operation::value_variants()
+            .iter()
+            .find(|known| **known as i8 == acl.operation);
+        let resource = Resource::value_variants()
+            .iter()
+            .find(|known| **known as i8 == acl.resource_type);
+        Row {
+            principal: text(&acl.principal),
+            permission: if acl.permission == ALLOW {
+                "allow"
+            } else {
+                "deny"
+            },
+            operation: operation.map_or_else(|| acl.operation.to_string(), flag_value),
+            resource: resource.map_or_else(|| acl.resource_type.to_string(), flag_value),
+            name: text(&acl.name),
+            pattern: if acl.pattern == PREFIXED {
+                "prefixed"
+            } else {
+                "literal"
+            },
+            host: text(&acl.host),
+        }
+    }
+
+    fn cells(&self) -> [String; 7] {
+        [
+            &self.principal,
+            self.permission,
+            &self.operation,
+            &self.resource,
+            &self.name,
+            self.pattern,
+            &self.host,
+        ]
+        .map(str::to_owned)
+    }
+}
+
+fn flag_value(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map(|value| value.get_name().to_owned())
+        .unwrap_or_default()
+}
+
+fn principal(text: &str) -> Result<Str, String> {
+    match text.split_once(':') {
+        Some((kind, _)) if kind != "User" && kind.eq_ignore_ascii_case("user") => {
+            Err("the type must be written as User".to_owned())
+        }
+        Some((kind, user)) if kind.chars().all(char::is_alphabetic) => {
+            name(kind).and(name(user)).and(name(text))
+        }
+        _ => name(text).and(name(&format!("User:{text}"))),
+    }
+}

@@ -1,0 +1,331 @@
+//! `--command-config`, `trialog user` and `trialog acl`, against Trialog and against Apache Kafka.
+
+use std::process::Command;
+
+use serde_json::json;
+use trialog_tests::broker::{self, Broker, Kind, Setup, binary, free_port};
+use trialog_tests::cli::{Cli, Process};
+use trialog_tests::cluster::until;
+use trialog_tests::tls;
+
+const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+
+/// A node with an authorizer. The anonymous user of its plaintext listeners is a super user.
+struct Node {
+    broker: Broker,
+    sasl: String,
+    ssl: String,
+    home: tempfile::TempDir,
+}
+
+/// Runs commands with one `--command-config`.
+struct User {
+    cli: Cli,
+    file: String,
+}
+
+impl Node {
+    fn start(kind: Kind) -> Node {
+        let home = tempfile::tempdir().unwrap();
+        let [sasl, ssl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let setup = tls::with_stores(Setup::new(kind, home.path(), &home.path().join("data")))
+            .with_listener("LOGIN", "SASL_SSL", &sasl)
+            .with_listener("MUTUAL", "SSL", &ssl)
+            .with("listener.name.mutual.ssl.client.auth", "required")
+            .with(
+                "ssl.principal.mapping.rules",
+                "RULE:^CN=(.*),O=Trialog$/$1/",
+            )
+            .with("sasl.enabled.mechanisms", "SCRAM-SHA-512")
+            .with(
+                "listener.name.login.scram-sha-512.sasl.jaas.config",
+                &format!("{SCRAM} required;"),
+            )
+            .with("connections.max.reauth.ms", "2000")
+            .with(
+                "authorizer.class.name",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            )
+            .with("super.users", "User:ANONYMOUS")
+            .with("offsets.topic.num.partitions", "1");
+        setup.format();
+        Node {
+            broker: setup.start(),
+            sasl,
+            ssl,
+            home,
+        }
+    }
+
+    fn user(&self, address: &str, properties: &str) -> User {
+        let (_, path) = tempfile::NamedTempFile::new_in(&self.home)
+            .unwrap()
+            .keep()
+            .unwrap();
+        std::fs::write(&path, properties).unwrap();
+        User {
+            cli: Cli(address.to_owned()),
+            file: path.display().to_string(),
+        }
+    }
+}
+
+impl User {
+    fn spawn(&self, arguments: &str) -> Process {
+        self.cli
+            .spawn(&format!("{arguments} --command-config {}", self.file))
+    }
+
+    fn pipe(&self, arguments: &str, input: &str) -> String {
+        self.cli.pipe(
+            &format!("{arguments} --command-config {}", self.file),
+            input,
+        )
+    }
+}
+
+fn scram(password: &str) -> String {
+    let jaas = format!("{SCRAM} required username=\"alice\" password=\"{password}\";");
+    format!(
+        "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config={jaas}\n{}",
+        tls::client_properties(None)
+    )
+}
+
+fn certificate(name: Option<&str>) -> String {
+    format!("security.protocol=SSL\n{}", tls::client_properties(name))
+}
+
+#[test]
+fn commands_log_in_and_manage_users_and_acls() {
+    let node = Node::start(broker::target());
+    manage_users_and_acls(&node);
+    explain_failures(&node);
+}
+
+#[test]
+fn secure_commands_work_against_apache_kafka() {
+    let node = Node::start(Kind::Kafka);
+    manage_users_and_acls(&node);
+    explain_failures(&node);
+}
+
+fn manage_users_and_acls(node: &Node) {
+    let admin = Cli(node.broker.bootstrap());
+    let alice = node.user(&node.sasl, &scram("pass word"));
+    admin.text("topic create orders");
+    assert_eq!(admin.json("user list"), json!([]));
+    let set = admin.pipe("user set alice", "pass word\n");
+    assert_eq!(
+        set,
+        "Set the password of user alice for SCRAM-SHA-256 and SCRAM-SHA-512.\n"
+    );
+    let file = node.home.path().join("password");
+    std::fs::write(&file, "other").unwrap();
+    admin.text(&format!(
+        "user set bob --mechanism scram-sha-256 --iterations 5000 --password-file {}",
+        file.display()
+    ));
+    admin.text("user delete alice --mechanism SCRAM-SHA-256");
+    let users = json!([
+        {"user": "alice", "mechanism": "SCRAM-SHA-512", "iterations": 4096},
+        {"user": "bob", "mechanism": "SCRAM-SHA-256", "iterations": 5000},
+    ]);
+    assert_eq!(admin.json("user list"), users);
+    assert_eq!(admin.json("user delete bob"), json!([users[1]]));
+    admin
+        .spawn("user delete bob")
+        .fails(1, "User bob has no SCRAM credential");
+    assert_eq!(admin.json("user delete bob --if-exists"), json!([]));
+
+    for (command, message) in [
+        ("produce orders", "TOPIC_AUTHORIZATION_FAILED"),
+        (
+            "group describe billing",
+            "no ACL allows this user that operation on the group",
+        ),
+        (
+            "user list",
+            "no ACL allows this user that operation on the cluster",
+        ),
+        ("acl list", "cannot list the ACLs: no ACL allows"),
+        (
+            "acl add --principal alice --cluster --operation all",
+            "cannot add the ACLs: no ACL allows",
+        ),
+        (
+            "acl remove --principal alice --all",
+            "cannot remove the ACLs: no ACL allows",
+        ),
+    ] {
+        alice.spawn(command).fails(1, message);
+    }
+    let status = || {
+        Process::spawn(
+            Command::new(binary())
+                .args(["status", "-b", &node.sasl])
+                .env("TRIALOG_COMMAND_CONFIG", &alice.file),
+        )
+    };
+    status().fails(1, "needs an ACL that allows describe on the cluster");
+
+    let added = admin.text("acl add --principal alice --producer --topic ord --prefixed");
+    assert!(added.starts_with("Added 3 ACLs:"), "{added}");
+    admin.text("acl add --principal User:alice --consumer --topic orders --group billing");
+    admin.text("acl add --principal alice --cluster --operation describe");
+    let count = |command: &str| admin.json(command).as_array().unwrap().len();
+    assert_eq!(
+        [
+            "acl list",
+            "acl list --topic orders",
+            "acl list --prefixed",
+            "acl list --principal bob"
+        ]
+        .map(count),
+        [7, 5, 3, 0]
+    );
+    let of_group = json!([{"principal": "User:alice", "permission": "allow", "operation": "read", "resource": "group", "name": "billing", "pattern": "literal", "host": "*"}]);
+    assert_eq!(admin.json("acl list --group billing"), of_group);
+    assert_eq!(status().wait(), 0);
+
+    // The consumer outlives its SASL session.
+    let mut consumer = alice.spawn("consume orders --group billing");
+    alice.pipe("produce orders", "first\n");
+    until("the first record arrives", || {
+        consumer.stdout() == "first\n"
+    });
+    std::thread::sleep(std::time::Duration::from_millis(2100));
+    node.user(&node.ssl, &certificate(Some("alice")))
+        .pipe("produce orders", "second\n");
+    until("the second record arrives", || {
+        consumer.stdout() == "first\nsecond\n"
+    });
+    consumer.stop();
+
+    let denial = "--principal alice --deny --operation read --topic * --host 127.0.0.1";
+    admin.text(&format!("acl add {denial}"));
+    alice
+        .spawn("consume orders --exit")
+        .fails(1, "no ACL allows this user that operation on the topic");
+    assert_eq!(count(&format!("acl remove {denial} --dry-run")), 1);
+    assert_eq!(
+        [1, 0].map(|_| count(&format!("acl remove {denial}"))),
+        [1, 0]
+    );
+    assert_eq!(alice.pipe("consume orders --exit", ""), "first\nsecond\n");
+    assert_eq!(
+        [
+            "acl remove --all --topic orders",
+            "acl remove --all --principal alice",
+            "acl list"
+        ]
+        .map(count),
+        [2, 5, 0]
+    );
+}
+
+fn explain_failures(node: &Node) {
+    let foreign_authority = format!(
+        "ssl.truststore.location={}\n",
+        tls::fixture("foreign-ca.pem")
+    );
+    let plaintext = node.broker.bootstrap();
+    for (address, properties, code, message) in [
+        (
+            &node.sasl,
+            scram("wrong"),
+            1,
+            "rejected the login: Authentication failed",
+        ),
+        (
+            &node.sasl,
+            scram("wrong").replace("SHA-512", "SHA-256"),
+            1,
+            "Set sasl.mechanism to one of: SCRAM-SHA-512",
+        ),
+        (
+            &node.sasl,
+            scram("wrong") + &foreign_authority,
+            1,
+            "is not signed by a trusted authority",
+        ),
+        (&node.sasl, certificate(None), 2, "may require TLS or SASL"),
+        (&node.sasl, String::new(), 2, "TLS"),
+        (
+            &node.ssl,
+            certificate(Some("foreign")),
+            1,
+            "the peer rejected this side's certificate",
+        ),
+        (
+            &node.ssl,
+            certificate(Some("expired")),
+            1,
+            "the peer rejected this side's certificate",
+        ),
+        (&node.ssl, certificate(None), 1, "certificate"),
+        (&plaintext, certificate(None), 2, "the port may not use TLS"),
+        (
+            &plaintext,
+            scram("wrong").replace("SASL_SSL", "SASL_PLAINTEXT"),
+            1,
+            "does not use SASL",
+        ),
+    ] {
+        node.user(address, &properties)
+            .spawn("topic list")
+            .fails(code, message);
+    }
+}
+
+#[test]
+fn mistakes_are_reported_before_connecting() {
+    let cli = Cli(format!("127.0.0.1:{}", free_port()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (properties, code, message) in [
+        ("security.protocol=TLS", 78, "security.protocol=TLS is not"),
+        ("security.protocol=SASL_PLAINTEXT", 78, "Kerberos"),
+        (
+            "security.protocol=SSL\nssl.provider=Other",
+            78,
+            "ssl.provider=Other",
+        ),
+        (
+            "ssl.truststore.location=x\nlinger.ms=5\nhunter2",
+            2,
+            "no effect with security.protocol=PLAINTEXT: ssl.truststore.location, linger.ms, line 3.",
+        ),
+    ] {
+        std::fs::write(&file, properties).unwrap();
+        cli.spawn(&format!(
+            "topic list --command-config {}",
+            file.path().display()
+        ))
+        .fails(code, message);
+    }
+    for (command, message) in [
+        ("acl add --topic t --producer", "name a principal"),
+        ("acl add --principal a --operation read", "name a resource"),
+        (
+            "acl add --principal a --topic t",
+            "--topic needs --operation",
+        ),
+        (
+            "acl add --principal a --group g --operation write",
+            "--group needs --operation with some of: all, read",
+        ),
+        ("acl add --principal a --topic t --consumer", "--group"),
+        (
+            "acl add --principal user:a --topic t --producer",
+            "must be written as User",
+        ),
+        ("acl remove --all", "--all needs"),
+        (
+            "acl remove --all --principal a --deny",
+            "cannot be used with",
+        ),
+        ("user set a --iterations 1", "expected 4096 to 16384"),
+    ] {
+        cli.spawn(command).fails(64, message);
+    }
+}
