@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -10,6 +9,7 @@ use kafka_protocol::messages::{FetchRequest, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Encodable, Request};
 use kafka_protocol::records::Compression;
 use trialog_tests::client::{Client, FETCH, PLAIN, PRODUCE, batch, produce_request, text};
+use trialog_tests::tls::{self, Socket};
 
 pub const GIB: u64 = 1 << 30;
 /// Marks the field of a prepared request that changes: the partition of a produce, or the low half of a fetch offset.
@@ -62,6 +62,7 @@ pub struct Load {
 /// One connection. It produces to its partitions in turn, or fetches from the first.
 pub struct Route {
     pub leader: String,
+    pub has_tls: bool,
     pub partitions: Vec<i32>,
 }
 
@@ -70,6 +71,7 @@ impl Route {
     pub fn deal(leaders: &[String], partitions: i32) -> Vec<Route> {
         let route = |(first, leader): (i32, &String)| Route {
             leader: leader.clone(),
+            has_tls: false,
             partitions: (first..partitions).step_by(leaders.len()).collect(),
         };
         (0..partitions).zip(leaders).map(route).collect()
@@ -133,6 +135,7 @@ fn run_route(
         PLAIN,
         Compression::None,
     );
+    let context = route.has_tls.then(|| tls::context(None));
     let (mut frame, values) = match workload.acks {
         Some(acks) => (
             frame(
@@ -142,8 +145,8 @@ fn run_route(
             route.partitions.clone(),
         ),
         None => {
-            let (_, end) =
-                Client::connect(&route.leader)?.offset_of(topic, route.partitions[0], -1)?;
+            let mut client = Client::over(Socket::connect(&route.leader, context.as_ref())?);
+            let (_, end) = client.offset_of(topic, route.partitions[0], -1)?;
             (
                 frame(FETCH, &fetch_request(topic, route.partitions[0])),
                 (0..end as i32).step_by(workload.records).collect(),
@@ -155,10 +158,11 @@ fn run_route(
         .position(|bytes| bytes == PLACEHOLDER.to_be_bytes())
         .expect("the placeholder");
     let mut values = values.iter().cycle();
-    let stream = TcpStream::connect(&route.leader)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-    let mut responses = BufReader::new(&stream);
+    let mut socket = Socket::connect(&route.leader, context.as_ref())?;
+    socket
+        .tcp()
+        .set_read_timeout(Some(Duration::from_secs(60)))?;
+    let mut stream = BufReader::new(socket);
     let deadline = Instant::now() + load.time_max;
     let (mut in_flight, mut bytes, mut latencies, mut response) =
         (VecDeque::new(), 0, Vec::new(), Vec::new());
@@ -170,16 +174,16 @@ fn run_route(
             frame[field..field + 4]
                 .copy_from_slice(&values.next().expect("a batch to fetch").to_be_bytes());
             in_flight.push_back(Instant::now());
-            (&stream).write_all(&frame)?;
+            stream.get_mut().write_all(&frame)?;
             bytes += batch.len() as u64;
         }
         let Some(sent) = in_flight.pop_front() else {
             return Ok((bytes, latencies));
         };
         let mut length = [0; 4];
-        responses.read_exact(&mut length)?;
+        stream.read_exact(&mut length)?;
         response.resize(u32::from_be_bytes(length) as usize, 0);
-        responses.read_exact(&mut response)?;
+        stream.read_exact(&mut response)?;
         latencies.push(sent.elapsed().as_secs_f64() * 1e3);
         let succeeded = match workload.acks {
             // The error code follows the header, one topic name and one partition index.

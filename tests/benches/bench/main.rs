@@ -16,6 +16,7 @@ mod replicas;
 mod requests;
 mod simulation;
 mod steps;
+mod tls;
 mod traffic;
 mod transactions;
 mod wire;
@@ -54,7 +55,7 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 14] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("traffic", traffic::measure),
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
@@ -63,6 +64,8 @@ const PARTS: [(&str, fn() -> Vec<Line>); 14] = [
     ("groups", groups::measure),
     ("transactions-single", transactions::measure_single),
     ("transactions-replicated", transactions::measure_replicated),
+    ("tls-traffic", tls::measure_traffic),
+    ("tls-logins", tls::measure_logins),
     ("metrics", metrics::measure),
     ("acls", acls::measure),
     ("requests", requests::measure),

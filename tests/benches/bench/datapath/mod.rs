@@ -1,7 +1,7 @@
 //! The data path with both I/O drivers, beside a warmed Apache Kafka. docs/performance.md describes the rows and the method.
 
 mod cold;
-mod meter;
+pub mod meter;
 mod scale;
 mod settings;
 mod table;

@@ -1,0 +1,277 @@
+//! The cost of TLS: broker CPU per GB beside Apache Kafka, and a client's latency while the same broker has idle sockets and failing logins.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::records::Compression;
+use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::client::{Client, PLAIN, batch, text};
+use trialog_tests::tls;
+use trialog_tls::Context;
+
+use crate::Line;
+use crate::datapath::meter;
+use crate::generator::{self, GIB, Load, Route, Workload, quantile};
+
+const ROUNDS: usize = 3;
+const IDLE_SOCKETS: usize = 5_000;
+const LOGINS_PER_SECOND: u32 = 200;
+/// A broker delays the response to a failed login by 100 ms.
+const LOGIN_THREADS: u32 = 40;
+/// Longer than the handshake deadline, so a round includes the closing and reopening of all idle sockets.
+const LOADED_TIME: Duration = Duration::from_secs(12);
+const QUIET_TIME: Duration = Duration::from_secs(4);
+
+/// Takes about 90 s. Both brokers use TLS 1.3 with AES-256-GCM.
+pub fn measure_traffic() -> Vec<Line> {
+    let [ours, kafka] = [Kind::Trialog, Kind::Kafka].map(traffic);
+    let rows = ours.into_iter().zip(kafka);
+    rows.map(|((what, unit, ours), (.., kafka))| Line::beside(what, unit, ours, kafka))
+        .collect()
+}
+
+/// Takes about 55 s. The figures are medians of alternating rounds.
+pub fn measure_logins() -> Vec<Line> {
+    let jaas =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"right\";";
+    let (_home, broker, address) = start(
+        Kind::Trialog,
+        "SASL_SSL",
+        &[
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("listener.name.secure.plain.sasl.jaas.config", jaas),
+        ],
+    );
+    broker.client().create_topic("t", 1, &[]).expect("a topic");
+    let context = tls::context(None);
+    let mut client = log_in(&address, &context, "right").expect("a login");
+    let rounds = Vec::from_iter((0..ROUNDS).map(|_| {
+        let quiet = latencies(&mut client, QUIET_TIME);
+        let (loaded, rate, sockets) = under_load(&broker, &address, &context, &mut client);
+        let [quiet_p50, quiet_p99, p50, p99] = [
+            (&quiet, 0.5),
+            (&quiet, 0.99),
+            (&loaded, 0.5),
+            (&loaded, 0.99),
+        ]
+        .map(|(all, share)| quantile(all, share));
+        let round = [
+            quiet_p50,
+            quiet_p99,
+            p50,
+            p99,
+            p99 / quiet_p99,
+            rate,
+            sockets,
+        ];
+        eprintln!("        {round:.3?}");
+        round
+    }));
+    let names = [
+        ("produce over SASL_SSL", "p50 ms"),
+        ("produce over SASL_SSL", "p99 ms"),
+        ("the same beside idle sockets and failed logins", "p50 ms"),
+        ("the same beside idle sockets and failed logins", "p99 ms"),
+        ("ratio of the two", "p99"),
+        ("failed logins", "per s"),
+        ("the broker's open files", "count"),
+    ];
+    let median = |index: usize| {
+        quantile(
+            &Vec::from_iter(rounds.iter().map(|round| round[index])),
+            0.5,
+        )
+    };
+    names
+        .into_iter()
+        .enumerate()
+        .map(|(index, (what, unit))| Line::new(what, unit, median(index)))
+        .collect()
+}
+
+/// Starts a node with a second listener, and returns that listener's address, too.
+fn start(
+    kind: Kind,
+    protocol: &str,
+    properties: &[(&str, &str)],
+) -> (tempfile::TempDir, Broker, String) {
+    let (home, address) = (
+        tempfile::tempdir().expect("a home"),
+        format!("127.0.0.1:{}", free_port()),
+    );
+    let setup = Setup::new(kind, home.path(), &home.path().join("data")).measured();
+    let setup = tls::with_stores(setup).with_listener("SECURE", protocol, &address);
+    let setup = properties
+        .iter()
+        .fold(setup, |setup, (name, value)| setup.with(name, value));
+    setup.format();
+    (home, setup.start(), address)
+}
+
+fn traffic(kind: Kind) -> Vec<(&'static str, &'static str, f64)> {
+    let (_home, broker, address) = start(
+        kind,
+        "SSL",
+        &[("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384")],
+    );
+    let routes = |topic| {
+        broker
+            .client()
+            .create_topic(topic, 4, &[])
+            .expect("a topic");
+        let routes = Route::deal(&vec![address.clone(); 4], 4).into_iter();
+        Vec::from_iter(routes.map(|route| Route {
+            has_tls: true,
+            ..route
+        }))
+    };
+    let load = |bytes, seconds| Load {
+        bytes,
+        time_max: Duration::from_secs(seconds),
+        core: None,
+    };
+    if kind == Kind::Kafka {
+        // Small requests reach the JIT compiler's thresholds soonest.
+        let routes = routes("warm-up");
+        for acks in [Some(1), None] {
+            let small = Workload {
+                acks,
+                records: 10,
+                record_bytes: 100,
+                ..Workload::PRODUCE
+            };
+            generator::run(&routes, small, "warm-up", load(GIB, 12));
+        }
+    }
+    let (routes, mut figures) = (routes("t"), Vec::new());
+    for (what, workload, bytes) in [
+        ("produce over TLS", Workload::PRODUCE, GIB / 2),
+        ("fetch over TLS", Workload::FETCH, 2 * GIB),
+    ] {
+        // The first round warms up.
+        let rounds = Vec::from_iter(
+            (0..=ROUNDS).map(|_| meter::round(&[&broker], &routes, workload, "t", load(bytes, 3))),
+        );
+        rounds
+            .iter()
+            .for_each(|round| eprintln!("        {kind:?} {what} {round:.2?}"));
+        for unit in ["broker CPU s/GB", "MB/s"] {
+            let values = rounds[1..]
+                .iter()
+                .flatten()
+                .filter(|(name, _)| *name == unit);
+            figures.push((
+                what,
+                unit,
+                quantile(&Vec::from_iter(values.map(|(_, value)| *value)), 0.5),
+            ));
+        }
+    }
+    figures
+}
+
+/// `None` if the broker rejects the password.
+fn log_in(address: &str, context: &Context, password: &str) -> Option<Client> {
+    let mut client = Client::connect_tls(address, context).expect("a handshake");
+    let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
+    assert_eq!(
+        client.call(1, &handshake).expect("a response").error_code,
+        0
+    );
+    let token =
+        SaslAuthenticateRequest::default().with_auth_bytes(format!("\0alice\0{password}").into());
+    (client.call(2, &token).expect("a response").error_code == 0).then_some(client)
+}
+
+/// Produces a record of 100 bytes with `acks=1` about every millisecond. Returns the latencies in ms.
+fn latencies(client: &mut Client, duration: Duration) -> Vec<f64> {
+    let records = batch(&[vec![b'x'; 100]], PLAIN, Compression::None);
+    let (end, mut latencies) = (Instant::now() + duration, Vec::new());
+    while Instant::now() < end {
+        let started = Instant::now();
+        assert_eq!(
+            client
+                .produce("t", 0, 1, records.clone())
+                .expect("a response")
+                .0,
+            0
+        );
+        latencies.push(started.elapsed().as_secs_f64() * 1e3);
+        thread::sleep(Duration::from_millis(1));
+    }
+    latencies
+}
+
+/// Returns the client's latencies, the failed logins per second, and the broker's open files.
+fn under_load(
+    broker: &Broker,
+    address: &str,
+    context: &Context,
+    client: &mut Client,
+) -> (Vec<f64>, f64, f64) {
+    let (done, failures) = (&AtomicBool::new(false), &AtomicU32::new(0));
+    let open_files = || {
+        std::fs::read_dir(format!("/proc/{}/fd", broker.pid()))
+            .expect("a process")
+            .count()
+    };
+    let idle = VecDeque::from_iter((0..IDLE_SOCKETS).map(|_| idle_socket(address)));
+    let started = Instant::now();
+    let result = thread::scope(|scope| {
+        scope.spawn(move || keep_open(idle, address, done));
+        for index in 0..LOGIN_THREADS {
+            scope.spawn(move || {
+                yield_to_others();
+                let turns = (index..).step_by(LOGIN_THREADS as usize);
+                for turn in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
+                    let due = started + Duration::from_secs(1) * turn / LOGINS_PER_SECOND;
+                    thread::sleep(due.saturating_duration_since(Instant::now()));
+                    assert!(log_in(address, context, "wrong").is_none());
+                    failures.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        let latencies = latencies(client, LOADED_TIME);
+        let rate = f64::from(failures.load(Ordering::Relaxed)) / started.elapsed().as_secs_f64();
+        let files = open_files();
+        done.store(true, Ordering::Relaxed);
+        (latencies, rate, files as f64)
+    });
+    while open_files() > IDLE_SOCKETS / 10 {
+        thread::sleep(Duration::from_millis(100));
+    }
+    result
+}
+
+/// Replaces each socket that the broker has closed. The oldest closes first.
+fn keep_open(mut sockets: VecDeque<TcpStream>, address: &str, done: &AtomicBool) {
+    yield_to_others();
+    while !done.load(Ordering::Relaxed) {
+        let is_closed = |socket: &mut TcpStream| {
+            !socket
+                .peek(&mut [0])
+                .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        };
+        match sockets.pop_front_if(is_closed) {
+            Some(_) => sockets.push_back(idle_socket(address)),
+            None => thread::sleep(Duration::from_millis(10)),
+        }
+    }
+}
+
+fn idle_socket(address: &str) -> TcpStream {
+    let socket = TcpStream::connect(address).expect("a connection; raise `ulimit -n`");
+    socket.set_nonblocking(true).expect("a socket");
+    socket
+}
+
+/// The load stands for other machines, so its thread takes only the CPU time that the broker and the measured client leave.
+fn yield_to_others() {
+    rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19)
+        .expect("a lower priority");
+}
