@@ -69,6 +69,16 @@ impl<T: Send + 'static> Queue<T> {
         self.wake_one(state);
     }
 
+    /// The number of tasks that no thread has taken yet.
+    pub(crate) fn len(&self) -> usize {
+        lock(&self.state).tasks.len()
+    }
+
+    /// Whether the pool is being dropped.
+    pub(crate) fn is_closed(&self) -> bool {
+        lock(&self.state).closed
+    }
+
     fn wake_one(self: &Arc<Self>, mut state: MutexGuard<'_, State<T>>) {
         if state.tasks.is_empty() || state.waking || state.closed {
             return;

@@ -154,6 +154,22 @@ impl Handle {
         }
     }
 
+    /// The descriptor, if the handle's entry has been removed.
+    pub(super) fn removed_descriptor(&self) -> Option<&OwnedFd> {
+        self.parent.as_ref()?;
+        self.pinned.get().map(Arc::as_ref)
+    }
+
+    /// Syncs the directory that has or had its entry. After an I/O error, every later sync of a file in the log directory fails.
+    pub(super) fn sync_parent(&self) -> Result<(), Errno> {
+        let parent = self.parent.as_ref().ok_or(Errno::NOENT)?.descriptor()?;
+        // Each descriptor reports an error once, so the core's own syncs must not share this one.
+        let dir = rustix::fs::openat(&parent, ".", DIRECTORY, Mode::empty())?;
+        retry_on_intr(|| rustix::fs::fsync(&dir)).inspect_err(|errno| {
+            (self.log_dir.sync_failed).fetch_or(*errno == Errno::IO, Ordering::SeqCst);
+        })
+    }
+
     /// Unique within its log directory.
     pub(super) fn key(&self) -> u64 {
         self.key

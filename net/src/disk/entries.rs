@@ -11,8 +11,8 @@ use trialog_core::time::WallMs;
 
 use super::descriptors::{DIRECTORY, FILE, Handle, NEW};
 use super::outcome::{Opened, Outcome, Outcomes};
-use super::symlinks;
 use super::syncs::SyncTask;
+use super::{reclaim, symlinks};
 use crate::pool::{Queue, Worker};
 
 const DIR_MODE: Mode = Mode::from_raw_mode(0o755);
@@ -45,6 +45,7 @@ pub(super) enum Action {
 
 pub(super) struct EntryWorker {
     pub(super) syncs: Arc<Queue<SyncTask>>,
+    pub(super) reclaims: Arc<Queue<Arc<Handle>>>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -69,8 +70,13 @@ impl Worker<EntryTask> for EntryWorker {
                     syncs.extend(SyncTask::for_each(token, vec![handle]));
                     continue;
                 }
+                let removed = match &action {
+                    Action::Rename(_, name) | Action::Unlink(name) => reclaim::hold(&handle, name),
+                    _ => None,
+                };
                 let mut opened = None;
                 let outcome = Outcome::new(token, perform(&handle, action, &mut opened));
+                reclaim::release(removed.unwrap_or(handle), &self.reclaims);
                 done.push(Outcome { opened, ..outcome });
                 if started.elapsed() > BATCH_TIME {
                     break;

@@ -3,11 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
+use super::descriptors::Handle;
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
 use super::file_system::FileSystem;
 use super::outcome::Outcomes;
 use super::reads::{Read, Reader};
+use super::reclaim::Reclaimer;
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
 use crate::pool::Pool;
@@ -54,6 +56,7 @@ pub(super) struct Staged<T> {
 
 pub(super) struct LogDirThreads {
     pub(super) entries: Staged<EntryTask>,
+    _reclaims: Pool<Arc<Handle>>,
     pub(super) reads: Staged<Read>,
     writes: Vec<Staged<Write>>,
     /// Dropped last, because it owns the directory's lock.
@@ -86,8 +89,11 @@ impl LogDirThreads {
             outcomes: sender.clone(),
         })?;
         let (sender, sync_queue) = (outcomes.clone(), Arc::clone(&syncs.queue));
+        let reclaims = Pool::start("trialog-reclaim", 1, || Reclaimer)?;
+        let reclaim_queue = Arc::clone(&reclaims.queue);
         let entries = Pool::start("trialog-entries", 1, move || EntryWorker {
             syncs: Arc::clone(&sync_queue),
+            reclaims: Arc::clone(&reclaim_queue),
             outcomes: sender.clone(),
         })?;
         let sender = outcomes.clone();
@@ -105,6 +111,7 @@ impl LogDirThreads {
         });
         Ok(LogDirThreads {
             entries: Staged::new(entries),
+            _reclaims: reclaims,
             reads: Staged::new(reads),
             writes: writes.collect::<io::Result<_>>()?,
             syncs: Staged::new(syncs),

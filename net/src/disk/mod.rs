@@ -20,6 +20,7 @@ mod log_dir;
 pub mod memory;
 mod outcome;
 mod reads;
+mod reclaim;
 mod ring;
 mod symlinks;
 mod syncs;

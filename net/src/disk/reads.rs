@@ -44,8 +44,8 @@ impl Worker<Read> for Reader {
     fn run(&mut self, reads: Vec<Read>, _queue: &Arc<Queue<Read>>) {
         let mut done = Vec::with_capacity(reads.len());
         let mut active = Vec::with_capacity(reads.len());
-        for read in reads {
-            match ActiveRead::new(&read) {
+        for read in &reads {
+            match ActiveRead::new(read) {
                 Ok(read) => active.push(read),
                 Err(errno) => done.push(Outcome::new(read.token, Err(errno))),
             }
@@ -55,6 +55,8 @@ impl Worker<Read> for Reader {
         for (read, result) in active.into_iter().zip(results) {
             done.push(Outcome::new(read.token, read.finish(result)));
         }
+        // The handles are held until here, so that a closed file is not reclaimed during a read.
+        drop(reads);
         self.outcomes.send(done);
     }
 }

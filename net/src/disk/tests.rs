@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustix::fs::{Mode, OFlags};
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Name, Parts, Room, Token};
 
@@ -44,6 +45,7 @@ with_both_backends! {
     a_listing_tells_when_a_file_was_written,
     a_batch_may_exceed_the_limits_of_the_kernel,
     a_wide_sync_reaches_a_file_on_another_file_system,
+    a_large_removed_file_is_truncated_only_if_nobody_else_has_it,
     dropping_the_disk_ends_its_operations_and_closes_its_files,
 }
 
@@ -516,4 +518,54 @@ async fn dropping_the_disk_ends_its_operations_and_closes_its_files(backend: Bac
         std::fs::read(home.path().join("a")).expect("it exists"),
         payload
     );
+}
+
+async fn a_large_removed_file_is_truncated_only_if_nobody_else_has_it(backend: Backend) {
+    const LEN: u64 = 32 << 20;
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let path = |name: &str| home.path().join(name);
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    // An `O_PATH` descriptor shows a file's size, but does not count as opening it.
+    let [linked, opened, in_use, replaced, unlinked] =
+        ["linked", "opened", "in-use", "replaced", "unlinked"].map(|name| {
+            let file = std::fs::File::create(path(name)).expect("a file");
+            file.set_len(LEN).expect("a sparse file");
+            let probe = rustix::fs::open(path(name), OFlags::PATH, Mode::empty());
+            std::fs::File::from(probe.expect("it exists"))
+        });
+    let len = |probe: &std::fs::File| probe.metadata().expect("its metadata").len();
+    let until_empty = async |probe| {
+        let empty = async {
+            while len(probe) > 0 {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        let timeout = tokio::time::timeout(Duration::from_secs(60), empty);
+        timeout.await.expect("the file is truncated");
+    };
+    std::fs::hard_link(path("linked"), path("backup")).expect("a link");
+    let _reader = std::fs::File::open(path("opened")).expect("it opens");
+    let (dir, file) = (ROOT, FileId(1));
+    let open = DiskOp::Open {
+        dir,
+        name: name("in-use"),
+        file,
+    };
+    bench.must(open).await;
+    bench.create(ROOT, "new", 2).await;
+
+    for name in ["linked", "opened", "in-use", "unlinked"].map(name) {
+        bench.must(DiskOp::Unlink { dir, name }).await;
+    }
+    let (from, to) = (name("new"), name("replaced"));
+    bench.must(DiskOp::Rename { dir, from, to }).await;
+    // The files are freed in the order of their removal.
+    until_empty(&replaced).await;
+    assert_eq!(
+        [&linked, &opened, &in_use, &unlinked].map(len),
+        [LEN, LEN, LEN, 0]
+    );
+    assert_eq!(bench.one(read(file, LEN - 1, 1)).await, bytes(&[0]));
+    bench.must(DiskOp::Close { file }).await;
+    until_empty(&in_use).await;
 }
