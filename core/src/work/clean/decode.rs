@@ -14,6 +14,9 @@ use crate::work::records::take_varint;
 /// A batch is decompressed as a whole, so this bounds the memory of a job.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 128 << 20;
 
+/// The number of records whose keys are looked up together.
+pub(super) const CHUNK_RECORDS: usize = 64;
+
 /// A version 2 header and its uncompressed records.
 pub(super) struct Decoded {
     pub(super) header: BatchHeader,
@@ -84,6 +87,18 @@ impl Decoded {
         (0..self.header.count).map(move |_| {
             parse(&self.header, &mut rest)
                 .ok_or_else(|| invalid(&self.header, "one of its records is malformed"))
+        })
+    }
+
+    /// The records, up to [`CHUNK_RECORDS`] at a time.
+    pub(super) fn chunks(&self) -> impl Iterator<Item = Result<Vec<Record<'_>>, InvalidBatch>> {
+        let mut records = self.records();
+        (0..self.header.count).step_by(CHUNK_RECORDS).map(move |_| {
+            let mut chunk = Vec::with_capacity(CHUNK_RECORDS);
+            for record in records.by_ref().take(CHUNK_RECORDS) {
+                chunk.push(record?);
+            }
+            Ok(chunk)
         })
     }
 }

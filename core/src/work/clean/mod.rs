@@ -47,6 +47,19 @@ pub struct Clean {
     pub end: Offset,
 }
 
+impl Clean {
+    /// A job that only frees the map. That takes about 0.1 ms per MiB, which is too long for a step.
+    #[must_use]
+    pub fn releasing(keys: KeyMap) -> Clean {
+        Clean {
+            block: Bytes::new(),
+            rules: Vec::new(),
+            keys,
+            end: Offset(0),
+        }
+    }
+}
+
 /// How [`Clean`] treats one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchRule {

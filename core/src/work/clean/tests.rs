@@ -148,7 +148,7 @@ fn the_map_stays_within_its_limit_and_reports_the_first_record_that_does_not_fit
             "{count} in {bytes_max}"
         );
         for n in 0..20_000 {
-            let is_mapped = keys.is_obsolete(n.to_string().as_bytes(), Offset(n - 1));
+            let is_mapped = keys.is_obsolete(&keys.hash(n.to_string().as_bytes()), Offset(n - 1));
             assert_eq!(is_mapped, n < count, "{n} of {count}");
         }
     }
