@@ -145,7 +145,7 @@ pub struct CleanerConfig {
     pub map_bytes: u64,
     /// `log.cleaner.io.buffer.load.factor`, in millionths.
     pub load_factor_ppm: u32,
-    /// The size of a read: half of one pass's share of `log.cleaner.io.buffer.size`. The other half is for the rewritten batches.
+    /// The size of a read: half of one pass's share of `log.cleaner.io.buffer.size`, as in Kafka. A pass holds up to four such blocks.
     pub block_bytes: u32,
     /// `log.cleaner.io.max.bytes.per.second`, if it sets a limit.
     pub bytes_per_second: Option<u64>,

@@ -53,7 +53,7 @@ bank! {
     KeepCacheAfterSwap: on 1 [Lost, Progress, Late, Protocol, TimestampLookup],
 
     /// A swap does not wait for the reads in progress, which continue at their old positions.
-    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary] missed "a read from disk must be in flight for the whole swap",
+    SwapUnderReaders: on 1 [Lost, Progress, Late, Protocol, Boundary] missed "a read from disk must be in flight for the whole swap; the log's unit tests catch it",
 
     /// A consumer's fetch returns only empty batches although records follow, so its `poll` returns nothing.
     ServeOnlyEmptyBatches: on 1 [Compaction],

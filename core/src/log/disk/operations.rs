@@ -78,6 +78,12 @@ impl Operations {
         token
     }
 
+    /// Starts a job whose result does not matter.
+    pub fn detach_job(&mut self, cx: &mut Cx<'_>, job: Job) {
+        let token = self.pending.wait((Waiter::Nobody, None));
+        cx.out.push(Effect::Work { token, job });
+    }
+
     pub fn cancel_job(&mut self, token: Token) {
         self.pending.cancel(token);
     }

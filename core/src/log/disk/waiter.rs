@@ -76,7 +76,7 @@ impl fmt::Display for Purpose {
             Log(_, Sealed(_) | IndexRebuilt(_)) => "writing indexes",
             Log(_, RecoverySnapshot) => "writing a recovery snapshot",
             Log(_, EpochsSynced(_)) => "writing leader epochs",
-            Log(_, Cleaned | Swapped | GapsRecorded(_)) => "compacting a log",
+            Log(_, Cleaned | CleanedSynced | Swapped | GapsRecorded(_)) => "compacting a log",
             Log(_, LeftoversRemoved | SwapRecovered) => "recovering a log",
             Log(_, SegmentRemoved | SegmentUnlinked) => "deleting a segment",
             Log(_, TailRemoved | TruncationEnded | RolledBack) => "truncating a log",
@@ -121,6 +121,8 @@ pub enum LogPlan {
     SwapRecovered,
     /// A temporary file of a cleaning pass is created, written or synced.
     Cleaned,
+    /// The new segment of a cleaning pass is synced, while it is still being written.
+    CleanedSynced,
     /// A cleaned segment has replaced the old ones.
     Swapped,
     /// `trialog-gaps` durably has this limit.

@@ -27,7 +27,7 @@ pub struct SegmentReader {
 }
 
 /// Consecutive batches with valid CRCs and ascending offsets. There may be none.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Block {
     pub data: Bytes,
     pub batches: Vec<ScannedBatch>,

@@ -58,14 +58,22 @@ impl LogStore {
             }
             (Purpose::Directory(_), Err(error)) => self.fail_with_plan(cx, dir, purpose, error),
         }
-        if let Purpose::Log(id, LogPlan::Cleaned | LogPlan::Swapped) = purpose {
+        if let Purpose::Log(
+            id,
+            plan @ (LogPlan::Cleaned | LogPlan::CleanedSynced | LogPlan::Swapped),
+        ) = purpose
+        {
             // The plan of a failed directory skips its remaining stages, and may then look successful.
             let result = match result {
                 _ if self.io.has_failed(dir) => Err("the log directory has failed".to_owned()),
                 Err(DiskError::Full) => Err(self.dirs[dir].reserve.describe_shortage(&self.io)),
                 result => result.map_err(|error| error.to_string()),
             };
-            self.advance_cleaning(cx, id, CleaningInput::Plan(result));
+            let input = match plan == LogPlan::CleanedSynced {
+                true => CleaningInput::Synced(result),
+                false => CleaningInput::Plan(result),
+            };
+            self.advance_cleaning(cx, id, input);
         }
         if let (Some(id), Err(_)) = (purpose.log(), result) {
             self.drop_if_deleted(cx, id);
@@ -108,6 +116,7 @@ impl LogStore {
             LogPlan::Replaced(read) => io.notify(LogEvent::FileReplaced(read, Ok(()))),
             LogPlan::Closed
             | LogPlan::Cleaned
+            | LogPlan::CleanedSynced
             | LogPlan::Swapped
             | LogPlan::SegmentUnlinked
             | LogPlan::IndexRebuilt(_) => {}

@@ -9,7 +9,8 @@ use super::world::World;
 use super::{goes_wrong, small, small_log};
 use crate::event::{CleanerEvent, Event};
 use crate::ids::{LeaderEpoch, LogId, Offset, ProducerId};
-use crate::log::{Append, CleanerConfig, LogConfig, LogEvent, Origin, StoreConfig};
+use crate::io::Room;
+use crate::log::{Append, CleanerConfig, LogConfig, LogEvent, Origin, Read, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::batch::{
@@ -366,6 +367,52 @@ fn after_a_crash_the_high_watermark_covers_the_records_that_replaced_others() {
     };
     scenario(Mutants::NONE);
     assert!(goes_wrong(Mutant::CleanAboveCheckpoint, scenario));
+}
+
+#[test]
+fn a_swap_waits_for_a_slow_read_of_its_segments() {
+    let scenario = |mutants| {
+        let mut delayed = 0;
+        for steps in 0..12 {
+            let mut log = Fixture::new(0, mutants);
+            log.write(80);
+            // The records must not be in memory.
+            log.restart(false);
+            let id = log.id;
+            let read = Read {
+                from: Offset(10),
+                max_bytes: 1 << 20,
+                below: log.end(),
+                at_least_one: true,
+                skips_empty: true,
+                room: Room::Api,
+            };
+            let started = log.world.call(|store, cx| store.read(cx, id, read));
+            started.expect("the log is readable");
+            for _ in 0..steps {
+                log.world.step();
+            }
+            if !log.world.disk.delay_reads() {
+                continue;
+            }
+            delayed += 1;
+            let first = log.segments().remove(0);
+            let before = log.world.disk.tree().remove(&first);
+            log.clean();
+            let is_replaced = |log: &Fixture| log.world.disk.tree().remove(&first) != before;
+            assert!(!is_replaced(&log));
+
+            log.world.disk.let_late_come();
+            log.clean();
+            assert!(is_replaced(&log));
+            let has_records = |event: &LogEvent| matches!(event, LogEvent::ReadDone(_, Ok(records)) if records.next > read.from);
+            assert!(log.world.reported.iter().any(has_records));
+            log.check();
+        }
+        assert!(delayed > 0);
+    };
+    scenario(Mutants::NONE);
+    assert!(goes_wrong(Mutant::SwapUnderReaders, scenario));
 }
 
 #[test]

@@ -274,6 +274,13 @@ impl Disk {
         at.is_some()
     }
 
+    /// Makes the reads in flight late. Returns false if there is none.
+    pub(super) fn delay_reads(&mut self) -> bool {
+        let is_read = |issued: &mut Issued| matches!(issued.op, DiskOp::Read { .. });
+        self.late.extend(self.queue.extract_if(.., is_read));
+        !self.late.is_empty()
+    }
+
     /// What was late is the next of its directory.
     pub(super) fn let_late_come(&mut self) {
         self.queue.splice(0..0, self.late.drain(..));

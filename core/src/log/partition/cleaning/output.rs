@@ -1,5 +1,7 @@
-//! Writes the segment that replaces a group of segments, under temporary names. Every method that writes starts one [`LogPlan::Cleaned`].
+//! Writes the segment that replaces a group of segments, under temporary names. One [`LogPlan::Cleaned`] runs at a time, and one
+//! [`LogPlan::CleanedSynced`] beside it.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -7,7 +9,7 @@ use bytes::Bytes;
 use crate::ids::{FileId, Offset};
 use crate::io::{Cx, DiskOp, Name};
 use crate::log::config::BATCH_MAX;
-use crate::log::disk::{Io, LogPlan, Step};
+use crate::log::disk::{Io, LogPlan, Stage, Step};
 use crate::log::format::index::{TIME_ENTRY, relative};
 use crate::log::format::names::{
     CLEANED, LOG, OFFSET_INDEX, SWAP, TIME_INDEX, TRANSACTION_INDEX, staged_name,
@@ -17,8 +19,10 @@ use crate::log::partition::segment::Segment;
 use crate::mutant::Mutant;
 use crate::work::clean::Cleaned;
 
-/// The file is synced whenever it has grown by this much. One large sync at the end would delay the syncs of producers.
-const SYNC_INTERVAL_BYTES: u32 = 2 << 20;
+/// The file is synced whenever it has grown by this many `block_bytes`. One large sync at the end would delay the syncs of producers.
+const SYNC_INTERVAL_BLOCKS: u32 = 4;
+/// Larger blocks do not lengthen that interval.
+const BLOCK_BYTES_MAX: u32 = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Output {
@@ -28,7 +32,15 @@ pub(super) struct Output {
     /// The new segment differs from the group.
     pub(super) is_changed: bool,
     file: File,
+    /// The batches at the end of `segment` whose write has not started.
+    queued: Bytes,
+    /// The size of the file after the write in flight, and before it.
+    issued_size: u32,
+    written_size: u32,
+    /// The size of the file when its latest sync started.
     synced_size: u32,
+    is_writing: bool,
+    is_syncing: bool,
     /// The index files that are still to be written.
     indexes: Vec<(Name, Bytes)>,
 }
@@ -83,7 +95,12 @@ impl Output {
             },
             is_changed: last.base > base,
             file: File::Closed,
+            queued: Bytes::new(),
+            issued_size: 0,
+            written_size: 0,
             synced_size: 0,
+            is_writing: false,
+            is_syncing: false,
             indexes: Vec::new(),
         };
         output.create_file(cx, io, data, temporary_name(base, LOG), None);
@@ -104,12 +121,37 @@ impl Output {
             vec![folder.unlink(name.clone())],
             vec![folder.create(name, file)],
         ];
+        self.run(cx, io, data, stages);
+    }
+
+    fn run(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        data: &Contents,
+        stages: impl Into<VecDeque<Stage>>,
+    ) {
+        self.is_writing = true;
         data.run(cx, io, stages, LogPlan::Cleaned);
     }
 
-    /// Call when a plan has succeeded. If it created an index file, returns the contents for [`write_index`](Output::write_index).
-    pub(super) fn on_plan_done(&mut self) -> Option<Bytes> {
-        let File::Creating(file, content) = &mut self.file else {
+    /// Whether a plan is in progress. After a [`flush`](Output::flush), that includes having batches to write.
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_writing || self.is_syncing
+    }
+
+    pub(super) fn can_append(&self) -> bool {
+        self.queued.is_empty()
+    }
+
+    pub(super) fn on_sync_ended(&mut self) {
+        self.is_syncing = false;
+    }
+
+    /// If the plan created an index file, returns the contents for [`write_index`](Output::write_index).
+    pub(super) fn on_plan_ended(&mut self, succeeded: bool) -> Option<Bytes> {
+        (self.is_writing, self.written_size) = (false, self.issued_size);
+        let (File::Creating(file, content), true) = (&mut self.file, succeeded) else {
             return None;
         };
         let content = content.take();
@@ -124,17 +166,17 @@ impl Output {
         }
     }
 
-    /// Appends the batches of a job, of which there is at least one. The error is a message for the operator.
+    /// Queues the batches of a job for [`flush`](Output::flush). The error is a message for the operator.
     pub(super) fn append(
         &mut self,
         cx: &mut Cx<'_>,
-        io: &mut Io,
         data: &Contents,
         cleaned: Cleaned,
     ) -> Result<(), String> {
-        let (file, segment) = (self.open_file(), &mut self.segment);
-        let position = segment.size;
-        if position as usize + cleaned.data.len() > i32::MAX as usize {
+        assert!(self.can_append(), "the previous batches are not written");
+        self.is_changed |= cleaned.is_changed;
+        let segment = &mut self.segment;
+        if segment.size as usize + cleaned.data.len() > i32::MAX as usize {
             return Err(format!("{} would exceed 2 GiB", segment.name(LOG)));
         }
         for header in &cleaned.headers {
@@ -148,13 +190,27 @@ impl Output {
             let (interval, modified) = (data.config.index_interval_bytes, segment.modified);
             segment.push(header, interval, modified, cx.mutants);
         }
-        let mut stages = vec![vec![Step::write(file, position.into(), cleaned.data)]];
-        if segment.size - self.synced_size >= SYNC_INTERVAL_BYTES {
-            self.synced_size = segment.size;
-            stages.push(vec![data.folder().sync_files(vec![file])]);
-        }
-        data.run(cx, io, stages, LogPlan::Cleaned);
+        self.queued = cleaned.data;
         Ok(())
+    }
+
+    /// Starts the sync and the write that are due. Writes pause while a due sync waits for the previous one.
+    pub(super) fn flush(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+        let interval = (io.config.cleaner.block_bytes).min(BLOCK_BYTES_MAX) * SYNC_INTERVAL_BLOCKS;
+        if self.written_size - self.synced_size >= interval {
+            if self.is_syncing {
+                return;
+            }
+            (self.is_syncing, self.synced_size) = (true, self.written_size);
+            let sync = data.folder().sync_files(vec![self.open_file()]);
+            data.run(cx, io, [vec![sync]], LogPlan::CleanedSynced);
+        }
+        if !self.is_writing && !self.queued.is_empty() {
+            let batches = std::mem::take(&mut self.queued);
+            let write = Step::write(self.open_file(), self.issued_size.into(), batches);
+            self.issued_size = self.segment.size;
+            self.run(cx, io, data, [vec![write]]);
+        }
     }
 
     /// Syncs the complete segment. It keeps the group's modification time, which retention uses for records without timestamps.
@@ -175,7 +231,7 @@ impl Output {
         if !cx.mutants.has(Mutant::SwapUnsyncedSegment) {
             stages.push(vec![data.folder().sync_files(vec![file])]);
         }
-        data.run(cx, io, stages, LogPlan::Cleaned);
+        self.run(cx, io, data, stages);
     }
 
     /// Closes the current file and creates the next index file. Returns false if all files are written.
@@ -189,7 +245,7 @@ impl Output {
     }
 
     pub(super) fn write_index(
-        &self,
+        &mut self,
         cx: &mut Cx<'_>,
         io: &mut Io,
         data: &Contents,
@@ -201,7 +257,7 @@ impl Output {
             write.into_iter().collect(),
             vec![data.folder().sync_files(vec![file])],
         ];
-        data.run(cx, io, stages, LogPlan::Cleaned);
+        self.run(cx, io, data, stages);
     }
 
     fn close(&mut self, cx: &mut Cx<'_>, io: &mut Io) {

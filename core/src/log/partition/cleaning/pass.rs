@@ -1,13 +1,13 @@
-//! Sequences one pass. It waits for one thing at a time, so it can be cancelled whenever no disk operation is in flight.
+//! Sequences one pass. Within a segment it reads the next block, runs the job of the current one, and writes the previous one at the same
+//! time. A pass that fails or is cancelled ends when its disk operations have completed.
 
 use crate::event::{CleanerEvent, Event};
 use crate::ids::Offset;
 use crate::io::{Cx, Token};
-use crate::log::disk::{DiskResult, Io, LogOp, Signal, Timer};
+use crate::log::disk::{DiskResult, Io, LogOp, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::format::names::{LOG, file_name};
 use crate::log::partition::contents::Contents;
-use crate::log::partition::segment_reader::{Block, SegmentReader};
+use crate::log::partition::segment_reader::Block;
 use crate::mutant::Mutant;
 use crate::rng::Purpose;
 use crate::time::Instant;
@@ -15,6 +15,7 @@ use crate::work::clean::{Clean, InvalidBatch, KeyMap};
 use crate::work::{Facts, Job};
 
 use super::dirty::DirtySection;
+use super::input::Input;
 use super::mapper::Mapper;
 use super::output::Output;
 use super::rules::Rules;
@@ -29,9 +30,13 @@ pub struct Pass {
     replicated: Offset,
     /// The base of the segment that is read now or next.
     source: Offset,
-    reader: Option<SegmentReader>,
+    input: Option<Input>,
+    /// The job that maps or cleans a block. Each needs the result of the previous one.
+    job: Option<Token>,
     output: Option<Output>,
     waiting: Waiting,
+    /// Set when the pass is ending.
+    outcome: Option<Outcome>,
     is_cancelled: bool,
     /// The pass was cancelled because the disk is full, which counts as a failure.
     is_disk_full: bool,
@@ -42,11 +47,8 @@ pub struct Pass {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waiting {
-    /// The reader's operation, or a plan that creates or appends to the new segment.
-    Disk,
-    Job(Token),
-    /// The throttle's timer.
-    Timer(Instant),
+    /// The input, the job or the output.
+    Blocks,
     /// The checkpointed high watermark must reach this offset.
     Checkpoint(Offset),
     /// `trialog-gaps` must permit the gaps that this pass makes.
@@ -64,6 +66,8 @@ pub enum CleaningInput {
     Job(Facts),
     /// A plan of the pass has ended. The error is a message for the operator.
     Plan(Result<(), String>),
+    /// The same for a sync that runs beside the writes.
+    Synced(Result<(), String>),
     Timer,
     /// A checkpoint of the high watermark is durable.
     Checkpointed,
@@ -76,7 +80,7 @@ pub enum CleaningInput {
 }
 
 /// How a pass has ended.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The records below this offset are clean.
     Cleaned(Offset),
@@ -114,9 +118,11 @@ impl Pass {
             rules: None,
             replicated,
             source,
-            reader: Some(open(cx, io, data, source)),
+            input: Some(Input::open(cx, io, data, source)),
+            job: None,
             output: None,
-            waiting: Waiting::Disk,
+            waiting: Waiting::Blocks,
+            outcome: None,
             is_cancelled: false,
             is_disk_full: false,
             started: cx.now.mono,
@@ -146,21 +152,63 @@ impl Pass {
         data: &mut Contents,
         input: CleaningInput,
     ) -> Option<Outcome> {
-        self.is_cancelled |= io.stopping || io.has_failed(data.folder().dir);
-        let outcome = self.on_input(cx, io, data, input).err()?;
-        if let Some(reader) = self.reader.take() {
-            reader.close(cx, io);
+        self.is_disk_full |= matches!(input, CleaningInput::DiskFull);
+        self.is_cancelled |= matches!(input, CleaningInput::Cancel | CleaningInput::DiskFull)
+            || io.stopping
+            || io.has_failed(data.folder().dir);
+        if self.is_cancelled && self.waiting != Waiting::Swap {
+            self.outcome.get_or_insert(Outcome::Skipped);
+        }
+        match self.outcome {
+            Some(_) => self.on_input_while_ending(input),
+            None => self.outcome = Some(self.on_input(cx, io, data, input).err()?),
+        }
+        self.end(cx, io, data)
+    }
+
+    fn on_input_while_ending(&mut self, input: CleaningInput) {
+        match input {
+            CleaningInput::Disk(result) => self.input().ignore(&result),
+            CleaningInput::Plan(result) => _ = self.output().on_plan_ended(result.is_ok()),
+            CleaningInput::Synced(_) => self.output().on_sync_ended(),
+            CleaningInput::Job(_)
+            | CleaningInput::Timer
+            | CleaningInput::Checkpointed
+            | CleaningInput::GapsRecorded
+            | CleaningInput::ReadersDone
+            | CleaningInput::Cancel
+            | CleaningInput::DiskFull => {}
+        }
+    }
+
+    /// Returns `None` while a disk operation is in flight.
+    fn end(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Option<Outcome> {
+        if let Some(job) = self.job.take() {
+            io.ops.cancel_job(job);
+        }
+        self.close_input(cx, io, data);
+        if self.input.is_some() || self.output.as_ref().is_some_and(Output::is_busy) {
+            return None;
         }
         if let Some(output) = self.output.take() {
             output.discard(cx, io, data);
         }
-        Some(match outcome {
-            Outcome::Skipped if self.is_disk_full => Outcome::Failed("the disk is full".to_owned()),
-            Outcome::Skipped
-            | Outcome::Cleaned(_)
-            | Outcome::Failed(_)
-            | Outcome::SwapFailed(_) => outcome,
-        })
+        let release = Clean::releasing(std::mem::take(&mut self.mapper.keys));
+        io.ops.detach_job(cx, Job::Clean(Box::new(release)));
+        match self.outcome.take() {
+            Some(Outcome::Skipped) if self.is_disk_full => {
+                Some(Outcome::Failed("the disk is full".to_owned()))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// The input stays if a disk operation is using it.
+    fn close_input(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) {
+        if let Some(mut input) = self.input.take_if(|input| !input.is_busy()) {
+            input.cancel(io, data);
+            input.reader.close(cx, io);
+        }
     }
 
     fn on_input(
@@ -171,24 +219,24 @@ impl Pass {
         input: CleaningInput,
     ) -> Step {
         match (input, self.waiting) {
-            (CleaningInput::Cancel, _) => self.cancel(io, data),
-            (CleaningInput::DiskFull, _) => {
-                self.is_disk_full = true;
-                self.cancel(io, data)
+            (CleaningInput::Disk(result), _) => {
+                (self.input().on_disk(cx, io, data, result)).map_err(Outcome::Failed)?;
+                self.resume(cx, io, data)
             }
-            (CleaningInput::Disk(result), _) => self.on_disk(cx, io, data, result),
             (CleaningInput::Plan(result), _) => self.on_plan(cx, io, data, result),
-            (CleaningInput::Job(_), Waiting::Job(_))
-            | (CleaningInput::Timer, Waiting::Timer(_))
-            | (CleaningInput::Checkpointed, Waiting::Checkpoint(_))
-            | (CleaningInput::GapsRecorded, Waiting::Gaps)
-            | (CleaningInput::ReadersDone, Waiting::Readers)
-                if self.is_cancelled =>
-            {
-                Err(Outcome::Skipped)
+            (CleaningInput::Synced(result), _) => {
+                self.output().on_sync_ended();
+                result.map_err(Outcome::Failed)?;
+                self.resume(cx, io, data)
             }
-            (CleaningInput::Job(result), Waiting::Job(_)) => self.on_job(cx, io, data, result),
-            (CleaningInput::Timer, Waiting::Timer(_)) => self.read(cx, io, data),
+            (CleaningInput::Job(result), Waiting::Blocks) => {
+                self.on_job(cx, io, data, result)?;
+                self.resume(cx, io, data)
+            }
+            (CleaningInput::Timer, Waiting::Blocks) => {
+                self.input().on_timer();
+                self.resume(cx, io, data)
+            }
             // A cancelled pass may have requested an earlier checkpoint.
             (CleaningInput::Checkpointed, Waiting::Checkpoint(offset))
                 if data.checkpointed.or_zero(CheckpointKind::HighWatermarks) >= offset =>
@@ -209,75 +257,42 @@ impl Pass {
                 | CleaningInput::Timer
                 | CleaningInput::Checkpointed
                 | CleaningInput::GapsRecorded
-                | CleaningInput::ReadersDone,
+                | CleaningInput::ReadersDone
+                | CleaningInput::Cancel
+                | CleaningInput::DiskFull,
                 _,
             ) => Ok(()),
         }
     }
 
-    fn cancel(&mut self, io: &mut Io, data: &Contents) -> Step {
-        self.is_cancelled = true;
-        match self.waiting {
-            Waiting::Disk | Waiting::Finishing | Waiting::Swap => return Ok(()),
-            Waiting::Job(token) => io.ops.cancel_job(token),
-            Waiting::Timer(at) => _ = io.schedule.timers.remove(&(at, Timer::Throttle(data.id()))),
-            Waiting::Checkpoint(_) | Waiting::Gaps | Waiting::Readers => {}
-        }
-        Err(Outcome::Skipped)
+    fn input(&mut self) -> &mut Input {
+        self.input.as_mut().expect("a segment is being read")
     }
 
-    fn reader(&mut self) -> &mut SegmentReader {
-        self.reader.as_mut().expect("a segment is being read")
+    fn output(&mut self) -> &mut Output {
+        self.output.as_mut().expect("a segment is being written")
     }
 
-    fn on_disk(
-        &mut self,
-        cx: &mut Cx<'_>,
-        io: &mut Io,
-        data: &mut Contents,
-        result: DiskResult,
-    ) -> Step {
-        if self.is_cancelled {
-            self.reader().note_opened(&result);
-            return Err(Outcome::Skipped);
-        }
-        match (self.reader().on_disk(cx, io, data, result)).map_err(Outcome::Failed)? {
-            Some(job) => self.waiting = Waiting::Job(job),
-            None => return self.resume(cx, io, data),
-        }
-        Ok(())
-    }
-
-    fn on_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, result: Facts) -> Step {
+    fn on_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, result: Facts) -> Step {
         let invalid = |InvalidBatch { offset, reason }| {
             Outcome::Failed(format!("the batch at offset {offset} is invalid: {reason}"))
         };
         match result {
-            Facts::Scanned(scanned) => {
-                let block = self.reader().on_scanned(scanned).map_err(Outcome::Failed)?;
-                if let Some(job) = self.job_for(cx, data, block)? {
-                    let token = io.ops.start_job(cx, data.id(), LogOp::Cleaning, job);
-                    self.waiting = Waiting::Job(token);
-                    return Ok(());
-                }
+            Facts::Scanned(scanned) => self.input().on_scanned(scanned).map_err(Outcome::Failed)?,
+            Facts::Mapped(mapped) => {
+                self.job = None;
+                self.mapper.on_mapped(cx, mapped.map_err(invalid)?);
             }
-            Facts::Mapped(mapped) => self.mapper.on_mapped(cx, mapped.map_err(invalid)?),
             Facts::Cleaned(cleaned) => {
+                self.job = None;
                 let cleaned = cleaned.map_err(invalid)?;
-                let output = self.output.as_mut().expect("a segment is being written");
-                output.is_changed |= cleaned.is_changed;
-                if !cleaned.data.is_empty() {
-                    let rate = io.config.cleaner.bytes_per_second;
-                    io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
-                    self.waiting = Waiting::Disk;
-                    return output
-                        .append(cx, io, data, cleaned)
-                        .map_err(Outcome::Failed);
-                }
+                let rate = io.config.cleaner.bytes_per_second;
+                io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
+                (self.output().append(cx, data, cleaned)).map_err(Outcome::Failed)?;
             }
             Facts::Validated(_) | Facts::Found(_) | Facts::Unpacked(_) => {}
         }
-        self.resume(cx, io, data)
+        Ok(())
     }
 
     fn job_for(
@@ -289,12 +304,10 @@ impl Pass {
         let offsets = self.source..data.end_of(self.source);
         let mut headers = block.batches.iter().map(|batch| &batch.header);
         if !headers.all(|header| data.is_plausible(header, &offsets)) {
-            let defect = self
-                .reader()
-                .defect("a batch has an invalid offset or epoch");
+            let defect = (self.input().reader).defect("a batch has an invalid offset or epoch");
             return Err(Outcome::Failed(defect));
         }
-        let is_at_end = self.reader().is_at_end();
+        let is_at_end = self.input().is_exhausted();
         let (Some(rules), Some(output)) = (&mut self.rules, &self.output) else {
             let job = self.mapper.on_block(cx, data, self.source, block);
             return Ok(job.map(|job| Job::MapKeys(Box::new(job))));
@@ -330,10 +343,7 @@ impl Pass {
             return self.start_group(cx, io, data);
         }
         let output = self.output.as_mut().expect("a segment is being written");
-        let index = result.is_ok().then(|| output.on_plan_done()).flatten();
-        if self.is_cancelled {
-            return Err(Outcome::Skipped);
-        }
+        let index = output.on_plan_ended(result.is_ok());
         result.map_err(Outcome::Failed)?;
         if let Some(content) = index {
             output.write_index(cx, io, data, content);
@@ -345,19 +355,48 @@ impl Pass {
         Ok(())
     }
 
-    /// Reads the next block or opens the next segment, or else ends the mapping or the group.
+    fn is_mapped(&self) -> bool {
+        self.rules.is_none() && self.mapper.is_complete()
+    }
+
+    /// Starts the write, the job and the read that can start now.
+    fn fill_pipeline(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
+        if let Some(output) = &mut self.output {
+            output.flush(cx, io, data);
+        }
+        if self.job.is_none()
+            && !self.is_mapped()
+            && self.output.as_ref().is_none_or(Output::can_append)
+            && let Some(block) = self.input.as_mut().and_then(Input::take_block)
+            && let Some(job) = self.job_for(cx, data, block)?
+        {
+            self.job = Some(io.ops.start_job(cx, data.id(), LogOp::Cleaning, job));
+        }
+        if !self.is_mapped()
+            && let Some(input) = &mut self.input
+        {
+            input.read_ahead(cx, io, data);
+        }
+        Ok(())
+    }
+
+    /// Continues with the current segment. At its end, opens the next one, or else ends the mapping or the group.
     fn resume(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
-        let is_mapped = self.rules.is_none() && self.mapper.is_complete();
-        if let Some(reader) = &self.reader {
-            if !reader.is_at_end() && !is_mapped {
-                return self.read(cx, io, data);
+        self.fill_pipeline(cx, io, data)?;
+        let is_mapped = self.is_mapped();
+        if let Some(input) = &self.input {
+            if self.job.is_some() || input.is_busy() || !(is_mapped || input.is_exhausted()) {
+                return Ok(());
             }
-            reader.close(cx, io);
-            (self.reader, self.source) = (None, data.end_of(self.source));
+            self.close_input(cx, io, data);
+            self.source = data.end_of(self.source);
         }
         match &mut self.output {
             None if is_mapped || self.source >= self.mapper.end => self.end_mapping(cx, io, data),
             Some(output) if self.source >= output.offsets.end => {
+                if output.is_busy() {
+                    return Ok(());
+                }
                 if output.is_changed {
                     output.finish_segment(cx, io, data);
                     self.waiting = Waiting::Finishing;
@@ -371,25 +410,10 @@ impl Pass {
                 self.start_group(cx, io, data)
             }
             None | Some(_) => {
-                self.reader = Some(open(cx, io, data, self.source));
-                self.waiting = Waiting::Disk;
+                self.input = Some(Input::open(cx, io, data, self.source));
                 Ok(())
             }
         }
-    }
-
-    fn read(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents) -> Step {
-        let (config, now, resumes_at) = (io.config.cleaner, cx.now.mono, io.throttle.resumes_at);
-        if resumes_at > now && config.bytes_per_second.is_some() {
-            let timer = (resumes_at, Timer::Throttle(data.id()));
-            io.schedule.timers.insert(timer);
-            self.waiting = Waiting::Timer(resumes_at);
-        } else {
-            let bytes = self.reader().read(cx, io, data, config.block_bytes);
-            io.throttle.charge(now, bytes, config.bytes_per_second);
-            self.waiting = Waiting::Disk;
-        }
-        Ok(())
     }
 
     fn end_mapping(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) -> Step {
@@ -430,12 +454,8 @@ impl Pass {
             self.waiting = Waiting::Gaps;
         } else {
             self.output = Some(Output::create(cx, io, data, self.source, end));
-            self.waiting = Waiting::Disk;
+            self.waiting = Waiting::Blocks;
         }
         Ok(())
     }
-}
-
-fn open(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, base: Offset) -> SegmentReader {
-    SegmentReader::open(cx, io, data, (file_name(base, LOG), base), LogOp::Cleaning)
 }
