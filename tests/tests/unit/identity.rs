@@ -6,8 +6,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
+    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest,
+    TopicName,
 };
 use kafka_protocol::records::Compression;
 use rustix::process::{Pid, Signal, kill_process};
@@ -296,6 +300,34 @@ fn the_metadata_decides_between_two_logs_of_a_partition() {
     let broker = setup.try_start(TIMEOUT).expect("it starts");
     wait_for_log(&broker, "does not show which one is current");
     assert!(other.exists() && named.exists());
+}
+
+#[test]
+fn a_log_without_records_can_be_the_newer_of_two() {
+    let site = Site::new("9000");
+    let log_dirs = format!("{},{}", site.path("a").display(), site.path("b").display());
+    let setup = site.broker(2, "a").with("log.dirs", &log_dirs);
+    let mut broker = format_and_start(&setup);
+    create(&broker, &[2]);
+    produce(&broker, 0..10);
+    let mut logs = [site.path("a/t-0"), site.path("b/t-0")];
+    logs.sort_by_key(|log| !log.exists());
+    let [named, other] = &logs;
+    copy_running(&broker, named, &site.path("backup"));
+    produce(&broker, 10..20);
+    let everything = DeleteRecordsTopic::default()
+        .with_name(TopicName(text("t")))
+        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(20)]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![everything])
+        .with_timeout_ms(30_000);
+    let response = broker.client().call(2, &request).expect("a response");
+    assert_eq!(response.topics[0].partitions[0].low_watermark, 20);
+    broker.stop();
+    fs::rename(site.path("backup"), other).expect("duplicated");
+    let broker = setup.try_start(TIMEOUT).expect("it starts");
+    until("the duplicate is set aside", || !other.exists());
+    produce(&broker, 20..30);
 }
 
 #[test]

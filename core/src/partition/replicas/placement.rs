@@ -3,7 +3,7 @@
 //! Never deletes a log: one that is not served is renamed to `-stray`, or stays offline.
 
 use crate::event::{Event, Level};
-use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
+use crate::ids::{LeaderEpoch, LogId, NodeId, PartitionIndex, Uuid};
 use crate::io::Cx;
 use crate::log::{LogStore, LogView};
 use crate::metadata::{Image, Partition, Topic};
@@ -53,9 +53,10 @@ pub(super) fn reconcile(
         let (first, second) = (log.min(other), log.max(other));
         let keeps_second = is_assigned(second) && !cx.mutants.has(Mutant::ServeFirstDuplicate);
         // Release 0.2.0 did not record the move of a single replica, so the metadata may name the older log.
-        let progress = |log| store.view(log).map(|view| (view.last_epoch, view.end));
         let is_current = |log, other| {
-            is_assigned(log) && (state.replicas.len() > 1 || progress(log) >= progress(other))
+            let views = store.view(log).zip(store.view(other));
+            let is_older = views.is_none_or(|(view, other)| is_behind(view, other));
+            is_assigned(log) && (state.replicas.len() > 1 || !is_older)
         };
         if !is_current(first, second) && !is_current(second, first) && is_electable(state, node) {
             return store.reject_duplicates(cx, [first, second]);
@@ -125,6 +126,14 @@ pub(super) fn warn_if_records_lost(
         );
         let level = Level::Warn;
         cx.out.event(Event::Note { level, message });
+    }
+}
+
+/// Does `log` end before `other`? A log whose records are all deleted has no leader epoch, so then only the offsets count.
+fn is_behind(log: LogView<'_>, other: LogView<'_>) -> bool {
+    match [log.last_epoch, other.last_epoch].contains(&LeaderEpoch::NONE) {
+        true => log.end < other.end,
+        false => (log.last_epoch, log.end) < (other.last_epoch, other.end),
     }
 }
 
