@@ -26,6 +26,8 @@ use crate::wire::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ErrorCo
 pub const ROUNDS_MAX: u32 = 4;
 /// The most verifications that one poll routes, and that one request carries.
 const VERIFICATIONS_AT_ONCE: usize = 128;
+/// The most transactions and partitions, together, in an AddPartitionsToTxn request for several transactions.
+pub const BATCH_ENTRIES_MAX: usize = 100_000;
 /// The time for the network, on top of the coordinator's waits.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
@@ -182,12 +184,17 @@ impl Verifier {
             let (mut request, mut sent) = (AddPartitionsToTxnRequest::default(), Vec::new());
             // The response identifies its results by transactional id, so a request can name each only once.
             let mut ids = BTreeSet::new();
+            let mut entries = 0;
             queue.retain(|waiter| {
                 let Some(what) = self.pending.get(waiter) else {
                     return false;
                 };
-                let fits = sent.len() < VERIFICATIONS_AT_ONCE && ids.insert(&what.transactional_id);
+                let with_it = entries + 1 + what.partitions.len();
+                let fits = sent.len() < VERIFICATIONS_AT_ONCE
+                    && (sent.is_empty() || with_it <= BATCH_ENTRIES_MAX)
+                    && ids.insert(&what.transactional_id);
                 if fits {
+                    entries = with_it;
                     request.transactions.push(what.transaction());
                     sent.push(*waiter);
                 }

@@ -1,9 +1,14 @@
-//! Transactions on a running node: the commands that find and end them, and an upgrade of `transaction.version`.
+//! Transactions on a running node: the commands that find and end them, deleted topics, and an upgrade of `transaction.version`.
 
 use std::process::Command;
 
-use trialog_core::wire::{ErrorCode, UpdateFeaturesRequest, update_features_request};
-use trialog_tests::broker::{Kind, Setup, binary};
+use trialog_core::wire::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use trialog_core::wire::{
+    AddPartitionsToTxnRequest, ErrorCode, UpdateFeaturesRequest, update_features_request,
+};
+use trialog_tests::broker::{Kind, Setup, binary, target};
 use trialog_tests::cli::{Cli, Process};
 use trialog_tests::transactional::{Transactional, call};
 
@@ -118,4 +123,94 @@ fn an_open_transaction_survives_an_upgrade_to_version_2_and_a_kill() {
     assert_eq!(new.describe().producer_epoch, old.producer.1 + 2);
     let read = Cli(broker.bootstrap()).text("consume t --read-committed --exit");
     assert_eq!(read, "before\nafter\n");
+}
+
+#[test]
+fn a_transaction_ends_although_one_of_its_topics_is_deleted() {
+    let (_home, broker) = Setup::serve_with(target(), &SMALL[..2]);
+    let cli = Cli(broker.bootstrap());
+    let create = |topic: &str| {
+        broker
+            .client()
+            .create_topic(topic, 1, &[])
+            .expect("a topic")
+    };
+    let read = |topic: &str| cli.text(&format!("consume {topic} --read-committed --exit"));
+    for (commit, is_recreated) in [(true, false), (false, false), (true, true), (false, true)] {
+        let id = format!("{commit}-{is_recreated}");
+        let (kept, deleted) = (format!("kept-{id}"), format!("deleted-{id}"));
+        let [mut on_kept, mut on_deleted] = [&kept, &deleted].map(|topic| {
+            create(topic);
+            Transactional::connect(&broker.bootstrap(), &id, topic)
+        });
+        assert_eq!(
+            (on_kept.init(5, false), on_kept.stable_offset()),
+            (OK, Ok(-1))
+        );
+        on_deleted.producer = on_kept.producer;
+        for client in [&mut on_kept, &mut on_deleted] {
+            assert_eq!(client.produce(12, 0, 0, "first"), OK);
+        }
+        assert_eq!(on_kept.commit_offset(5, 7, -1), OK);
+        cli.text(&format!("topic delete {deleted}"));
+        if is_recreated {
+            create(&deleted);
+        }
+
+        assert_eq!(on_kept.end(5, commit), OK);
+        let (state, records, offset) = match commit {
+            true => ("CompleteCommit", "first\n", 7),
+            false => ("CompleteAbort", "", -1),
+        };
+        assert_eq!(on_kept.describe().transaction_state, state);
+        assert_eq!(
+            (read(&kept).as_str(), on_kept.stable_offset()),
+            (records, Ok(offset))
+        );
+
+        // A new topic of that name takes part in the next transaction.
+        if !is_recreated {
+            create(&deleted);
+        }
+        on_deleted.producer = on_kept.producer;
+        assert_eq!(
+            (
+                on_deleted.produce(12, 0, 0, "next"),
+                on_deleted.end(5, true)
+            ),
+            (OK, OK)
+        );
+        on_deleted.describe();
+        assert_eq!(read(&deleted), "next\n");
+    }
+}
+
+#[test]
+fn a_batch_of_transactions_cannot_repeat_partitions_without_limit() {
+    let (_home, broker) = Setup::serve_with(Kind::Trialog, &SMALL);
+    broker.client().create_topic("t", 1, &[]).expect("a topic");
+    for (transactions, partitions, expected) in [
+        (2, 49_999, (OK, 2)),
+        (2, 50_000, (ErrorCode::INVALID_REQUEST, 0)),
+        (1, 200_000, (OK, 1)),
+    ] {
+        let transactions = (0..transactions).map(|nth| AddPartitionsToTxnTransaction {
+            transactional_id: format!("id-{nth}").into(),
+            topics: vec![AddPartitionsToTxnTopic {
+                name: "t".into(),
+                partitions: vec![0; partitions],
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let request = AddPartitionsToTxnRequest {
+            transactions: transactions.collect(),
+            ..Default::default()
+        };
+        let response = call(&mut broker.client(), 5, &request);
+        assert_eq!(
+            (response.error_code, response.results_by_transaction.len()),
+            expected
+        );
+    }
 }

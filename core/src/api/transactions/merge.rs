@@ -57,6 +57,14 @@ pub(super) fn respond(
             };
             conns.respond(cx, ctx, &response);
         }
+        // The request is empty, or rejected as a whole.
+        Shape::AddPartitions(named) if named.is_empty() => {
+            let response = AddPartitionsToTxnResponse {
+                error_code: producer_of(parts.next()).0,
+                ..Default::default()
+            };
+            conns.respond(cx, ctx, &response);
+        }
         Shape::AddPartitions(named) => {
             let mut results = named.into_iter().zip(parts).map(added);
             let mut response = AddPartitionsToTxnResponse::default();

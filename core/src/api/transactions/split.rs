@@ -11,6 +11,7 @@ use crate::coordinator::partition_for;
 use crate::group::consumer::compile_expression;
 use crate::io::Cx;
 use crate::metadata::{Image, OFFSETS_TOPIC};
+use crate::txn::verification::BATCH_ENTRIES_MAX;
 use crate::txn::{Filter, Producer, Reply, Request, Response, State, TopicPartition, Write};
 use crate::wire::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use crate::wire::{
@@ -96,6 +97,10 @@ pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &
             ..Default::default()
         }],
     };
+    if is_oversized(&transactions) {
+        let rejected = Part::Done(Err(ErrorCode::INVALID_REQUEST));
+        return Split::single(Shape::AddPartitions(Vec::new()), rejected);
+    }
     let (mut parts, mut named) = (Vec::new(), Vec::new());
     // One unknown partition fails a request. Reporting millions of them would take far more memory than the request.
     let mut unknown_left = 1000_usize;
@@ -129,6 +134,14 @@ pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &
     }
     let shape = Shape::AddPartitions(named);
     Split { parts, shape }
+}
+
+/// A partition takes four bytes of a request, and over a hundred while that is pending. The partitions that exist bound one transaction,
+/// but each further one can repeat them.
+fn is_oversized(transactions: &[AddPartitionsToTxnTransaction]) -> bool {
+    let topics = transactions.iter().flat_map(|entry| &entry.topics);
+    let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
+    transactions.len() > 1 && transactions.len() + partitions > BATCH_ENTRIES_MAX
 }
 
 /// If one partition cannot be added, none is.
