@@ -35,6 +35,10 @@ pub(super) const REPLICA_COUNTS: [&str; 3] = [
 /// How many API versions a client can be behind.
 pub(super) const AGE_MAX: i16 = 7;
 const PARTITIONS_MAX: i32 = 100;
+/// `message.max.bytes` also limits the records of `__consumer_offsets`. The group model expects them to fit.
+const GROUP_RECORD_BYTES: i64 = 2000;
+/// Clients keep retrying during a pause, and the node gets their connections at one instant. Too many would count as a livelock.
+const PAUSE_MS_MAX: u64 = 600_000;
 
 /// Produce supports zstd from version 7 on (KIP-110).
 pub(super) fn producer_age_max(codec: Compression) -> i16 {
@@ -163,6 +167,14 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
     }
     for (index, settings) in clients.consumers.iter().enumerate() {
         consumer(&field.get("consumers").at(index), settings, plan)?;
+    }
+    if !clients.groups.is_empty() || !clients.fuzzers.is_empty() {
+        let bytes = config.int("message.max.bytes");
+        top("properties").require(
+            "message.max.bytes",
+            bytes >= GROUP_RECORD_BYTES,
+            format_args!("{bytes} is too small for the records of consumer groups, expected at least {GROUP_RECORD_BYTES}; set max.message.bytes for single topics instead"),
+        )?;
     }
     for (index, settings) in clients.groups.iter().enumerate() {
         group(&field.get("groups").at(index), settings, plan, config)?;
@@ -519,6 +531,9 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
     )?;
     if let Some(duration) = fault.duration.filter(|_| fault.time().is_none()) {
         field.within("duration", duration, millis(0, 10_000))?;
+    }
+    if let Some(duration) = fault.duration.filter(|_| kind == Fault::Pause) {
+        field.within("duration", duration, millis(0, PAUSE_MS_MAX))?;
     }
     let needs_directory_ids = matches!(kind, Fault::LastingDiskFull | Fault::LastingReserveGone);
     field.require(

@@ -239,6 +239,16 @@ fn a_bad_plan_names_the_field_and_the_allowed_values() {
             "takes no duration",
         ),
         (
+            fault(json!({"kind": "pause", "duration": "20h"})),
+            "faults[0].duration",
+            "out of range",
+        ),
+        (
+            json!({"properties": {"message.max.bytes": "500"}, "clients": {"groups": 1}}),
+            "message.max.bytes",
+            "at least 2000",
+        ),
+        (
             fault(json!({"kind": "clog", "client": 500})),
             "faults[0].client",
             "[0, ",
