@@ -15,6 +15,7 @@ use super::{Checker, Invariant, RecordId, Tp};
 use crate::client::MILLISECOND;
 use crate::client::records::{self, Key};
 use crate::disk::Disk;
+use crate::machine::machine_of;
 use crate::net::MachineId;
 
 /// The committed records of a compacted partition.
@@ -26,8 +27,10 @@ pub(super) struct History {
     copied: BTreeMap<Instance, i64>,
     /// The latest offset of each key.
     latest: BTreeMap<Key, i64>,
-    /// When each replica was last seen without records.
-    empty_at: BTreeMap<MachineId, u64>,
+    /// The brokers of the current assignment.
+    replicas: Vec<i32>,
+    /// When each replica was last seen without records, or was added to the assignment.
+    new_at: BTreeMap<MachineId, u64>,
     /// When a replica first completed a pass over each tombstone. No replica can remove it earlier.
     cleaned_at: BTreeMap<i64, u64>,
     /// By replica, the delete horizon of each batch that it has cleaned.
@@ -116,7 +119,21 @@ impl Checker {
     /// A replica has no records, because it is new or was wiped.
     pub(super) fn replica_is_empty(&mut self, machine: MachineId, tp: Tp) {
         let history = self.compacted.entry(tp).or_default();
-        history.empty_at.insert(machine, self.now);
+        history.new_at.insert(machine, self.now);
+    }
+
+    /// Notes the replicas that are new in an assignment. One that was removed and added again while its broker was down keeps its old log,
+    /// and may have missed tombstones. So it does in Kafka, whose `LogManager.isStrayReplica` considers only the current assignment.
+    pub(super) fn replicas_are(&mut self, tp: Tp, replicas: &[i32]) {
+        let history = self.compacted.entry(tp).or_default();
+        if history.replicas == replicas {
+            return;
+        }
+        let added = replicas.iter().filter(|id| !history.replicas.contains(id));
+        for machine in added.filter_map(|id| machine_of(*id)) {
+            history.new_at.insert(machine, self.now);
+        }
+        history.replicas = replicas.to_vec();
     }
 
     fn sent_at(&self, id: RecordId) -> Option<u64> {
@@ -243,7 +260,7 @@ impl Checker {
             // A replica that is added later may copy a value from one leader, and continue from another that has removed the tombstone.
             // Kafka's `Cleaner.shouldRetainRecord` has the same flaw, because it considers only the delete horizon.
             let is_newer = (history.cleaned_at.get(&latest))
-                .is_some_and(|cleaned_at| history.empty_at.get(&machine) > Some(cleaned_at));
+                .is_some_and(|cleaned_at| history.new_at.get(&machine) > Some(cleaned_at));
             (*offset < latest && latest < end && !is_newer).then_some((*key, *offset, latest))
         });
         if let Some((key, offset, latest)) = returned {

@@ -41,6 +41,7 @@ impl Checker {
                     topic: number,
                     index: *index,
                 };
+                self.replicas_are(tp, &partition.replicas);
                 if !partition.elr.is_empty() {
                     eligible.insert(tp, partition.elr.clone());
                 }

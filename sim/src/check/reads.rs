@@ -98,11 +98,9 @@ impl Checker {
                 return;
             }
         }
+        // The fetch offset proves nothing: a consumer may seek above the high watermark.
         let partition = self.partitions.entry(tp).or_default();
-        partition.promised_end = partition
-            .promised_end
-            .max(expected)
-            .max(poll.high_watermark);
+        partition.promised_end = partition.promised_end.max(poll.high_watermark);
     }
 
     /// As [`Checker::polled`], for a consumer that continues at `next`.

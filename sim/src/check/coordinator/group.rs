@@ -28,6 +28,8 @@ pub(super) struct Group {
     pub offsets: ByPartition<StoredOffset>,
     /// The offsets of open transactions, in the order of their records.
     pub pending: Vec<PendingOffset>,
+    /// Compaction has removed the group from one replica, without a tombstone. Another replica may still have its outdated records.
+    pub was_compacted_away: bool,
 }
 
 impl Group {

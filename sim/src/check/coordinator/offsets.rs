@@ -250,7 +250,7 @@ impl Group {
                 || self.pending.iter().any(|pending| pending.key == *key)
         });
         if self.offsets.is_empty() && self.pending.is_empty() && self.is_empty() {
-            self.kind = Kind::Absent;
+            *self = Group::default();
         }
     }
 }

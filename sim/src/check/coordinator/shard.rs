@@ -8,6 +8,7 @@ use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 use trialog_core::time::Instant;
 use trialog_core::wire::{ErrorCode, Str};
 
+use super::classic::Classic;
 use super::context::{Context, described_group, require};
 use super::group::{Group, Kind};
 use super::history::{Groups, History, Version};
@@ -122,7 +123,7 @@ impl Shard {
         let next_expiry = cx.after(cx.config.int("offsets.retention.check.interval.ms"));
         if cause == Cause::Loaded {
             self.next_expiry = next_expiry;
-            self.drop_compacted(cx, history);
+            self.follow_compaction(cx, history);
         }
         let now = cx.now.mono;
         let expires = self.next_expiry <= now && (cause == Cause::Timer || !deleted.is_empty());
@@ -161,13 +162,18 @@ impl Shard {
     }
 
     /// A group that only ever had offsets exists after a load as long as the log holds one of its outdated records. That differs from
-    /// replica to replica, so the model follows the coordinator.
-    fn drop_compacted(&mut self, cx: &mut Context, history: &mut History) {
+    /// replica to replica, so the model follows the coordinator. In Kafka too, `OffsetMetadataManager.replay` creates the group for any
+    /// offset record, and the tombstone of an offset does not remove it.
+    fn follow_compaction(&mut self, cx: &mut Context, history: &mut History) {
         self.touched.clear();
         for (name, group) in &mut self.groups {
             cx.group = name.clone();
+            let may_return = group.was_compacted_away && matches!(group.kind, Kind::Absent);
             if group.has_no_records() && cx.description().is_none() {
-                group.kind = Kind::Absent;
+                (group.kind, group.was_compacted_away) = (Kind::Absent, true);
+                self.touched.push(name.clone());
+            } else if may_return && cx.description().is_some() {
+                group.kind = Kind::Classic(Classic::default());
                 self.touched.push(name.clone());
             }
         }
