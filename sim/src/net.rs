@@ -517,6 +517,15 @@ impl Net {
         }
     }
 
+    /// Nothing arrives before `until` at the node that calls the connection `conn`.
+    pub fn delay_incoming(&mut self, conn: ConnId, until: u64) {
+        let (conn, side) = find(conn);
+        if let Some(connection) = self.conns.get_mut(&conn) {
+            let pipe = &mut connection.ends(side).0.coming;
+            pipe.clogged_until = pipe.clogged_until.max(until);
+        }
+    }
+
     /// The connections that a middlebox has forgotten so far: it does not remember them when it is well again.
     pub fn take_lost(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.lost)

@@ -127,6 +127,7 @@ define! {
     ExpireProducerDespiteMarker,
     ServeLastStableOffset,
     TrustEarlierStability,
+    SleepThroughMarker,
     CompleteTransactionTwice,
     DeduplicateAcrossEpochs,
     RejectRetriedBatch,

@@ -216,7 +216,7 @@ impl Replicas {
             if before == Some(now) {
                 continue;
             }
-            checker.replica_changed(machine, replica);
+            checker.replica_changed(machine, node, replica);
             let committed = |seen: Seen| (seen.high_watermark, seen.epoch, seen.is_truncating);
             if before.map(committed) == Some(committed(now)) {
                 continue;

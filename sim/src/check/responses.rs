@@ -106,6 +106,8 @@ struct Known {
     places: BTreeMap<MachineId, Place>,
     /// From when on it was known to be committed up to where.
     ends: Timeline,
+    /// The last stable offsets that fetch responses have reported.
+    stable: Timeline,
 }
 
 /// Everything that passed.

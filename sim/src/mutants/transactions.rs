@@ -9,7 +9,7 @@ bank! {
     SkipVerification: on 1 [Atomicity, ExactlyOnce, Progress],
 
     /// A leader appends a verified write although a marker has arrived since the verification began. (KAFKA-14884.)
-    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress] missed "a marker must overtake the coordinator's response to a verification",
+    TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress],
 
     /// The coordinator aborts a transaction without fencing its producer, which goes on and commits the rest. (KAFKA-5231, KAFKA-6119.)
     AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol],
@@ -22,6 +22,9 @@ bank! {
 
     /// A `read_committed` fetch that found no open transaction reads up to a later high watermark. (KAFKA-9807.)
     TrustEarlierStability: on 1 [Atomicity],
+
+    /// A `read_committed` fetch that waits behind an open transaction is not woken when that transaction ends.
+    SleepThroughMarker: on 3 [Late],
 
     /// The coordinator sends the markers of a completed transaction again, and they end the next one. (KAFKA-10080.)
     CompleteTransactionTwice: on 1 [Atomicity, ExactlyOnce],
@@ -45,7 +48,7 @@ bank! {
     ForgetMarkersAtLoad: on 1 [Progress],
 
     /// The coordinator takes a partition without a leader for deleted, and skips its marker.
-    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress] missed "a partition must have no leader when its marker is due, while the coordinator can still commit",
+    SkipMarkerWithoutLeader: on 3 [Atomicity, ExactlyOnce, Progress],
 
     /// An abandoned transaction is never aborted.
     NeverTimeOutTransactions: on 1 [Progress],

@@ -101,6 +101,9 @@ pub enum Injection {
         peer: i32,
         duration_ns: u64,
     },
+    LateVerification {
+        duration_ns: u64,
+    },
     MinimalMajority {
         peer: i32,
     },
@@ -110,6 +113,7 @@ pub enum Injection {
         direction: Direction,
         duration_ns: u64,
     },
+    ClientTimeout,
     ClientCrash {
         permanent: bool,
     },
@@ -147,6 +151,7 @@ impl Injection {
             | Self::SlowLink { duration_ns, .. }
             | Self::SlowConnect { duration_ns, .. }
             | Self::LateIsrExpansion { duration_ns, .. }
+            | Self::LateVerification { duration_ns }
             | Self::ClientStall { duration_ns, .. } => Some(*duration_ns),
             _ => None,
         }
@@ -225,6 +230,9 @@ impl fmt::Display for Injection {
             Self::LateIsrExpansion { peer, .. } => {
                 write!(f, "its request to add node {peer} to an ISR is delayed")
             }
+            Self::LateVerification { .. } => {
+                f.write_str("the response to its verification of a transaction is delayed")
+            }
             Self::MinimalMajority { peer } => write!(
                 f,
                 "only node {peer} receives the new metadata records, and this node syncs late"
@@ -234,6 +242,7 @@ impl fmt::Display for Injection {
             Self::ClientStall { direction, .. } => {
                 write!(f, "traffic {direction} the nodes stalls")
             }
+            Self::ClientTimeout => f.write_str("gives up on its write, and aborts"),
             Self::ClientCrash { permanent: true } => f.write_str("stops permanently"),
             Self::ClientCrash { permanent: false } => f.write_str("crashes and restarts"),
         }?;

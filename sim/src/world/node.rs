@@ -150,7 +150,7 @@ impl World {
         if let Effect::Send { conn, parts } = &mut effect {
             match talk(*conn) {
                 Talk::AnswersClient => {}
-                Talk::Asks => self.signal(machine, Signal::PeerRequest(parts)),
+                Talk::Asks => self.signal(machine, Signal::PeerRequest(*conn, parts)),
                 Talk::AnswersNode => self.signal(machine, Signal::PeerResponse(parts)),
             }
         }

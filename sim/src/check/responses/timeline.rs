@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use trialog_core::ids::LeaderEpoch;
+use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
 use super::followers::Follower;
@@ -48,6 +49,8 @@ pub(super) struct Term {
     since: u64,
     pub(super) written: Timeline,
     pub(super) committed: Timeline,
+    /// The last stable offset.
+    pub(super) stable: Timeline,
     /// How far the leader itself has synced.
     pub(super) synced: i64,
     pub(super) followers: BTreeMap<i32, Follower>,
@@ -55,7 +58,12 @@ pub(super) struct Term {
 
 impl Checker {
     /// A step has changed a replica on `machine`.
-    pub(in crate::check) fn replica_changed(&mut self, machine: MachineId, replica: &Partition) {
+    pub(in crate::check) fn replica_changed(
+        &mut self,
+        machine: MachineId,
+        node: &Node,
+        replica: &Partition,
+    ) {
         let log = Log {
             topic: replica.topic_id,
             index: replica.index.0,
@@ -80,6 +88,7 @@ impl Checker {
             since: now,
             written: Timeline::default(),
             committed: Timeline::default(),
+            stable: Timeline::default(),
             synced: 0,
             followers: BTreeMap::new(),
         };
@@ -90,7 +99,10 @@ impl Checker {
         let (before, written) = (term.written.last(), replica.written().0);
         term.written.advance(now, written);
         term.synced = replica.durable().0;
-        term.committed.advance(now, replica.high_watermark().0);
+        let committed = replica.high_watermark();
+        term.committed.advance(now, committed.0);
+        let stable = node.store().last_stable_offset(replica.log, committed);
+        term.stable.advance(now, stable.0);
         if written < before {
             let name = format!("{}-{}", replica.topic, replica.index);
             self.violate_of(

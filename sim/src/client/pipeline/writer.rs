@@ -318,6 +318,20 @@ impl Writer {
         }
     }
 
+    /// Is it about to write records or offsets as `producer`, or waiting for the response?
+    pub(crate) fn is_writing(&self, producer: (i64, i16)) -> bool {
+        let step = self.process.steps.front();
+        self.phase == Phase::Running
+            && self.process.producer == Some(producer)
+            && matches!(step, Some(Step::Produce(..) | Step::CommitOffset(..)))
+    }
+
+    /// Gives up on its write, as after a request timeout, and aborts the transaction.
+    pub(crate) fn time_out(&mut self, cx: &mut Cx<'_>) {
+        self.link.restart(cx);
+        self.abort();
+    }
+
     fn abort(&mut self) {
         self.process.steps = [Step::End { commit: false }].into();
         (self.process.is_retry, self.process.is_in_doubt) = (false, true);

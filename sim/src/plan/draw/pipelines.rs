@@ -28,10 +28,15 @@ pub(super) fn pipeline(
     has_epoch_bumps: bool,
 ) -> Result<Pipeline, PlanError> {
     let mut draws = cx.draws("pipeline", id);
+    // A partition with one replica has no leader while its broker is down, although the coordinator can still end transactions.
+    let replication_factor = match cx.draws("pipeline replicas", id).one_in(4) {
+        true => 1,
+        false => config.int("transaction.state.log.replication.factor") as i16,
+    };
     let drawn = Pipeline {
         id: id as u32,
         partitions: draws.pick(&[1, 2, 3]),
-        replication_factor: config.int("transaction.state.log.replication.factor") as i16,
+        replication_factor,
         compacted: draws.one_in(2),
         members: Vec::new(),
     };

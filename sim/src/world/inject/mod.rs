@@ -231,6 +231,7 @@ fn apply(world: &mut World, fault: Active) {
         UnreadableLeftover => targeted::leftover::arm,
         WorstMajority => targeted::worst_majority::arm,
         LateExpansion => targeted::late_expansion::arm,
+        LateVerification => targeted::late_verification::arm,
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,

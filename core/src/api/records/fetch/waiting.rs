@@ -62,6 +62,12 @@ impl Fetches {
             let Some(slot) = watch.by_log.get(&log).map(|index| &mut fetch.slots[*index]) else {
                 return false;
             };
+            if fetch.reader.reads_committed_only()
+                && slot.result.last_stable_offset < slot.result.high_watermark
+                && cx.mutants.has(Mutant::SleepThroughMarker)
+            {
+                return false;
+            }
             watch.readable -= slot.readable;
             slot.count(cx, logs, log, fetch.reader, fetch.max_bytes);
             watch.readable += slot.readable;

@@ -24,7 +24,7 @@ impl Targeted for LateExpansion {
         machine: MachineId,
         signal: &mut Signal<'_>,
     ) -> Option<Done> {
-        let Signal::PeerRequest(request) = signal else {
+        let Signal::PeerRequest(_, request) = signal else {
             return None;
         };
         let [controller, joiner] = expansion(world, machine, request)?;

@@ -2,6 +2,7 @@
 
 pub mod duplicate_log;
 pub mod late_expansion;
+pub mod late_verification;
 pub mod later_batch;
 pub mod leftover;
 pub mod new_disks;
@@ -9,6 +10,7 @@ pub mod trigger;
 pub mod two_elections;
 pub mod worst_majority;
 
+use trialog_core::ids::ConnId;
 use trialog_core::io::{DiskOp, Parts};
 
 use super::Active;
@@ -29,7 +31,7 @@ pub(in crate::world) enum Signal<'a> {
     /// It receives an admin request that a broker has forwarded.
     ForwardedRequest,
     /// It sends a request to another node.
-    PeerRequest(&'a Parts),
+    PeerRequest(ConnId, &'a Parts),
     /// It sends a response to another node.
     PeerResponse(&'a mut Parts),
     /// It issues a disk operation.

@@ -1,0 +1,69 @@
+//! `late-verification`: the transaction coordinator's responses to verifications are delayed. Some producers give up on their write
+//! and abort, so the marker overtakes the response (KAFKA-14884).
+
+use trialog_core::wire::{AddPartitionsToTxnRequest, ApiKey, Message, Reader, RequestHeader};
+
+use super::{Active, Done, Signal, Targeted};
+use crate::client::Client;
+use crate::net::MachineId;
+use crate::trace::Injection;
+use crate::world::World;
+
+/// The longest delay. A leader waits at least 2 s for the response.
+const DELAY_MS_MAX: u64 = 1000;
+
+#[derive(Debug)]
+struct LateVerification {
+    until: u64,
+}
+
+pub(in crate::world::inject) fn arm(world: &mut World, fault: Active) {
+    let until = world.now + fault.duration;
+    world.arm(fault, LateVerification { until });
+}
+
+impl Targeted for LateVerification {
+    fn observe(
+        &mut self,
+        world: &mut World,
+        fault: &mut Active,
+        machine: MachineId,
+        signal: &mut Signal<'_>,
+    ) -> Option<Done> {
+        if world.now >= self.until {
+            return Some(Done);
+        }
+        let Signal::PeerRequest(conn, request) = signal else {
+            return None;
+        };
+        let mut reader = Reader::new(request.to_bytes().slice(size_of::<u32>()..));
+        let header = RequestHeader::decode(&mut reader).ok()?;
+        (header.api == ApiKey::AddPartitionsToTxn).then_some(())?;
+        let request = AddPartitionsToTxnRequest::decode(&mut reader, header.version).ok()?;
+        let duration_ns = fault.draws.millis(1, DELAY_MS_MAX);
+        world.emit_fault(machine, || Injection::LateVerification { duration_ns });
+        world.net.delay_incoming(*conn, world.now + duration_ns);
+        world.injector.count(fault.name());
+        if let Some(first) = request.transactions.first()
+            && fault.draws.one_in(3)
+        {
+            time_out(world, (first.producer_id, first.producer_epoch));
+        }
+        None
+    }
+}
+
+fn time_out(world: &mut World, producer: (i64, i16)) -> Option<()> {
+    let (id, _) = world.clients.iter().find(
+        |(_, client)| matches!(client, Client::TxnWriter(writer) if writer.is_writing(producer)),
+    )?;
+    world.emit_client_fault(id, || Injection::ClientTimeout);
+    let ((), acts) = world.with_client(id, |client, cx| {
+        if let Client::TxnWriter(writer) = client {
+            writer.time_out(cx);
+        }
+    });
+    world.act(id, acts, false);
+    world.wake_client(id, 0);
+    Some(())
+}
