@@ -21,7 +21,7 @@ fn setup(kind: Kind, home: &std::path::Path) -> Setup {
 }
 
 /// Sends random requests of old and new versions, some with a wrong epoch. Returns a line for each, with the state after it.
-fn random_requests(broker: &Broker, seed: u64) -> Vec<String> {
+fn random_requests(broker: &Broker, level: i16, seed: u64) -> Vec<String> {
     let topic = format!("t{seed}");
     broker
         .client()
@@ -75,8 +75,9 @@ fn random_requests(broker: &Broker, seed: u64) -> Vec<String> {
                 ("produce", error)
             }
             _ => {
-                // After an EndTxn that kept the epoch, only Kafka takes the previous epoch for a retry (docs/transactions.md).
-                let is_new = version < 30 && !(has_kept_epoch && deviation < 2);
+                // After an end by the old protocol, only Kafka takes the previous epoch for a retry (docs/transactions.md). Below
+                // level 2, the coordinator's own aborts use that protocol too.
+                let is_new = version < 30 && !((has_kept_epoch || level < 2) && deviation < 2);
                 let error = client.end(if is_new { 5 } else { version % 5 }, flag);
                 if error == OK {
                     has_kept_epoch = !is_new;
@@ -114,7 +115,10 @@ fn random_requests_get_the_responses_of_apache_kafka() {
             (home, broker)
         });
         for seed in 0..broker::full_or_smoke(30, 3) {
-            let (expected, found) = (random_requests(&kafka, seed), random_requests(&ours, seed));
+            let (expected, found) = (
+                random_requests(&kafka, *level, seed),
+                random_requests(&ours, *level, seed),
+            );
             let same = expected
                 .iter()
                 .zip(&found)
