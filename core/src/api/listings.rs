@@ -9,8 +9,10 @@ use super::configs::describe_chunks::Configs;
 use super::connection::{Connections, Response};
 use super::context::RequestContext;
 use super::controller::auto_creation::AutoCreation;
+use crate::acl::{Access, Operation, ResourceType};
 use crate::config::Config;
 use crate::io::Cx;
+use crate::mutant::Mutant;
 use crate::situation::Situation;
 use crate::wire::{DescribeConfigsRequest, MetadataRequest};
 
@@ -44,6 +46,7 @@ impl Listings {
                 .queue
                 .push_back((ctx.clone(), Source::Topics(topics), Chunks::default()));
         }
+        let view = mutate(cx, view, &request);
         let (response, missing) = metadata::handle(&request, ctx.version, view);
         metadata::report_denial(cx, ctx, view, &response.topics);
         creation.request_for(cx, view.config, view.image, missing, Some(&ctx.client));
@@ -110,4 +113,30 @@ impl Listings {
         let bytes: u64 = self.queue.iter().map(|(.., chunks)| chunks.len()).sum();
         assert_eq!(bytes, self.bytes, "bytes of unfinished responses");
     }
+}
+
+/// Two mutants skip the checks for a request that names one missing topic.
+fn mutate<'a>(cx: &mut Cx, view: View<'a>, request: &MetadataRequest) -> View<'a> {
+    if !view.access.is_unrestricted()
+        && let Some([topic]) = request.topics.as_deref()
+        && let Some(name) = topic
+            .name
+            .as_ref()
+            .filter(|name| view.image.topics.id(name).is_none())
+        && cx.mutants.has(
+            match view
+                .access
+                .allows(Operation::Describe, ResourceType::Topic, name)
+            {
+                true => Mutant::AutoCreateWithoutRight,
+                false => Mutant::RevealMissingTopic,
+            },
+        )
+    {
+        return View {
+            access: Access::UNRESTRICTED,
+            ..view
+        };
+    }
+    view
 }

@@ -248,6 +248,16 @@ define! {
     ServeFirstDuplicate,
     KeepUnreadableLog,
 
+    // authorization
+    ForwardWithBrokerRights,
+    TrustAnyEnvelope,
+    AutoCreateWithoutRight,
+    FollowWithoutClusterAction,
+    KeepReadInSession,
+    KeepReadInLongPoll,
+    RevealMissingTopic,
+    AuthorizeBeforeLoad,
+
     // authentication
     ServeDuringLogin,
     IgnoreSessionExpiry,

@@ -11,6 +11,7 @@ use crate::api::controller::{Purpose, envelope};
 use crate::api::groups::split::Split;
 use crate::io::{CloseWhy, Cx};
 use crate::mark::Mark;
+use crate::mutant::Mutant;
 use crate::wire::{
     AllocateProducerIdsRequest, ApiKey, EnvelopeRequest, ErrorCode, Message, Request,
 };
@@ -118,8 +119,17 @@ impl Node {
         permission: &impl Permission<R>,
         request: &mut R,
     ) -> Option<RequestContext> {
-        let access = access!(self, ctx);
-        if access.is_unrestricted() {
+        let mut access = access!(self, ctx);
+        if !self.has_loaded_acls
+            && !access.is_unrestricted()
+            && cx.mutants.has(Mutant::AuthorizeBeforeLoad)
+        {
+            access = ctx.client.access(&self.config, Some(&self.image.acls));
+        }
+        if access.is_unrestricted()
+            || (ctx.envelope.is_some() && cx.mutants.has(Mutant::ForwardWithBrokerRights))
+            || (ctx.api == ApiKey::Envelope && cx.mutants.has(Mutant::TrustAnyEnvelope))
+        {
             return Some(ctx);
         }
         // The controller decides on its own image, which has the uncommitted topics too.

@@ -42,6 +42,7 @@ pub enum Invariant {
     Progress,
     Protocol,
     Authentication,
+    Authorization,
     NodeInvariant,
     Boundary,
     /// With `--expect no-loss`: no acknowledged record is lost, even where the configuration permits it.
@@ -89,6 +90,7 @@ impl Invariant {
             Invariant::Progress => "progress",
             Invariant::Protocol => "protocol",
             Invariant::Authentication => "authentication",
+            Invariant::Authorization => "authorization",
             Invariant::NodeInvariant => "node-invariant",
             Invariant::Boundary => "boundary",
             Invariant::PermittedLoss => "permitted-loss",
@@ -179,6 +181,9 @@ impl Invariant {
                 "The cluster fails over and recovers in time, and clients and replication finish."
             }
             Invariant::Protocol => "Every response is one that the protocol allows.",
+            Invariant::Authorization => {
+                "A node serves a request exactly if the ACLs that it has applied allow it. A starting node does not use outdated ones."
+            }
             Invariant::Authentication => {
                 "A SASL listener serves only valid sessions, and nodes renew theirs in time."
             }

@@ -7,6 +7,7 @@
 //! never looks inside the node or its disk; [`image`], [`offsets_log`] and [`stored`] do.
 
 mod about;
+pub(crate) mod authorization;
 pub(crate) mod cluster;
 pub(crate) mod compaction;
 mod configured;

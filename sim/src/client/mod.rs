@@ -18,6 +18,7 @@ pub mod api_probe;
 pub mod caller;
 pub mod consumer;
 pub mod group;
+pub(crate) mod guest;
 pub mod leaders;
 pub mod pipeline;
 pub mod probe;

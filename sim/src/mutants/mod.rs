@@ -44,6 +44,7 @@ macro_rules! bank {
 }
 
 mod authentication;
+mod authorization;
 mod compaction;
 mod controller;
 mod failover;
@@ -58,6 +59,7 @@ mod transactions;
 fn entries() -> impl Iterator<Item = &'static Entry> {
     let families = [
         authentication::ENTRIES,
+        authorization::ENTRIES,
         compaction::ENTRIES,
         controller::ENTRIES,
         failover::ENTRIES,

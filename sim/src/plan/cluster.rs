@@ -5,6 +5,7 @@ use trialog_core::config::Config;
 use trialog_core::log::Sizes;
 use trialog_core::mutant::Mutant;
 
+use super::acls::Acls;
 use super::sasl::Sasl;
 use super::{PlanError, Properties};
 use crate::choice::Choices;
@@ -29,6 +30,9 @@ pub struct Cluster {
     /// SASL between nodes and controllers.
     #[serde(default)]
     pub sasl: Option<Sasl>,
+    /// An authorizer, with guests whose ACLs keep changing.
+    #[serde(default)]
+    pub acls: Option<Acls>,
     /// One entry for each node.
     pub machines: Vec<Hardware>,
     /// Cache and batch sizes that no property sets.
@@ -80,9 +84,18 @@ pub fn is_node_specific(name: &str) -> bool {
         "security.inter.broker.protocol",
     ];
     NAMES.contains(&name)
-        || ["listener", "ssl.", "sasl.", "password", "secret"]
-            .iter()
-            .any(|part| name.contains(part))
+        || [
+            "authorizer",
+            "super.users",
+            ".acl.",
+            "listener",
+            "ssl.",
+            "sasl.",
+            "password",
+            "secret",
+        ]
+        .iter()
+        .any(|part| name.contains(part))
 }
 
 impl Cluster {
@@ -114,6 +127,7 @@ impl Cluster {
         };
         let machines = self.machines.iter().enumerate().map(|(index, hardware)| {
             let mut properties = properties.clone();
+            properties.extend(self.acls.into_iter().flat_map(Acls::properties));
             properties.extend(self.sasl.into_iter().flat_map(Sasl::properties));
             if let Some(rack) = index.checked_rem(self.racks) {
                 properties.insert("broker.rack".to_owned(), format!("rack-{rack}"));

@@ -3,6 +3,7 @@
 //! A seed draws a plan from a [`Template`], which holds what the user has fixed. A saved plan is a template that leaves nothing to draw.
 //! Topics, clients and faults have ids, which key their random draws, so removing one does not change the others.
 
+pub mod acls;
 mod clients;
 mod cluster;
 mod document;

@@ -114,6 +114,10 @@ impl World {
             if !self.machines[machine].runs() {
                 continue;
             }
+            let opened = match input {
+                ToNode::Opened(conn, ..) => Some(conn),
+                _ => None,
+            };
             let input = match input {
                 ToNode::Opened(conn, listener, peer) => Input::Opened {
                     conn,
@@ -131,6 +135,9 @@ impl World {
                 ToNode::Closed(conn, reason) => Input::Closed { conn, reason },
             };
             self.step(machine, input);
+            if let Some(conn) = opened {
+                self.certify_client(machine, conn);
+            }
         }
         for (client, conn, event) in out.clients {
             // Who has gone elsewhere meanwhile does not hear of it.

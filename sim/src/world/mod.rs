@@ -8,6 +8,7 @@ mod audit;
 mod clients;
 mod compaction;
 mod ending;
+mod guests;
 mod handover;
 mod inject;
 mod liveness;
@@ -69,6 +70,7 @@ pub(crate) struct World {
     clients: clients::Clients,
     api_probes: api_probes::ApiProbes,
     login_probes: login_probes::LoginProbes,
+    guests: guests::Guests,
     injector: Injector,
     phases: Phases,
     checker: Checker,
@@ -112,6 +114,7 @@ impl World {
         }
         world.schedule(plan.duration.0, Event::Heal);
         world.schedule(AUDIT_INTERVAL, Event::Audit);
+        world.start_guests(plan);
         world.start_login_probes(plan.cluster.sasl);
         world.start_api_probes(plan.clients.probe_interval.0);
         world
@@ -133,6 +136,7 @@ impl World {
             net,
             clients: clients::Clients::default(),
             login_probes: login_probes::LoginProbes::default(),
+            guests: guests::Guests::default(),
             api_probes: api_probes::ApiProbes::default(),
             injector: Injector::new(seed),
             phases: Phases::default(),
@@ -337,6 +341,7 @@ impl World {
                 machine,
                 incarnation,
             } => self.check_stopped(machine, incarnation),
+            Event::Guest => self.run_guest(),
             Event::LoginProbe => self.run_login_probe(),
             Event::ApiProbe => self.run_api_probe(),
             Event::Audit => {

@@ -55,6 +55,7 @@ impl World {
                 &mut self.checker,
             );
         }
+        self.observe_acls();
         for event in effects.events.drain(..) {
             self.node_event(machine, &event);
         }
@@ -143,6 +144,7 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
+        self.observe_guest_effect(&effect);
         self.observe_login_effect(machine, &effect);
         if self.intercept_for_probe(machine, &effect) {
             return;

@@ -70,6 +70,8 @@ pub(super) enum Event {
     ApiProbe,
     /// The login probe takes its next action.
     LoginProbe,
+    /// A guest or the administrator of ACLs sends its next request.
+    Guest,
     /// The first phase ends.
     Heal,
     /// Has the current phase reached its goal?

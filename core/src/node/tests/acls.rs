@@ -14,7 +14,7 @@ use crate::acl::{self, ALLOW, DENY, LITERAL, ResourceType};
 use crate::config::authorizer::STANDARD;
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{ConnId, ListenerId, Uuid};
-use crate::io::CloseWhy;
+use crate::io::{CloseWhy, Input};
 use crate::node::api_table::{self, served_versions};
 use crate::wire::create_acls_request::AclCreation;
 use crate::wire::{ErrorCode as Code, *};
@@ -866,4 +866,49 @@ fn nodes_that_are_no_super_users_log_the_denial_and_keep_trying() {
         let denials = member.events.iter().filter(is_denial).count();
         assert!((4..200).contains(&denials), "{denials}");
     }
+}
+
+#[test]
+fn an_automatic_creation_reaches_a_remote_controller_with_its_client() {
+    let mut cluster = Cluster::with(&[PROPERTIES[0], ("super.users", "User:ANONYMOUS")]);
+    cluster.all_ready();
+    let leader = cluster.leader().expect("elected");
+    let broker = (leader + 1) % 3;
+    let for_alice = |operation| AclCreation {
+        principal: "User:alice".into(),
+        host: "10.0.0.7".into(),
+        ..on_topic(ALLOW, operation, "t")
+    };
+    cluster.ask(
+        broker,
+        3,
+        &m!(CreateAclsRequest {
+            creations: vec![for_alice(Describe), for_alice(Create)]
+        }),
+    );
+    cluster.until(Duration::from_secs(1), |_| false);
+
+    let (conn, listener) = (cluster.conn(), ListenerId(0));
+    let frame = request_frame(12, 1, None, &metadata(Some(&["t"])))
+        .expect("valid")
+        .to_bytes()
+        .slice(4..);
+    cluster.step(
+        broker,
+        Input::Opened {
+            conn,
+            listener,
+            peer: "10.0.0.7:5000".to_owned(),
+        },
+    );
+    cluster.step(
+        broker,
+        Input::Certified {
+            conn,
+            principal: "alice".to_owned(),
+        },
+    );
+    cluster.step(broker, Input::Frame { conn, frame });
+    cluster.until(Duration::from_secs(1), |_| false);
+    assert!(cluster.topics(broker).contains_key("t"));
 }

@@ -139,6 +139,8 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
         log_dirs,
         metadata_version,
+        acls: super::acls::Acls::draw(cx.draws("acls", 0))
+            .filter(|_| !cx.is_custom() && !cx.root.is_written()),
         sasl: super::sasl::Sasl::draw(cx.draws("sasl", 0))
             .filter(|_| !cx.is_custom() && !cx.root.is_written()),
         machines: machines.collect::<Result<_, _>>()?,

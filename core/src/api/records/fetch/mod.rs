@@ -106,10 +106,16 @@ impl Fetches {
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
         fetch.slots.reserve_exact(positions.len());
         let mut rejected = Vec::new();
-        let mut permission = ReadPermission::new(&fetch.ctx, logs.config, logs.image, reader);
+        let mut permission = ReadPermission::new(cx, &fetch.ctx, logs.config, logs.image, reader);
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
-            let target = permission.check(&key.topic, name);
+            let target =
+                permission
+                    .check(&key.topic, name)
+                    .or_else(|error| match session.session() {
+                        Some(_) if cx.mutants.has(Mutant::KeepReadInSession) => Ok(()),
+                        _ => Err(error),
+                    });
             let target = target.and_then(|()| slot::target_log(logs, &key, name));
             let target = target.and_then(|log| reader.check(logs, log));
             match target {

@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::fetch::TopicRef;
 use crate::io::Cx;
 use crate::metadata::Image;
+use crate::mutant::Mutant;
 use crate::wire::{ErrorCode, Str};
 
 pub(super) struct ReadPermission<'a> {
@@ -21,6 +22,7 @@ pub(super) struct ReadPermission<'a> {
 
 impl<'a> ReadPermission<'a> {
     pub fn new(
+        cx: &mut Cx,
         ctx: &'a RequestContext,
         config: &'a Config,
         image: &'a Image,
@@ -28,7 +30,8 @@ impl<'a> ReadPermission<'a> {
     ) -> ReadPermission<'a> {
         let mut gate = Gate::new(ctx, config, image);
         // A follower reads uncommitted records and moves the high watermark, so Read is not enough.
-        let is_overall = reader.is_follower() || gate.access.is_unrestricted();
+        let is_overall = gate.access.is_unrestricted()
+            || (reader.is_follower() && !cx.mutants.has(Mutant::FollowWithoutClusterAction));
         let overall = is_overall.then(|| gate.cluster(Operation::ClusterAction).is_ok());
         ReadPermission {
             gate,

@@ -236,10 +236,13 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         self.stop_watching(logs, &mut fetch);
-        let mut permission = ReadPermission::new(&fetch.ctx, logs.config, logs.image, fetch.reader);
+        let mut permission =
+            ReadPermission::new(cx, &fetch.ctx, logs.config, logs.image, fetch.reader);
         for slot in fetch.slots.iter_mut().filter(|slot| slot.log.is_some()) {
             // A deleted topic has no name to check. Its read fails.
-            if let Err(error) = permission.check(&slot.result.key.topic, || None) {
+            if let Err(error) = permission.check(&slot.result.key.topic, || None)
+                && !cx.mutants.has(Mutant::KeepReadInLongPoll)
+            {
                 slot.log = None;
                 slot.fail(error);
             }

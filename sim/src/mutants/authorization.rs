@@ -1,0 +1,27 @@
+//! Known bugs of authorization.
+
+bank! {
+    /// The controller authorizes a forwarded request with the rights of the broker, not of its client.
+    ForwardWithBrokerRights: on 3 [Authorization],
+
+    /// Any client may send an Envelope, and so act as any principal.
+    TrustAnyEnvelope: on 1 [Authorization],
+
+    /// Metadata creates a missing topic for a client that may only describe it.
+    AutoCreateWithoutRight: on 1 [Authorization],
+
+    /// A Fetch with a replica id needs only Read, although it sees uncommitted records and moves the high watermark.
+    FollowWithoutClusterAction: on 1 [Authorization],
+
+    /// A fetch session keeps the permission that it had when it was created.
+    KeepReadInSession: on 1 [Authorization],
+
+    /// A long poll returns records that were written after its permission was revoked.
+    KeepReadInLongPoll: on 1 [Authorization],
+
+    /// Metadata reports an unknown topic as such to a client without Describe, which can thus tell which topics exist.
+    RevealMissingTopic: on 1 [Authorization],
+
+    /// A starting node authorizes with the ACLs that it has replayed so far. Without any, it may allow everyone.
+    AuthorizeBeforeLoad: on 3 [Authorization],
+}
