@@ -8,12 +8,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::config::{Channel, Config};
+use trialog_core::config::{Channel, Config, cache};
 use trialog_core::format::{Format, FormatFile};
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::scram_record;
 use trialog_core::sasl::{Mechanism, scram};
 use trialog_core::wire::UserScramCredentialRecord;
+use trialog_net::recorder::is_secret;
 
 use crate::exit::{self, Failure};
 use crate::properties::{Override, Properties};
@@ -211,7 +212,11 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         command += &format!(" -c {}", quoted(&file.display().to_string()));
     }
     for flag in overrides {
-        command += &format!(" -X {}", quoted(&flag.to_string()));
+        let shown = match is_secret(flag.name()) && flag.name() != cache::NAME {
+            true => format!("{}=[hidden]", flag.name()),
+            false => flag.to_string(),
+        };
+        command += &format!(" -X {}", quoted(&shown));
     }
     if config.voters().is_empty() {
         command += " --standalone";

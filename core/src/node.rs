@@ -248,7 +248,8 @@ impl Node {
                 None => {
                     let credentials = Credentials {
                         image: &self.image,
-                        is_starting: self.phase == Phase::Starting
+                        is_starting: (self.phase == Phase::Starting
+                            && !self.has_current_metadata())
                             || self.image.metadata_version() == 0,
                     };
                     let logins = &mut self.api.logins;
@@ -574,6 +575,17 @@ impl Node {
 
     /// Lets the broker register or send its heartbeat, and starts serving once the node is ready.
     fn update_status(&mut self, cx: &mut Cx) {
+        // A broker that sees its registration has current metadata, and leads nothing yet.
+        let is_current = |node: &Node| match node.is_broker() {
+            true => node.broker.lifecycle.entry(&node.image).is_some(),
+            false => node.has_current_metadata(),
+        };
+        if self.phase == Phase::Starting
+            && is_current(self)
+            && let Err(message) = broker::check_stored_security(&self.file, &self.image)
+        {
+            return self.halt(cx, Halt::Fatal(message));
+        }
         if self.is_broker() {
             let (settled, alone) = (self.replicas.is_settled(), self.is_only_node());
             if let Err(message) =
@@ -591,12 +603,9 @@ impl Node {
                     &self.image,
                     &self.controller,
                 ),
-                false => self.controller.is_active() || self.quorum.is_caught_up(),
+                false => self.has_current_metadata(),
             };
         if becomes_ready {
-            if let Err(message) = broker::check_stored_security(&self.file, &self.image) {
-                return self.halt(cx, Halt::Fatal(message));
-            }
             self.phase = Phase::Ready;
             self.has_loaded_acls = true;
             self.conns.serving = Serving::AllListeners;
@@ -704,6 +713,10 @@ impl Node {
             self.shutdown.map(Shutdown::next_wakeup),
         ];
         wakeups.into_iter().flatten().min()
+    }
+
+    fn has_current_metadata(&self) -> bool {
+        self.controller.is_active() || self.quorum.is_caught_up()
     }
 
     /// Is this node the only controller and the only registered broker?

@@ -47,7 +47,7 @@ impl SaslThreads {
         })))
     }
 
-    /// The queues are bounded, because a connection has one step in flight.
+    /// A connection has one step in flight.
     pub(crate) fn submit(&self, conn: ConnId, role: SaslRole, step: Box<Step>) {
         let pools = self.0.as_ref().expect("a node with SASL has its threads");
         let pool = match role {

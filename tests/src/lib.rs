@@ -32,6 +32,8 @@ pub mod load;
 #[cfg(not(madsim))]
 pub mod metrics;
 pub mod reference;
+#[cfg(not(madsim))]
+pub mod sasl;
 pub mod tidy;
 #[cfg(not(madsim))]
 pub mod tls;

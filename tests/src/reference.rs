@@ -40,8 +40,6 @@ The APIs of Apache Kafka 4.4.0. See [Compatibility](compatibility.md) for differ
 
 ## Supported APIs
 
-The two SASL APIs only return an error, as on a PLAINTEXT listener of Kafka.
-
 | Key | API | Versions | Listeners | [Permission](acls.md) |
 |---|---|---|---|---|
 {supported}

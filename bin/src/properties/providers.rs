@@ -93,8 +93,11 @@ impl Provider {
             Kind::Directory => self.read(&Path::new(path).join(key)),
             Kind::Environment if !path.is_empty() => Err("this provider takes no path".into()),
             Kind::Environment => {
-                let pattern = format!("^(?:{})$", self.allowed.as_deref().unwrap_or("(?-u:\\w)+"));
-                match regex::Regex::new(&pattern).map(|pattern| pattern.is_match(key)) {
+                let is_allowed = self.allowed.as_ref().map_or(Ok(true), |pattern| {
+                    regex::Regex::new(&format!("^(?:{pattern})$"))
+                        .map(|pattern| pattern.is_match(key))
+                });
+                match is_allowed {
                     Ok(true) => std::env::var(key).map_err(|_| "the variable is not set".into()),
                     Ok(false) => Err("allowlist.pattern does not match the variable".into()),
                     Err(_) => Err("allowlist.pattern is not a supported expression".into()),

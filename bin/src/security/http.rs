@@ -1,12 +1,15 @@
 //! Reads a `file:`, `http:` or `https:` URL of an OAuth issuer, with one blocking request. It follows no redirect.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use trialog_core::sasl::Mechanism;
 use trialog_core::sasl::Properties;
 use trialog_core::sasl::jaas::Entry;
+use trialog_tls::{Context, Stream};
 
 /// The largest response or file.
 const BYTES_MAX: u64 = 1 << 20;
@@ -16,6 +19,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Http {
     connect_timeout: Duration,
     read_timeout: Duration,
+    /// The `ssl.*` options for `https:`.
+    tls: BTreeMap<String, String>,
 }
 
 /// The content of a POST request.
@@ -26,13 +31,18 @@ pub struct Form<'a> {
 
 impl Http {
     /// As in Kafka, the `ssl.*` options of the JAAS entry apply to `https:`.
-    pub fn new(properties: Properties<'_>, _jaas: &[Entry]) -> Http {
+    pub fn new(properties: Properties<'_>, jaas: &[Entry]) -> Http {
         let timeout = |name| {
             let ms = properties(name).and_then(|text| text.parse().ok());
             ms.filter(|ms| *ms > 0)
                 .map_or(DEFAULT_TIMEOUT, Duration::from_millis)
         };
+        let module = Mechanism::OAuthBearer.login_module();
+        let entry = jaas.iter().find(|entry| entry.module == module);
+        let mut tls = entry.map(|entry| entry.options.clone()).unwrap_or_default();
+        tls.retain(|name, _| name.starts_with("ssl."));
         Http {
+            tls,
             connect_timeout: timeout("sasl.login.connect.timeout.ms"),
             read_timeout: timeout("sasl.login.read.timeout.ms"),
         }
@@ -48,15 +58,26 @@ impl Http {
                 .map_err(|error| error.to_string());
         }
         let url: http::Uri = url.parse().map_err(|_| "the URL is malformed")?;
-        let (Some(host), Some("http")) = (url.host(), url.scheme_str()) else {
+        let (Some(host), Some(scheme @ ("http" | "https"))) = (url.host(), url.scheme_str()) else {
             return Err("the URL must begin with https://, http:// or file:".to_owned());
         };
-        let port = url.port_u16().unwrap_or(80);
+        let port = url
+            .port_u16()
+            .unwrap_or(if scheme == "http" { 80 } else { 443 });
         let request = request(&url, host, form);
-        let socket = self.connect(host.trim_matches(['[', ']']), port);
-        socket
-            .map_err(|error| error.to_string())
-            .and_then(|socket| exchange(socket, &request))
+        let host = host.trim_matches(['[', ']']);
+        let socket = self
+            .connect(host, port)
+            .map_err(|error| error.to_string())?;
+        if scheme == "http" {
+            return exchange(socket, &request);
+        }
+        let context = Context::client(&|name| self.tls.get(name).cloned());
+        let session = context.map_err(|error| error.to_string())?.connect(host);
+        let stream = session
+            .map_err(io::Error::from)
+            .and_then(|session| Stream::handshake(session, socket));
+        exchange(stream.map_err(|error| error.to_string())?, &request)
     }
 
     fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {

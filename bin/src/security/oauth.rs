@@ -16,6 +16,12 @@ use super::now_ms;
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How soon a file is read again, and a failed fetch is repeated.
 const RETRY: Duration = Duration::from_secs(10);
+/// A cached token must last this much longer.
+const EXPIRY_MARGIN_MS: i64 = 2_000;
+/// A fetch in the background has this long before another starts.
+const BACKGROUND_FETCH_MS: i64 = 30_000;
+/// After a failed fetch, logins without a token fail at once for this long.
+const FAILURE_PAUSE_MS: i64 = 2_000;
 
 /// A key set that a thread keeps current.
 pub struct Keys {
@@ -87,42 +93,67 @@ fn keep_current(
 }
 
 /// This process's bearer token.
+#[derive(Clone)]
 pub struct Tokens {
-    http: Http,
-    /// With the time at which it is replaced.
-    cached: Mutex<Option<(String, i64)>>,
+    http: Arc<Http>,
+    cache: Arc<Mutex<Cache>>,
+}
+
+/// The latest result from the token endpoint. Times are in milliseconds since 1970.
+#[derive(Default)]
+struct Cache {
+    /// With its expiry time.
+    token: Option<(String, i64)>,
+    error: Option<String>,
+    /// No request starts before this time.
+    next_fetch: i64,
 }
 
 impl Tokens {
     pub fn new(http: Http) -> Tokens {
-        let cached = Mutex::default();
-        Tokens { http, cached }
+        let (http, cache) = (Arc::new(http), Arc::default());
+        Tokens { http, cache }
     }
 
-    /// A token with at least half its lifetime left. A file is read each time.
+    /// A file is read each time. A token from an endpoint is replaced in the background after half its lifetime, so that an outage
+    /// of the issuer delays no login while the token lasts.
     pub fn current(&self, source: &TokenSource) -> Result<String, String> {
-        let (mut cached, now) = (lock(&self.cached), now_ms());
-        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| now < *until) {
-            return Ok(token.clone());
+        if let TokenSource::File(_) = source {
+            return self.fetch(source).map_err(|why| describe(source, &why));
         }
-        let (TokenSource::File(url) | TokenSource::Endpoint { url, .. }) = source;
-        let token = self
-            .fetch(source)
-            .map_err(|why| format!("cannot get a token from {}: {why}", http::shown(url)));
-        let expiry = |token: &str| jwt::claimed_expiry_ms(token).unwrap_or(now);
-        match (token, source) {
-            (Ok(token), TokenSource::File(_)) => Ok(token),
-            (Ok(token), TokenSource::Endpoint { .. }) => {
-                *cached = Some((token.clone(), now.midpoint(expiry(&token))));
+        let (mut cache, now) = (lock(&self.cache), now_ms());
+        let is_due = now >= cache.next_fetch;
+        let valid = cache
+            .token
+            .clone()
+            .filter(|(_, expiry)| now + EXPIRY_MARGIN_MS < *expiry);
+        match (valid, &cache.error) {
+            (Some((token, _)), _) => {
+                if is_due {
+                    cache.next_fetch = now + BACKGROUND_FETCH_MS;
+                    let (tokens, source) = (self.clone(), source.clone());
+                    // Without a thread, a later login tries again.
+                    let _ = std::thread::Builder::new().spawn(move || tokens.refresh(&source));
+                }
                 Ok(token)
             }
-            // The nodes stay connected through a short outage of the issuer.
-            (Err(why), _) => cached
-                .as_ref()
-                .filter(|(token, _)| now < expiry(token))
-                .map(|(token, _)| token.clone())
-                .ok_or(why),
+            (None, Some(error)) if !is_due => Err(error.clone()),
+            (None, _) => {
+                drop(cache);
+                self.refresh(source)
+            }
         }
+    }
+
+    fn refresh(&self, source: &TokenSource) -> Result<String, String> {
+        let result = self.fetch(source).map_err(|why| describe(source, &why));
+        let (mut cache, now) = (lock(&self.cache), now_ms());
+        (cache.error, cache.next_fetch) = (result.clone().err(), now + FAILURE_PAUSE_MS);
+        if let Ok(token) = &result {
+            let expiry = jwt::claimed_expiry_ms(token).unwrap_or(now);
+            (cache.token, cache.next_fetch) = (Some((token.clone(), expiry)), now.midpoint(expiry));
+        }
+        result
     }
 
     fn fetch(&self, source: &TokenSource) -> Result<String, String> {
@@ -156,6 +187,11 @@ impl Tokens {
             token => Ok(token.to_owned()),
         }
     }
+}
+
+fn describe(source: &TokenSource, why: &str) -> String {
+    let (TokenSource::File(url) | TokenSource::Endpoint { url, .. }) = source;
+    format!("cannot get a token from {}: {why}", http::shown(url))
 }
 
 /// Ignores poisoning, because a panic ends the process.

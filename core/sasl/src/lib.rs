@@ -131,9 +131,9 @@ pub enum Lookup {
     Pending,
     /// The credential in the metadata, if there is one.
     Stored(Option<scram::Credential>),
-    /// The same from a controller whose metadata may be incomplete. The user in the listener's JAAS entry is checked against that
-    /// entry instead, since controllers must vote before they can load any credential.
-    Starting(Option<scram::Credential>),
+    /// The node is a controller without current metadata. It must vote before it can load any credential, so it accepts the user of the
+    /// listener's JAAS entry, and nobody else.
+    Starting,
 }
 
 /// The result of one step.

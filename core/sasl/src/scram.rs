@@ -169,9 +169,12 @@ pub(crate) fn serve(
     }
     let credential = match (&step.lookup, own) {
         (Lookup::Pending, _) => return Outcome::NeedCredential { user: first.user },
-        (Lookup::Starting(_), Some((name, own))) if name == user => own,
-        (Lookup::Starting(Some(stored)) | Lookup::Stored(Some(stored)), _) => stored,
-        (Lookup::Starting(None) | Lookup::Stored(None), _) => {
+        (Lookup::Starting, Some((name, own))) if name == user => own,
+        (Lookup::Starting, _) => {
+            return reject("the controller has not loaded the credentials yet");
+        }
+        (Lookup::Stored(Some(stored)), _) => stored,
+        (Lookup::Stored(None), _) => {
             return reject("the user has no credential for this mechanism");
         }
     };

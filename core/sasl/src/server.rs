@@ -42,14 +42,12 @@ impl Server {
         jaas: &[Entry],
         entropy: &Entropy,
     ) -> Result<Server, String> {
-        let handlers: &[&str] = match mechanism {
-            Mechanism::Plain => &["plain.internals.PlainServerCallbackHandler"],
-            Mechanism::Scram(_) => &["scram.internals.ScramServerCallbackHandler"],
-            Mechanism::OAuthBearer => &[
-                "oauthbearer.OAuthBearerValidatorCallbackHandler",
-                "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
-            ],
-        };
+        let handlers = &[
+            "plain.internals.PlainServerCallbackHandler",
+            "scram.internals.ScramServerCallbackHandler",
+            "oauthbearer.OAuthBearerValidatorCallbackHandler",
+            "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+        ];
         require_class(properties, "sasl.server.callback.handler.class", handlers)?;
         let module = mechanism.login_module();
         let mut entries = jaas.iter().filter(|entry| entry.module == module);

@@ -63,8 +63,8 @@ struct Login {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Waits for the client, with the state for the next step.
-    Idle(Secret),
+    /// Waits for the client, with the state and credential for the next step.
+    Idle(Step),
     /// The driver runs the step.
     Checking(RequestContext, Step),
     /// The login has failed. The client's next token gets this error.
@@ -77,7 +77,7 @@ enum Stage {
 #[derive(Clone, Copy)]
 pub struct Credentials<'a> {
     pub image: &'a Image,
-    /// The node is not ready, or a new cluster has not committed its first records, so the image may be incomplete.
+    /// The node has not caught up yet, or a new cluster has not committed its first records.
     pub is_starting: bool,
 }
 
@@ -168,12 +168,8 @@ impl Logins {
             return conns.respond(cx, &ctx, &response);
         };
         match login.take_stage() {
-            Stage::Idle(state) => {
-                let step = Step {
-                    token: Secret(request.auth_bytes),
-                    state,
-                    lookup: Lookup::Pending,
-                };
+            Stage::Idle(mut step) => {
+                step.token = Secret(request.auth_bytes);
                 self.check(cx, login, ctx, step);
             }
             Stage::Doomed(message) => self.reject(cx, login, ctx, message),
@@ -207,12 +203,19 @@ impl Logins {
                     && ctx.on_controller_listener
                     && !cx.mutants.has(Mutant::LoginNeedsMetadata);
                 step.lookup = match uses_file {
-                    true => Lookup::Starting(stored),
+                    true => Lookup::Starting,
                     false => Lookup::Stored(stored),
                 };
                 return self.check(cx, login, ctx, step);
             }
-            Outcome::Continue { token, state } => (token, Stage::Idle(state)),
+            Outcome::Continue { token, state } => (
+                token,
+                Stage::Idle(Step {
+                    token: Secret::default(),
+                    state,
+                    ..step
+                }),
+            ),
             Outcome::Failed {
                 message,
                 reason,
@@ -390,12 +393,12 @@ impl Login {
             mechanism: None,
             is_renewal: false,
             is_raw: false,
-            stage: Stage::Idle(Secret::default()),
+            stage: Stage::Idle(Step::default()),
         }
     }
 
     fn take_stage(&mut self) -> Stage {
-        std::mem::replace(&mut self.stage, Stage::Idle(Secret::default()))
+        std::mem::replace(&mut self.stage, Stage::Idle(Step::default()))
     }
 
     fn report(&self, cx: &mut Cx, conn: ConnId, reason: String) {

@@ -223,13 +223,6 @@ impl Config {
                 Level::OneBroker => dynamic.own,
             },
         )?;
-        let changes = self.security_changes(dynamic.own, true);
-        if level == Level::OneBroker && !changes.is_empty() {
-            return Err(format!(
-                "Trialog reads security settings only from server.properties, and reloads key and trust stores when their files change. Cannot update these configs dynamically: [{}]",
-                changes.join(", ")
-            ));
-        }
         let mut next = self.overlaid(dynamic);
         next.resolve().map_err(|error| error.message)?;
         if let Some(error) = next.contradictions().into_iter().next() {

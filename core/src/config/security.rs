@@ -144,6 +144,9 @@ impl Config {
         dynamic: &'a super::dynamic::Properties,
         with_secrets: bool,
     ) -> Vec<&'a str> {
+        if dynamic.is_empty() {
+            return Vec::new();
+        }
         let secured = self.secured_listeners();
         let differs = |name: &&str| {
             let Some(parsed) = SecurityName::parse(name) else {
@@ -235,7 +238,6 @@ impl Config {
             ("delegation.token.secret.key", "delegation tokens"),
             ("security.providers", "Java security providers"),
         ] {
-            // Only the presence of a secret may count.
             let is_unset = self.text(name).is_empty();
             require(is_unset, name, &|| {
                 format!("{name}: {feature} are not supported; remove the property")

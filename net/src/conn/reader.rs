@@ -145,7 +145,7 @@ fn explain(error: &FrameError) -> String {
         FrameError::TooLarge { length, .. } if length >> 16 == 0x1603 => {
             "the peer began a TLS handshake, but this listener has no TLS. Check its port and security.protocol.".to_owned()
         }
-        _ => format!("{error}. Check that the peer is a Kafka client with this listener's security.protocol, or raise socket.request.max.bytes."),
+        _ => format!("{error}. Check that the peer is a Kafka client with this listener's security.protocol, or raise socket.request.max.bytes (before a SASL login: sasl.server.max.receive.size)."),
     }
 }
 

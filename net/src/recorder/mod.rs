@@ -30,6 +30,7 @@ use codec::{Item, Writer};
 use fragments::Fragments;
 use outline::Outline;
 use redact::Redactor;
+pub use redact::is_secret;
 use steps::Moment;
 
 /// The first bytes of a recording, with the version of its format.
@@ -111,7 +112,7 @@ impl Recorder {
         };
         let mut origin = origin.clone();
         for (name, value) in &mut origin.properties {
-            if redact::is_secret(name) {
+            if redact::is_secret(name) && !value.trim().is_empty() {
                 "[hidden]".clone_into(value);
             }
         }

@@ -20,5 +20,6 @@ mod python;
 mod rdkafka;
 mod replication;
 mod secure_commands;
+mod security;
 mod stalled_directory;
 mod transactions;

@@ -21,6 +21,7 @@ mod record_cluster;
 mod replica_waits;
 mod retention;
 mod runtime;
+mod sasl;
 mod sim_coverage;
 mod sim_disk;
 mod sim_explain;

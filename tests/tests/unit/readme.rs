@@ -187,6 +187,21 @@ fn three_nodes_are_one_cluster() {
 }
 
 #[test]
+fn the_secured_cluster_of_the_manual_works() {
+    let (home, suffix) = (installed(), free_suffix());
+    let text = blocks("docs/security.md").concat();
+    let lines = text.lines().map(str::trim_start).collect::<Vec<_>>();
+    let text = lines
+        .join("\n")
+        .replace("9092", &format!("{suffix:04}"))
+        .replace("9093", &format!("{:04}", suffix + 1));
+    // The shell leads a process group, and ends the nodes with itself.
+    let script = format!("trap 'kill -KILL 0' EXIT\n{text}");
+    let (_, printed, errors) = finish(shell(home.path(), &script).process_group(0), TIMEOUT);
+    assert!(printed.ends_with("hello\n"), "{printed}{errors}");
+}
+
+#[test]
 fn the_quick_start_works() {
     let home = installed();
     let text = block(README, "cargo install");

@@ -339,6 +339,19 @@ impl Receiver<'_> {
         };
         let checked = self.file.check_dynamic(self.config, dynamic, level);
         checked.map_err(malformed)?;
+        after.retain(|name, _| {
+            alteration
+                .changes
+                .iter()
+                .any(|change| change.name == **name)
+        });
+        let changes = self.file.security_changes(&after, true);
+        if !changes.is_empty() {
+            return Err(malformed(format!(
+                "Trialog reads security settings only from server.properties, and reloads key and trust stores when their files change. Cannot update these configs dynamically: [{}]",
+                changes.join(", ")
+            )));
+        }
         Ok(Remaining::Decision)
     }
 

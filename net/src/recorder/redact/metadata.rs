@@ -15,7 +15,8 @@ const RATES: [&str; 3] = [
 ];
 
 /// True for passwords and, as in DescribeConfigs, for unknown properties.
-pub(in crate::recorder) fn is_secret(property: &str) -> bool {
+#[must_use]
+pub fn is_secret(property: &str) -> bool {
     let is_public = |name: &str| {
         let tables = [
             &table::BROKER,
