@@ -6,7 +6,7 @@ use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
 /// What the names of properties begin with that are not drawn here.
-const LEFT_OUT: [&str; 34] = [
+const LEFT_OUT: [&str; 35] = [
     // The workload sets it for each topic.
     "internal.segment.bytes",
     // They weaken what acks=all promises, so only one topic draws them.
@@ -53,6 +53,7 @@ const LEFT_OUT: [&str; 34] = [
     "socket.request.max.bytes",
     // Only the production driver reads these.
     "replica.socket.receive.",
+    "sasl.",
     "socket.receive.",
     "socket.send.",
 ];
