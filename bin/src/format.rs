@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use trialog_core::config::{Channel, Config, cache};
+use trialog_core::config::{Channel, Config};
 use trialog_core::format::{Format, FormatFile};
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::scram_record;
@@ -212,7 +212,7 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         command += &format!(" -c {}", quoted(&file.display().to_string()));
     }
     for flag in overrides {
-        let shown = match is_secret(flag.name()) && flag.name() != cache::NAME {
+        let shown = match is_secret(flag.name()) {
             true => format!("{}=[hidden]", flag.name()),
             false => flag.to_string(),
         };

@@ -269,6 +269,7 @@ const STD: &[&str] = &[
     "error",
     "fmt",
     "hash",
+    "hint",
     "io",
     "iter",
     "mem",

@@ -228,7 +228,7 @@ fn javas_tools_use_every_mechanism_and_manage_rights() {
         )
     };
     const ACLS: &str = "org.apache.kafka.tools.AclCommand";
-    const CONFIGS: &str = "kafka.admin.ConfigCommand";
+    const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
     admin(
         ACLS,
         "--add --allow-principal User:alice --allow-principal User:carol --producer --consumer --topic secured --group secured",
@@ -286,7 +286,8 @@ fn javas_tools_use_every_mechanism_and_manage_rights() {
         &mut secured.tool(consumer, Some(Mechanism::OAuthBearer), "alice", consume),
         TIMEOUT,
     );
-    assert_eq!(read, secured.read());
+    // The tool prints its warnings first.
+    assert!(read.ends_with(&secured.read()), "{read}");
     admin(ACLS, "--remove --force --topic secured");
     until("alice may not read", || {
         !finish(&mut secured.kcat("alice", &["-C", "-e"]), TIMEOUT)

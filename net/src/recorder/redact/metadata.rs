@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use trialog_core::config::table::{self, Kind};
+use trialog_core::config::{authorizer, cache};
 use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_core::wire::{MetadataRecord, Str};
 
@@ -29,7 +30,10 @@ pub fn is_secret(property: &str) -> bool {
         })
     };
     let Some(prefixed) = property.strip_prefix("listener.name.") else {
-        return !is_public(property) && !RATES.contains(&property);
+        return !is_public(property)
+            && !RATES.contains(&property)
+            && !authorizer::is_property(property)
+            && property != cache::NAME;
     };
     // The listener's name comes first, and a SASL mechanism may follow it.
     let mut dots = prefixed.match_indices('.').take(2);
