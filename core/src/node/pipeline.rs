@@ -213,7 +213,8 @@ impl Node {
     pub(super) fn poll_forwarding(&mut self, cx: &mut Cx) -> bool {
         let (api, conns, client) = (&mut self.api, &mut self.conns, &mut self.forwarding);
         client.locate(cx, &self.quorum, &self.controller);
-        api.auto_creation.flush(client);
+        api.auto_creation
+            .flush(cx.now.mono, &self.config, conns, client);
         api.producer_ids.allocate(cx.now.mono, client, &self.image);
         let progressed = client.poll(cx, &mut writer!(self), self.image.offset);
         while let Some((purpose, reply)) = client.next_reply() {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Connections, Response, throttle_time};
-use crate::api::context::RequestContext;
+use crate::api::context::{Client, RequestContext};
 use crate::api::delayed::millis;
 use crate::config::Config;
 use crate::config::quotas::QuotaKind;
@@ -231,6 +231,19 @@ impl Connections {
         let delay = quotas.charge(now, &quota, budget.spent);
         let is_throttled = budget.has_rejected || (!is_strict && budget.spent > 0);
         (result, if is_throttled { ms(delay) } else { 0 })
+    }
+
+    /// Charges the automatic creation of a topic on this broker. False if the client is in debt.
+    pub fn charge_creation(&mut self, now: Instant, client: &Client, partitions: u64) -> bool {
+        let quotas = &mut self.throttles.quotas;
+        let Some(quota) = quotas.find(QuotaKind::Mutation, &client.principal.0, &client.id) else {
+            return true;
+        };
+        let is_allowed = quotas.bucket(&quota).free(now, quota.limit).is_some();
+        if is_allowed {
+            quotas.charge(now, &quota, partitions);
+        }
+        is_allowed
     }
 
     /// Charges a new connection to its address. One above the rate is not charged. It stays unread for the delay, so that its client

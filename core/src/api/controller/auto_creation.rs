@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Purpose, envelope};
+use crate::api::connection::Connections;
 use crate::api::context::Client;
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
 use crate::event::{Event, Level};
 use crate::io::Cx;
 use crate::metadata::Image;
+use crate::time::Instant;
 use crate::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::wire::{CreateTopicsRequest, EnvelopeRequest, Str, request_frame};
 
@@ -23,7 +25,7 @@ const PENDING_MAX: usize = 200;
 
 #[derive(Clone, Debug, Default)]
 pub struct AutoCreation {
-    /// Each with the client whose rights the controller must check, if any.
+    /// Each with the client whose rights and quota apply, if any.
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
     pending: BTreeSet<Str>,
@@ -68,16 +70,37 @@ impl AutoCreation {
                 cx.out.event(Event::Note { level, message });
             }
         }
-        let client = client.filter(|_| config.authorizer().is_some());
         self.unsent.push((create, client.cloned()));
     }
 
-    /// Passes the queued creations to the controller client.
-    pub fn flush(&mut self, client: &mut ControllerClient<Purpose>) {
-        for (request, sender) in self.unsent.drain(..) {
+    /// Passes the queued creations to the controller client, except those above their client's `controller_mutation_rate`.
+    pub fn flush(
+        &mut self,
+        now: Instant,
+        config: &Config,
+        conns: &mut Connections,
+        client: &mut ControllerClient<Purpose>,
+    ) {
+        for (mut request, sender) in self.unsent.drain(..) {
+            request.topics.retain(|topic| {
+                let partitions = u64::try_from(topic.num_partitions)
+                    .unwrap_or(config.int("num.partitions").unsigned_abs());
+                let is_allowed = sender
+                    .as_ref()
+                    .is_none_or(|sender| conns.charge_creation(now, sender, partitions));
+                if !is_allowed {
+                    self.pending.remove(&topic.name);
+                }
+                is_allowed
+            });
+            if request.topics.is_empty() {
+                continue;
+            }
             let names = request.topics.iter().map(|topic| topic.name.clone());
             let purpose = Purpose::Topics(names.collect());
-            let sender = sender.filter(|_| client.active() != Some(client.node()));
+            let sender = sender.filter(|_| {
+                config.authorizer().is_some() && client.active() != Some(client.node())
+            });
             match sender.and_then(|sender| in_envelope(&sender, &request)) {
                 Some(envelope) => client.send(purpose, envelope, TIMEOUT),
                 None => client.send(purpose, request, TIMEOUT),

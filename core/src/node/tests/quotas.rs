@@ -11,6 +11,7 @@ use crate::io::CloseWhy;
 use crate::wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::wire::create_partitions_request::CreatePartitionsTopic;
 use crate::wire::describe_client_quotas_request::ComponentData;
+use crate::wire::metadata_request::MetadataRequestTopic;
 use crate::wire::{
     AlterClientQuotasRequest, ApiVersionsRequest, BrokerHeartbeatRequest, CreatePartitionsRequest,
     DeleteTopicsRequest, DescribeClientQuotasRequest, ErrorCode, F64Bits, FetchRequest,
@@ -262,6 +263,26 @@ fn topic_changes_are_held_to_their_rate() {
             4 * u64::from(code == ErrorCode::NONE)
         });
         assert_rate(total, 2, 4);
+    }
+}
+
+#[test]
+fn automatic_creations_are_held_to_the_rate() {
+    let mut world = World::with(&[("num.partitions", "12")]);
+    let conn = world.connect();
+    set(&mut world, CLIENT, QuotaKind::Mutation, Some(1.0));
+    let topics = ["a", "b"].map(|name| MetadataRequestTopic {
+        name: Some(name.into()),
+        ..Default::default()
+    });
+    let request = MetadataRequest {
+        topics: Some(topics.into()),
+        ..Default::default()
+    };
+    for (wait_ms, created) in [(0, 1), (999, 1), (1, 2)] {
+        world.pass(Duration::from_millis(wait_ms));
+        world.ask(conn, 12, &request);
+        assert_eq!(world.node.image.topics.len(), created);
     }
 }
 
