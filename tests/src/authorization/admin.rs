@@ -571,8 +571,14 @@ pub fn scram_upsertion(
 }
 
 fn scram(cases: &mut Cases) {
+    // Apache Kafka 4.4.0 never responds if it denies this form: building the error throws a NullPointerException.
+    cases
+        .fixed(
+            "no list",
+            message!(DescribeUserScramCredentialsRequest { users: None }),
+        )
+        .with_full_rights();
     for names in [
-        None,
         Some(&[][..]),
         Some(&["stored", "missing"]),
         Some(&["stored", "stored"]),

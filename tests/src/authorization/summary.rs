@@ -8,7 +8,7 @@ use trialog_core::wire::ApiKey;
 const OMITTED: &[&str] = &[
     "error_message",
     "throttle_time_ms",
-    "unknown_tagged_fields",
+    "unknown_tagged",
     "session_id",
     "supported_features",
     "finalized_features",

@@ -1,16 +1,10 @@
 //! The cases of the comparison with Apache Kafka's authorizer, against Trialog alone.
 
-use trialog_core::wire::ApiKey;
-use trialog_tests::authorization::{FULL, NONE, Outcome, run, uncovered};
-use trialog_tests::broker::target;
+use std::collections::BTreeSet;
 
-/// APIs that need no permission.
-const OPEN: [ApiKey; 4] = [
-    ApiKey::ApiVersions,
-    ApiKey::SaslHandshake,
-    ApiKey::SaslAuthenticate,
-    ApiKey::DescribeCluster,
-];
+use trialog_core::wire::ApiKey;
+use trialog_tests::authorization::{FULL, Listener, NONE, run, uncovered};
+use trialog_tests::broker::target;
 
 #[test]
 fn every_served_version_has_an_authorization_case() {
@@ -19,17 +13,32 @@ fn every_served_version_has_an_authorization_case() {
 
 #[test]
 fn no_rights_are_denied_and_full_rights_are_not() {
-    let outcomes = run(target(), &[NONE, FULL], &[]);
-    let is_denied = |outcome: &Outcome| outcome.response.contains("AUTHORIZATION_FAILED");
-    let wrong = outcomes.iter().filter(|outcome| match outcome.principal {
-        FULL => is_denied(outcome),
-        _ if OPEN.contains(&outcome.api) => is_denied(outcome),
-        // A listing is filtered instead. Every name of the fixture has a prefix.
-        _ if outcome.case == "all" && !is_denied(outcome) => ["\"ok-", "\"no-"]
+    let (mut sent, mut protected) = (BTreeSet::new(), BTreeSet::new());
+    for outcome in run(target(), &[NONE, FULL], &[]) {
+        let is_denied = outcome.response.contains("AUTHORIZATION_FAILED");
+        if outcome.principal == FULL {
+            assert!(!is_denied, "{outcome:?}");
+            continue;
+        }
+        // A listing is filtered instead of denied. Every name of the fixture has one of these prefixes.
+        let is_listing = outcome.case == "all";
+        let has_names = ["\"ok-", "\"no-"]
             .iter()
-            .any(|prefix| outcome.response.contains(prefix)),
-        _ => !is_denied(outcome),
-    });
-    let wrong = Vec::from_iter(wrong.map(|outcome| format!("{outcome:?}")));
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+            .any(|prefix| outcome.response.contains(prefix));
+        assert!(!(is_listing && has_names), "{outcome:?}");
+        sent.insert((outcome.listener, outcome.api));
+        if is_denied || is_listing {
+            protected.insert((outcome.listener, outcome.api));
+        }
+    }
+    let everywhere = [
+        ApiKey::ApiVersions,
+        ApiKey::SaslHandshake,
+        ApiKey::SaslAuthenticate,
+    ];
+    let open = [Listener::Broker, Listener::Controller]
+        .into_iter()
+        .flat_map(|listener| everywhere.map(|api| (listener, api)));
+    let open = BTreeSet::from_iter(open.chain([(Listener::Broker, ApiKey::DescribeCluster)]));
+    assert_eq!(&sent - &protected, open);
 }
