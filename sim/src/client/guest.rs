@@ -344,10 +344,9 @@ pub(crate) fn harmless(draws: &mut Draws, user: User, topic_id: Uuid) -> Call {
             needs(user, (Write, TransactionalId, ID)),
         ),
         5 => {
-            // Version 0 of the principal User:ANONYMOUS, a super user.
             let request = message!(EnvelopeRequest {
                 request_data: frame_of(&invalid_acl),
-                request_principal: Some(Bytes::from_static(b"\0\0\x05User\x0aANONYMOUS\0\0")),
+                request_principal: Some(super::api_probe::ANONYMOUS_PRINCIPAL.into()),
                 client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
             });
             Call::new(

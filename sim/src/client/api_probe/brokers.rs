@@ -176,7 +176,11 @@ fn envelope(target: &mut Target<'_>) -> Option<Probe> {
     );
     let request_data = Probe::new(&message!(BrokerHeartbeatRequest {}), case, code).frame;
     Some(Probe::new(
-        &message!(EnvelopeRequest { request_data }),
+        &message!(EnvelopeRequest {
+            request_data,
+            request_principal: Some(super::ANONYMOUS_PRINCIPAL.into()),
+            client_host_address: vec![127, 0, 0, 1].into()
+        }),
         case,
         code,
     ))

@@ -24,6 +24,8 @@ use crate::coverage::error_codes;
 /// Set in the id of a probe's connection, and in the subject of its random choices.
 pub const TAG: u64 = 1 << 44;
 
+/// `User:ANONYMOUS` in the format of an Envelope. It is a super user wherever there is an authorizer.
+pub(super) const ANONYMOUS_PRINCIPAL: &[u8] = b"\0\0\x05User\x0aANONYMOUS\0\0";
 const UNKNOWN_NODE: i32 = 99;
 const UNKNOWN_PARTITION: i32 = 9999;
 const UNKNOWN_TOPIC: &str = "no-such-topic";
