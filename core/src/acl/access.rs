@@ -3,9 +3,7 @@
 use core::net::IpAddr;
 
 use super::index::{Grants, Pattern};
-use super::{
-    Acls, CLUSTER_NAME, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD, client_address,
-};
+use super::{Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD, client_address};
 use crate::config::Config;
 use crate::wire::Str;
 
@@ -88,13 +86,12 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// True if the client may perform `operation` on some resource of this type, existing or not (KIP-679). It may visit every ACL of
-    /// the type.
+    /// True if the client may perform `operation` on some resource of this type, existing or not (KIP-679).
     #[must_use]
     pub fn allows_on_any(&self, operation: Operation, kind: ResourceType) -> bool {
         // Kafka first tries this name, which covers super users and `allow.everyone.if.no.acl.found`.
         self.allows(operation, kind, &"hardcode".into())
-            || matches!(self.0, Rights::Listed(subject) if subject.has_effective_allow(operation.bit(), kind))
+            || matches!(self.0, Rights::Listed(subject) if subject.has_effective_allow(operation, kind))
     }
 
     fn permitted(&self, kind: ResourceType, name: &[u8]) -> i32 {
@@ -122,8 +119,11 @@ impl Subject<'_> {
     }
 
     /// True if an ACL allows `operation` on a pattern that no denial covers entirely.
-    fn has_effective_allow(&self, operation: i32, kind: ResourceType) -> bool {
-        let denies = |pattern: &Pattern| self.grants(pattern).denied & operation != 0;
+    fn has_effective_allow(&self, operation: Operation, kind: ResourceType) -> bool {
+        let denies = |pattern: &Pattern| self.grants(pattern).denied & operation.bit() != 0;
+        let allows = |pattern: &Pattern| {
+            self.grants(pattern).allowed & operation.bit() != 0 && !denies(pattern)
+        };
         if self
             .acls
             .literal(kind, WILDCARD.as_bytes())
@@ -131,18 +131,18 @@ impl Subject<'_> {
         {
             return false;
         }
-        [LITERAL, PREFIXED].into_iter().any(|pattern_type| {
-            self.acls
-                .patterns(kind, pattern_type)
-                .any(|(name, pattern)| {
-                    let (grants, is_wildcard) = (
-                        self.grants(pattern),
-                        pattern_type == LITERAL && name == WILDCARD.as_bytes(),
-                    );
-                    grants.allowed & !grants.denied & operation != 0
-                        && (is_wildcard || !self.acls.prefixes(kind, name).any(denies))
-                })
-        })
+        let users = [self.user, WILDCARD.as_bytes()].into_iter();
+        users
+            .flat_map(|user| self.acls.allowing(user, operation, kind))
+            .any(|acl| {
+                let is_wildcard = acl.pattern_type == LITERAL && acl.resource_name == WILDCARD;
+                self.acls.pattern_of(acl).is_some_and(allows)
+                    && (is_wildcard
+                        || !self
+                            .acls
+                            .prefixes(kind, acl.resource_name.as_bytes())
+                            .any(denies))
+            })
     }
 
     fn grants(&self, pattern: &Pattern) -> Grants {

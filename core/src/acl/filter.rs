@@ -11,7 +11,7 @@ pub struct Filter<'a> {
     resource_type: i8,
     pub(super) resource_name: Option<&'a Str>,
     pub(super) pattern_type: i8,
-    principal: Option<&'a Str>,
+    pub(super) principal: Option<&'a Str>,
     host: Option<&'a Str>,
     operation: i8,
     permission_type: i8,

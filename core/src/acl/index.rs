@@ -8,6 +8,7 @@ use super::codes::MATCH;
 use super::host::Host;
 use super::{ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD};
 use crate::ids::Uuid;
+use crate::wire::Str;
 
 /// The ACLs in a metadata image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,8 +16,11 @@ pub struct Acls {
     by_id: BTreeMap<Uuid, Acl>,
     /// Exactly the ACLs of `by_id`, by resource type and pattern type. It has no empty entries.
     index: BTreeMap<(i8, i8), Patterns>,
+    /// The resource type, operation and id of each ACL that allows something, by user name. It has no empty entries.
+    allowing: BTreeMap<Box<[u8]>, AllowingAcls>,
 }
 
+type AllowingAcls = BTreeSet<(i8, i8, Uuid)>;
 /// By resource name or prefix.
 type Patterns = BTreeMap<Box<[u8]>, Pattern>;
 
@@ -83,6 +87,13 @@ impl Acls {
         if let Some(user) = user_of(&acl) {
             let rules = pattern.users.entry(user.into()).or_default();
             rules.insert((Host::parse(&acl.host), acl.id), Grants::of(&acl));
+            if acl.permission_type == ALLOW {
+                self.allowing.entry(user.into()).or_default().insert((
+                    acl.resource_type,
+                    acl.operation,
+                    acl.id,
+                ));
+            }
         } else {
             pattern.others.insert(acl.id);
         }
@@ -92,6 +103,13 @@ impl Acls {
     /// Removes and returns the ACL with this id.
     pub fn remove(&mut self, id: Uuid) -> Option<Acl> {
         let acl = self.by_id.remove(&id)?;
+        if let Some(user) = user_of(&acl)
+            && let Some(allowing) = self.allowing.get_mut(user)
+            && allowing.remove(&(acl.resource_type, acl.operation, id))
+            && allowing.is_empty()
+        {
+            self.allowing.remove(user);
+        }
         let (types, name) = (
             (acl.resource_type, acl.pattern_type),
             acl.resource_name.as_bytes(),
@@ -119,8 +137,7 @@ impl Acls {
     /// True if an ACL equals `acl` in everything but its id.
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
-        let patterns = self.index.get(&(acl.resource_type, acl.pattern_type));
-        let Some(pattern) = patterns.and_then(|all| all.get(acl.resource_name.as_bytes())) else {
+        let Some(pattern) = self.pattern_of(acl) else {
             return false;
         };
         let (host, filter) = (Host::parse(&acl.host), Filter::exactly(acl));
@@ -133,25 +150,33 @@ impl Acls {
         rules.any(|((_, id), _)| is_equal(id))
     }
 
-    /// The ACLs that `filter` selects.
+    /// The ACLs that `filter` selects, and the number of ACLs that were compared with it.
     #[must_use]
-    pub fn select(&self, filter: &Filter) -> Vec<&Acl> {
-        let is_selected = |acl: &&Acl| filter.matches(acl);
-        let Some(name) = filter
+    pub fn select(&self, filter: &Filter) -> (Vec<&Acl>, usize) {
+        let mut compared = 0;
+        let is_selected = |acl: &&Acl| {
+            compared += 1;
+            filter.matches(acl)
+        };
+        let selected = match filter
             .resource_name
             .filter(|_| filter.pattern_type != MATCH)
-        else {
-            return self.iter().filter(is_selected).collect();
+        {
+            None => self.iter().filter(is_selected).collect(),
+            Some(name) => {
+                let patterns = self
+                    .index
+                    .values()
+                    .filter_map(|all| all.get(name.as_bytes()));
+                let user = filter.principal.and_then(user_name);
+                patterns
+                    .flat_map(|pattern| pattern.ids(user))
+                    .map(|id| &self.by_id[id])
+                    .filter(is_selected)
+                    .collect()
+            }
         };
-        let patterns = self
-            .index
-            .values()
-            .filter_map(|all| all.get(name.as_bytes()));
-        let ids = patterns.flat_map(|pattern| {
-            let rules = pattern.users.values().flat_map(BTreeMap::keys);
-            rules.map(|(_, id)| id).chain(&pattern.others)
-        });
-        ids.map(|id| &self.by_id[id]).filter(is_selected).collect()
+        (selected, compared)
     }
 
     /// The literal pattern `name`.
@@ -183,18 +208,43 @@ impl Acls {
         })
     }
 
-    /// All patterns of one resource type and pattern type, with their names.
-    pub(super) fn patterns(
+    /// The ACLs that name `user`, and allow `operation` or all operations on resources of this type.
+    pub(super) fn allowing(
         &self,
+        user: &[u8],
+        operation: Operation,
         kind: ResourceType,
-        pattern_type: i8,
-    ) -> impl Iterator<Item = (&[u8], &Pattern)> {
-        let patterns = self.index.get(&(kind as i8, pattern_type)).into_iter();
-        patterns.flatten().map(|(name, pattern)| (&**name, pattern))
+    ) -> impl Iterator<Item = &Acl> {
+        let ranges = [operation, Operation::All].map(|operation| {
+            (kind as i8, operation as i8, Uuid::ZERO)..=(kind as i8, operation as i8, LAST_ID)
+        });
+        let acls = self.allowing.get(user);
+        let entries = ranges
+            .into_iter()
+            .filter_map(move |range| Some(acls?.range(range)));
+        entries.flatten().map(|(.., id)| &self.by_id[id])
+    }
+
+    /// The pattern that `acl` belongs to.
+    pub(super) fn pattern_of(&self, acl: &Acl) -> Option<&Pattern> {
+        self.index
+            .get(&(acl.resource_type, acl.pattern_type))?
+            .get(acl.resource_name.as_bytes())
     }
 }
 
 impl Pattern {
+    /// The ids of the ACLs of one user, or of all principals.
+    fn ids(&self, user: Option<&[u8]>) -> impl Iterator<Item = &Uuid> {
+        let bound = user.map_or(Bound::Unbounded, Bound::Included);
+        let rules = self
+            .users
+            .range::<[u8], _>((bound, bound))
+            .flat_map(|(_, rules)| rules.keys());
+        let others = user.is_none().then_some(&self.others);
+        rules.map(|(_, id)| id).chain(others.into_iter().flatten())
+    }
+
     /// What its ACLs say about a client.
     pub fn grants(&self, user: &[u8], address: Option<IpAddr>) -> Grants {
         let mut grants = Grants::default();
@@ -249,5 +299,9 @@ impl BitOr for Grants {
 }
 
 fn user_of(acl: &Acl) -> Option<&[u8]> {
-    acl.principal.as_bytes().strip_prefix(b"User:")
+    user_name(&acl.principal)
+}
+
+fn user_name(principal: &Str) -> Option<&[u8]> {
+    principal.as_bytes().strip_prefix(b"User:")
 }

@@ -239,11 +239,12 @@ fn filters_select_by_name_or_by_what_applies() {
             draws.pick(&NAMES),
             draws.pick(&[codes::ANY, codes::MATCH, LITERAL, PREFIXED]),
         );
+        let principal = draws.pick(&[None, None, Some("User:alice"), Some("Group:alice")]);
         let request = DescribeAclsRequest {
             resource_type_filter: ResourceType::Topic as i8,
             resource_name_filter: Some(name.into()),
             pattern_type_filter: pattern_type,
-            principal_filter: None,
+            principal_filter: principal.map(Str::from),
             host_filter: None,
             operation: codes::ANY,
             permission_type: ALLOW,
@@ -253,6 +254,7 @@ fn filters_select_by_name_or_by_what_applies() {
             let has_pattern =
                 acl.resource_name == name && [codes::ANY, acl.pattern_type].contains(&pattern_type);
             acl.permission_type == ALLOW
+                && principal.is_none_or(|principal| acl.principal == principal)
                 && covers(acl, ResourceType::Topic, name)
                 && (has_pattern || pattern_type == codes::MATCH)
         });
@@ -261,7 +263,7 @@ fn filters_select_by_name_or_by_what_applies() {
             acls.iter().map(|acl| acl.id).collect::<Vec<_>>()
         };
         assert_eq!(
-            sorted(acls.select(&Filter::from(&request))),
+            sorted(acls.select(&Filter::from(&request)).0),
             sorted(expected.collect()),
             "seed {seed}"
         );

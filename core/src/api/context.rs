@@ -1,5 +1,7 @@
 //! What the node knows about a request besides its body.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::authorization::Denied;
@@ -55,7 +57,7 @@ pub struct RequestContext {
     /// The header of the Envelope, if a broker forwarded the request.
     pub envelope: Option<EnvelopeHeader>,
     /// The errors for the parts of the request that the authorizer removed.
-    pub denied: Option<Box<Denied>>,
+    pub denied: Option<Arc<Denied>>,
 }
 
 /// What is needed to respond to an Envelope.

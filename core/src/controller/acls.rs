@@ -19,6 +19,8 @@ use crate::wire::{
 const TEXT_BYTES_MAX: usize = 7 << 20;
 /// The most ACLs in a DeleteAcls response. Each filter lists its matches, so overlapping filters would amplify the request.
 const MATCHES_MAX: usize = 10 * REQUEST_RECORDS_MAX;
+/// No further filter of a DeleteAcls is applied after this many comparisons with ACLs, so that the step stays short.
+const COMPARISONS_MAX: usize = 1_000_000;
 
 impl Controller {
     /// Creates the valid ACLs of `request`. An ACL that exists already counts as created.
@@ -75,13 +77,20 @@ impl Controller {
         if self.config.authorizer().is_none() {
             return reject(no_authorizer());
         }
-        let (mut ids, mut results, mut matches) = (BTreeSet::new(), Vec::new(), 0);
+        let (mut ids, mut results, mut matches, mut comparisons) =
+            (BTreeSet::new(), Vec::new(), 0, 0);
         for filter in request.filters.iter().map(Filter::from) {
             if !filter.is_valid() {
                 results.push(Err(invalid("The filter has an unknown type or operation.")));
                 continue;
             }
-            let acls = self.image.acls.select(&filter);
+            if comparisons > COMPARISONS_MAX {
+                return reject(invalid(
+                    "The request has too many filters without a resource name and principal. Send fewer at a time.",
+                ));
+            }
+            let (acls, compared) = self.image.acls.select(&filter);
+            comparisons += compared;
             ids.extend(acls.iter().map(|acl| acl.id));
             matches += acls.len();
             if ids.len() > REQUEST_RECORDS_MAX || matches > MATCHES_MAX {

@@ -91,6 +91,7 @@ macro_rules! receiver {
             image: &$node.image,
             as_controller: $ctx.on_controller_listener,
             forwards: !$node.controller.is_active(),
+            may_alter_loggers: access!($node, $ctx).allows_on_cluster(AlterConfigs),
         }
     };
 }

@@ -141,8 +141,13 @@ impl Node {
         let mut gate = Gate::with_access(access, &ctx, &self.config, &image.topics);
         let checked = permission.check(&mut gate, request);
         gate.report(cx);
+        let error_bytes = gate.error_bytes();
         match (gate.into_denied(), checked) {
-            (Ok(denied), Ok(())) => return Some(RequestContext { denied, ..ctx }),
+            (Ok(None), Ok(())) => return Some(ctx),
+            (Ok(denied), Ok(())) => {
+                self.conns.reserve(&ctx, error_bytes);
+                return Some(RequestContext { denied, ..ctx });
+            }
             (Ok(denied), Err(response)) => {
                 ctx.denied = denied;
                 self.conns.respond(cx, &ctx, &response);

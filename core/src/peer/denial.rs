@@ -7,17 +7,32 @@ use crate::wire::{self, ApiKey, ErrorCode};
 
 /// The first error code of a response lies within this many bytes: at most one topic name precedes it.
 const HEAD_BYTES: usize = 320;
+const EMPTY_FETCH_BYTES_MAX: usize = 32;
 const DENIALS: [ErrorCode; 2] = [
     ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
 ];
 
 pub(super) fn is_denial(api: ApiKey, response: &Answer) -> bool {
-    // This spares almost every response a second decoding.
-    let head = &response.frame[..response.frame.len().min(HEAD_BYTES)];
-    let is_candidate = |pair: &[u8]| DENIALS.iter().any(|code| pair == code.0.to_be_bytes());
-    head.windows(2).any(is_candidate)
+    may_be_denial(api, &response.frame)
         && first_error(api, response).is_some_and(|code| DENIALS.contains(&code))
+}
+
+/// Looks for the bytes of an error code, which spares almost every response a second decoding.
+fn may_be_denial(api: ApiKey, frame: &[u8]) -> bool {
+    // In a Fetch response with partitions, a high watermark of -1 follows the code. That tells it from an index or an epoch.
+    let suffix: &[u8] = if api == ApiKey::Fetch && frame.len() > EMPTY_FETCH_BYTES_MAX {
+        &[0xff; 8]
+    } else {
+        &[]
+    };
+    let mut windows = frame[..frame.len().min(HEAD_BYTES)].windows(2 + suffix.len());
+    windows.any(|bytes| {
+        DENIALS
+            .iter()
+            .any(|code| bytes[..2] == code.0.to_be_bytes())
+            && bytes[2..] == *suffix
+    })
 }
 
 fn first_error(api: ApiKey, response: &Answer) -> Option<ErrorCode> {

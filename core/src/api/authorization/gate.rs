@@ -1,5 +1,7 @@
 //! Checks the operations of one request, and collects what was denied.
 
+use std::sync::Arc;
+
 use super::denied::{Denied, Entries, Order};
 use crate::acl::{Access, CLUSTER_NAME, Operation, ResourceType};
 use crate::api::context::RequestContext;
@@ -12,6 +14,7 @@ use crate::wire::{ErrorCode, Str};
 
 /// The most entries in the errors of one request. An entry takes far more memory than the bytes that name it.
 const ENTRIES_MAX: usize = 200_000;
+const ENTRY_BYTES: u64 = 256;
 
 /// The checks of one request. A failed check is logged; one that is made directly on `access` is not.
 pub struct Gate<'a> {
@@ -159,10 +162,15 @@ impl<'a> Gate<'a> {
         report(cx, ctx, operation, ResourceType::Topic, name);
     }
 
+    /// An upper estimate of the memory of the errors, without their texts, which share the request's frame.
+    pub fn error_bytes(&self) -> u64 {
+        self.entries as u64 * ENTRY_BYTES
+    }
+
     /// The errors of the removed parts.
-    pub fn into_denied(self) -> Result<Option<Box<Denied>>, TooManyErrors> {
+    pub fn into_denied(self) -> Result<Option<Arc<Denied>>, TooManyErrors> {
         match self.entries <= ENTRIES_MAX {
-            true => Ok(self.removed.map(Box::new)),
+            true => Ok(self.removed.map(Arc::new)),
             false => Err(TooManyErrors),
         }
     }

@@ -20,7 +20,7 @@ pub fn handle(request: &DescribeAclsRequest, config: &Config, acls: &Acls) -> De
         );
     }
     let mut patterns: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    for acl in acls.select(&Filter::from(request)) {
+    for acl in acls.select(&Filter::from(request)).0 {
         let pattern = (acl.resource_type, &acl.resource_name, acl.pattern_type);
         patterns.entry(pattern).or_default().push(AclDescription {
             principal: acl.principal.clone(),

@@ -168,13 +168,13 @@ fn denied_topic(name: Option<&Str>) -> MetadataResponseTopic {
     }
 }
 
-/// Logs the first denial among the topics of a response.
+/// Logs the first denial among the topics of a response. True if there is one.
 pub fn report_denial(
     cx: &mut Cx,
     ctx: &RequestContext,
     view: View,
     topics: &[MetadataResponseTopic],
-) {
+) -> bool {
     let denied = topics
         .iter()
         .find(|topic| topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -192,6 +192,7 @@ pub fn report_denial(
         };
         Gate::report_topic(cx, ctx, operation, name);
     }
+    name.is_some()
 }
 
 fn wants_operations(request: &MetadataRequest, version: i16) -> bool {

@@ -32,6 +32,7 @@ pub struct Topics {
     next: Next,
     /// Topics to create automatically. They go to the controller in one request, so that its limit applies to all together.
     missing: Vec<Str>,
+    has_reported_denial: bool,
 }
 
 /// The remaining topics.
@@ -107,6 +108,7 @@ impl Topics {
             request: std::mem::take(request),
             next,
             missing: Vec::new(),
+            has_reported_denial: false,
         })
     }
 
@@ -142,7 +144,8 @@ impl Topics {
                 if self.missing.len() <= CREATED_MAX {
                     self.missing.extend(missing);
                 }
-                metadata::report_denial(cx, ctx, view, &chunk.topics);
+                self.has_reported_denial = self.has_reported_denial
+                    || metadata::report_denial(cx, ctx, view, &chunk.topics);
                 Some(chunk.topics)
             }
         };

@@ -35,6 +35,8 @@ pub struct Receiver<'a> {
     pub as_controller: bool,
     /// Another node will decide the request.
     pub forwards: bool,
+    /// The client has AlterConfigs on the cluster.
+    pub may_alter_loggers: bool,
 }
 
 /// What remains to be done for a valid alteration.
@@ -203,7 +205,10 @@ impl Receiver<'_> {
         alterations: impl FnOnce() -> Vec<Alteration>,
     ) -> Option<Vec<ResourceResult>> {
         let alterations = self.forwards.then(alterations)?;
-        let is_local = |kind: i8| matches!(kind, Resource::BROKER | Resource::BROKER_LOGGER);
+        // A denial precedes the errors of loggers, and the controller reports it.
+        let is_local = |kind: i8| {
+            kind == Resource::BROKER || (kind == Resource::BROKER_LOGGER && self.may_alter_loggers)
+        };
         let checked = alterations.into_iter().map(|alteration| {
             let error = match is_local(alteration.resource.kind) {
                 true => self.check_at_broker(&alteration).err(),

@@ -111,6 +111,19 @@ impl Configs {
         };
         let after = usize::from(ctx.version >= FLEXIBLE_SINCE);
         chunks.push(&chunk, items, ctx.version, after)?;
+        let (head, is_last) = (
+            DescribeConfigsResponse::default(),
+            self.described == self.request.resources.len(),
+        );
+        if let Some(denied) = ctx.denied.as_ref().filter(|_| is_last) {
+            for results in denied.complete(&head).results.chunks(ITEMS) {
+                let chunk = DescribeConfigsResponse {
+                    results: results.to_vec(),
+                    ..Default::default()
+                };
+                chunks.push(&chunk, results.len(), ctx.version, after)?;
+            }
+        }
         let bytes = chunks.len();
         if bytes > BYTES_FREE && bytes > free_bytes.min(BYTES_MAX) {
             if self.error.is_some() {
@@ -124,18 +137,8 @@ impl Configs {
             *chunks = Chunks::default();
             return Ok(None);
         }
-        if self.described < self.request.resources.len() {
+        if !is_last {
             return Ok(None);
-        }
-        let head = DescribeConfigsResponse::default();
-        if let Some(denied) = &ctx.denied {
-            for results in denied.complete(&head).results.chunks(ITEMS) {
-                let chunk = DescribeConfigsResponse {
-                    results: results.to_vec(),
-                    ..Default::default()
-                };
-                chunks.push(&chunk, results.len(), ctx.version, after)?;
-            }
         }
         chunks.assemble(ctx, &head, after).map(Some)
     }

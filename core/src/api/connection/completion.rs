@@ -7,7 +7,7 @@ use crate::ids::{ConnId, RequestId};
 use crate::io::{CloseWhy, Cx, Effect};
 use crate::mark::Mark;
 use crate::wire::{
-    ApiKey, DecodeError, EncodeError, EnvelopeResponse, ErrorCounts, Message, Parts,
+    ApiKey, DecodeError, EncodeError, EnvelopeResponse, ErrorCode, ErrorCounts, Message, Parts,
     counted_response_frame, response_frame,
 };
 
@@ -57,22 +57,31 @@ impl Response {
         Response::Close(CloseWhy::Malformed(error.to_string()))
     }
 
-    /// Wraps the response if its request came in an Envelope.
+    /// Wraps the response if its request came in an Envelope. Other clients share the broker's connection, so an invalid request fails
+    /// only its Envelope; the broker then closes the client's connection.
     fn wrap(self, cx: &mut Cx, ctx: &RequestContext) -> Response {
-        let (Response::Frame(frame, errors), Some(outer)) = (&self, ctx.envelope) else {
+        let Some(outer) = ctx.envelope else {
             return self;
         };
-        let envelope = EnvelopeResponse {
-            response_data: Some(frame.to_bytes().slice(4..)),
-            ..Default::default()
-        };
+        let mut envelope = EnvelopeResponse::default();
+        let mut errors = ErrorCounts::default();
+        match self {
+            Response::None | Response::Close(CloseWhy::NewController) => return self,
+            Response::Frame(frame, counts) => {
+                (envelope.response_data, errors) = (Some(frame.to_bytes().slice(4..)), counts)
+            }
+            Response::Close(_) => {
+                envelope.error_code = ErrorCode::INVALID_REQUEST;
+                errors.add(envelope.error_code, 1);
+            }
+        }
         match response_frame(
             ApiKey::Envelope,
             outer.version,
             outer.correlation_id,
             &envelope,
         ) {
-            Ok(frame) => Response::Frame(frame, *errors),
+            Ok(frame) => Response::Frame(frame, errors),
             Err(error) => Response::unencodable(cx, ctx, &error),
         }
     }

@@ -54,7 +54,10 @@ pub(super) fn respond(
         Shape::DescribeGroups { operations } => {
             let mut groups = all!(DescribeGroup);
             for group in &mut groups {
-                group.authorized_operations = operations_on(&group.group_id, operations);
+                group.authorized_operations = operations_on(
+                    &group.group_id,
+                    operations && group.error_code == ErrorCode::NONE,
+                );
             }
             let response = DescribeGroupsResponse {
                 groups,
@@ -65,7 +68,10 @@ pub(super) fn respond(
         Shape::ConsumerGroupDescribe { operations } => {
             let mut groups = all!(ConsumerGroupDescribe);
             for group in &mut groups {
-                group.authorized_operations = operations_on(&group.group_id, operations);
+                group.authorized_operations = operations_on(
+                    &group.group_id,
+                    operations && group.error_code == ErrorCode::NONE,
+                );
                 permitted::filter_description(&mut gate, group);
             }
             let response = ConsumerGroupDescribeResponse {

@@ -912,3 +912,29 @@ fn an_automatic_creation_reaches_a_remote_controller_with_its_client() {
     cluster.until(Duration::from_secs(1), |_| false);
     assert!(cluster.topics(broker).contains_key("t"));
 }
+
+#[test]
+fn too_many_denials_fail_the_envelope_and_keep_the_brokers_connection() {
+    let mut world = World::with(&PROPERTIES);
+    create(&mut world, &[on_cluster(ALLOW, ClusterAction)]);
+    let topic = m!(elect_leaders_request::TopicPartitions {
+        partitions: vec![0; 200_001]
+    });
+    let inner = m!(ElectLeadersRequest {
+        topic_partitions: Some(vec![topic])
+    });
+    let request = m!(EnvelopeRequest {
+        request_data: request_frame(2, 1, None, &inner)
+            .expect("valid")
+            .to_bytes()
+            .slice(4..),
+        request_principal: Some(Bytes::from_static(b"\0\0\x05User\x04bob\0\0")),
+        client_host_address: Bytes::from_static(&[10, 0, 0, 1]),
+    });
+    let conn = world.connect_at(ListenerId(1));
+    assert_eq!(
+        world.ask(conn, 0, &request).error_code,
+        Code::INVALID_REQUEST
+    );
+    assert_eq!(world.closed(conn), None);
+}
