@@ -177,7 +177,7 @@ impl Controller {
         };
         let id = request.broker_id;
         let Some(broker) = self.image.brokers.get(&id) else {
-            return refused(ErrorCode::BROKER_ID_NOT_REGISTERED);
+            return refused(ErrorCode::STALE_BROKER_EPOCH);
         };
         if broker.broker_epoch != request.broker_epoch {
             return refused(ErrorCode::STALE_BROKER_EPOCH);

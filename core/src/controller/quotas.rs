@@ -129,7 +129,9 @@ fn check_value(is_ip: bool, key: &str, value: f64) -> Result<(), Refusal> {
         Some(QuotaKind::Request | QuotaKind::Mutation) => None,
     };
     match whole_max {
-        _ if value <= 0.0 => Err(invalid(format!("{key} must be greater than 0."))),
+        _ if !value.is_finite() || value <= 0.0 => {
+            Err(invalid(format!("{key} must be a finite number above 0.")))
+        }
         Some(max) if value > max => Err(invalid(format!("{key} must be at most {max}."))),
         Some(_) if value.fract() > FRACTION_MAX => {
             Err(invalid(format!("{key} must be a whole number.")))

@@ -83,7 +83,10 @@ impl MetadataWriter<'_> {
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let error_code = match self.controller.is_active() {
             false => ErrorCode::NOT_CONTROLLER,
-            true if self.controller.broker_epoch(broker) != epoch => ErrorCode::STALE_BROKER_EPOCH,
+            // An unregistered broker has the epoch -1.
+            true if epoch < 0 || self.controller.broker_epoch(broker) != epoch => {
+                ErrorCode::STALE_BROKER_EPOCH
+            }
             true => ErrorCode::NONE,
         };
         if error_code != ErrorCode::NONE {

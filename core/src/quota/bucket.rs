@@ -23,7 +23,7 @@ impl Rate {
         Rate((u64::from(units) * MILLION).max(1))
     }
 
-    /// Converts the value of a quota. As in Kafka, NaN limits nothing.
+    /// Converts the value of a quota. NaN, which Kafka accepted before 4.4, limits nothing.
     pub fn of_quota(kind: QuotaKind, value: F64Bits) -> Option<Rate> {
         let units = match kind {
             QuotaKind::Request => f64::from_bits(value.0) * PERCENT_NANOS,

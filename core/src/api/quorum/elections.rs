@@ -99,12 +99,15 @@ impl Elections {
             .and_then(|topic| topic.partitions.first());
         let sender = partition.map(|partition| partition.leader_id);
         let cluster_id = request.cluster_id.as_ref();
-        let error_code = match self.cluster_id.rejects(store, cx, sender, cluster_id) {
-            true => ErrorCode::INCONSISTENT_CLUSTER_ID,
-            false => quorum.on_end_epoch(cx, request),
-        };
+        if self.cluster_id.rejects(store, cx, sender, cluster_id) {
+            let response = EndQuorumEpochResponse {
+                error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+                ..Default::default()
+            };
+            return conns.respond(cx, &ctx, &response);
+        }
         let partition = PartitionData {
-            error_code,
+            error_code: quorum.on_end_epoch(cx, request),
             leader_id: quorum.leader().map_or(-1, |leader| leader.0),
             leader_epoch: quorum.epoch().0,
             ..Default::default()

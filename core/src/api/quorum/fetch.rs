@@ -14,7 +14,9 @@ use crate::log::{LogStore, ReadError, ReadId, Records};
 use crate::quorum::{Fetched, Quorum};
 use crate::time::Instant;
 use crate::wire::fetch_response::{FetchableTopicResponse, PartitionData};
-use crate::wire::{ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest};
+use crate::wire::{
+    ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+};
 
 /// The first version that can carry the leader, a divergence or a snapshot id. The listener also advertises older ones.
 const QUORUM_FIELDS_SINCE: i16 = 12;
@@ -52,9 +54,13 @@ impl MetadataFetches {
         // Version 15 moved the replica id; the unused field is -1.
         let sender = Some(request.replica_id.max(request.replica_state.replica_id));
         let cluster_id = request.cluster_id.as_ref();
-        if self.cluster_id.rejects(store, cx, sender, cluster_id) {
+        let is_foreign = self.cluster_id.rejects(store, cx, sender, cluster_id);
+        if is_foreign || request.topics.is_empty() {
             let response = FetchResponse {
-                error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+                error_code: match is_foreign {
+                    true => ErrorCode::INCONSISTENT_CLUSTER_ID,
+                    false => ErrorCode::INVALID_REQUEST,
+                },
                 ..Default::default()
             };
             return conns.respond(cx, &ctx, &response);
@@ -151,11 +157,14 @@ impl MetadataFetches {
     ) {
         let sender = Some(request.replica_id);
         let cluster_id = request.cluster_id.as_ref();
-        let read = match self.cluster_id.rejects(store, cx, sender, cluster_id) {
-            true => Err(ErrorCode::INCONSISTENT_CLUSTER_ID),
-            false => quorum.on_fetch_snapshot(cx, store, &request),
-        };
-        match read {
+        if self.cluster_id.rejects(store, cx, sender, cluster_id) {
+            let response = FetchSnapshotResponse {
+                error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+                ..Default::default()
+            };
+            return conns.respond(cx, &ctx, &response);
+        }
+        match quorum.on_fetch_snapshot(cx, store, &request) {
             Ok(read) => {
                 self.snapshot_reads.insert(read, (ctx, request));
             }

@@ -11,7 +11,7 @@ use crate::api::groups::split::{self, Split};
 use crate::coordinator::{Waiter, partition_for};
 use crate::ids::RequestId;
 use crate::io::Cx;
-use crate::metadata::OFFSETS_TOPIC;
+use crate::metadata::{Image, OFFSETS_TOPIC};
 use crate::partition::LocalLogs;
 use crate::txn::Producer;
 use crate::txn::verification::{
@@ -21,6 +21,9 @@ use crate::wire::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use crate::wire::{ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+
+/// The first version that names topics by id.
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// The requests whose verification is in progress.
 #[derive(Clone, Debug, Default)]
@@ -55,10 +58,10 @@ impl OffsetVerifications {
             rounds: 0,
         };
         if commit.request.group_id.is_empty() {
-            return commit.reject(cx, conns, ErrorCode::INVALID_GROUP_ID);
+            return commit.reject(cx, conns, logs.image, ErrorCode::INVALID_GROUP_ID);
         }
         if !is_valid_id(&commit.request.transactional_id) || commit.request.producer_id < 0 {
-            return commit.reject(cx, conns, ErrorCode::INVALID_REQUEST);
+            return commit.reject(cx, conns, logs.image, ErrorCode::INVALID_REQUEST);
         }
         self.admit(cx, conns, logs, verifier, commit)
     }
@@ -80,7 +83,7 @@ impl OffsetVerifications {
             Some(&ErrorCode::NETWORK_EXCEPTION) => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             Some(error) => *error,
         };
-        commit.reject(cx, conns, error)
+        commit.reject(cx, conns, logs.image, error)
     }
 
     fn admit(
@@ -93,11 +96,11 @@ impl OffsetVerifications {
     ) -> Admitted {
         let request = &commit.request;
         let Some(topic) = logs.image.topics.by_name(OFFSETS_TOPIC) else {
-            return commit.reject(cx, conns, ErrorCode::NOT_COORDINATOR);
+            return commit.reject(cx, conns, logs.image, ErrorCode::NOT_COORDINATOR);
         };
         let index = partition_for(&request.group_id, topic.partitions.len());
         let Ok(log) = logs.log_by_id(topic.id, index) else {
-            return commit.reject(cx, conns, ErrorCode::NOT_COORDINATOR);
+            return commit.reject(cx, conns, logs.image, ErrorCode::NOT_COORDINATOR);
         };
         let producer = Producer::new(request.producer_id, request.producer_epoch);
         let protocol = match commit.ctx.version {
@@ -107,10 +110,15 @@ impl OffsetVerifications {
         };
         match verification::admit(logs, log, producer, protocol, commit.guard, cx.mutants) {
             Admission::Append => Some((commit.ctx, split::txn_offset_commit(commit.request))),
-            Admission::Fenced => commit.reject(cx, conns, ErrorCode::INVALID_PRODUCER_EPOCH),
-            Admission::Verify(_) if commit.rounds == ROUNDS_MAX => {
-                commit.reject(cx, conns, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+            Admission::Fenced => {
+                commit.reject(cx, conns, logs.image, ErrorCode::INVALID_PRODUCER_EPOCH)
             }
+            Admission::Verify(_) if commit.rounds == ROUNDS_MAX => commit.reject(
+                cx,
+                conns,
+                logs.image,
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ),
             Admission::Verify(guard) => {
                 let waiter = Waiter {
                     request: commit.ctx.id,
@@ -132,13 +140,36 @@ impl OffsetVerifications {
 }
 
 impl PendingCommit {
-    fn reject(self, cx: &mut Cx, conns: &mut Connections, error: ErrorCode) -> Admitted {
+    /// As in Kafka, an unknown topic or partition gets its own error.
+    fn reject(
+        self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        image: &Image,
+        error: ErrorCode,
+    ) -> Admitted {
         let error_code = split::txn_offset_commit_error(self.ctx.version, error);
         let topics = self.request.topics.into_iter().map(|topic| {
+            let (known, unknown) = match self.ctx.version {
+                TOPIC_IDS_SINCE.. => (
+                    image.topics.by_id(topic.topic_id),
+                    ErrorCode::UNKNOWN_TOPIC_ID,
+                ),
+                _ => (
+                    image.topics.by_name(&topic.name),
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                ),
+            };
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(|partition| TxnOffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code,
+                error_code: match known {
+                    Some(known) if known.partitions.contains_key(&partition.partition_index) => {
+                        error_code
+                    }
+                    Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    None => unknown,
+                },
                 ..Default::default()
             });
             TxnOffsetCommitResponseTopic {

@@ -117,7 +117,7 @@ impl Fetches {
                         _ => Err(error),
                     });
             let target = target.and_then(|()| slot::target_log(logs, &key, name));
-            let target = target.and_then(|log| reader.check(logs, log));
+            let target = target.and_then(|log| reader.check(logs, log, position));
             match target {
                 Ok(log) => {
                     let partition = logs.partitions.of_mut(log);

@@ -1,6 +1,7 @@
 //! Who fetches: a consumer, or a follower, which also reads uncommitted records (KIP-903).
 
 use crate::api::records::READ_COMMITTED;
+use crate::fetch::FetchAsk;
 use crate::ids::{LogId, NodeId};
 use crate::partition::LocalLogs;
 use crate::partition::read::Isolation;
@@ -58,7 +59,12 @@ impl Reader {
     }
 
     /// Checks that a follower is a replica of `log` with a current broker epoch. Both errors are retriable.
-    pub(super) fn check(self, logs: &LocalLogs, log: LogId) -> Result<LogId, ErrorCode> {
+    pub(super) fn check(
+        self,
+        logs: &LocalLogs,
+        log: LogId,
+        position: FetchAsk,
+    ) -> Result<LogId, ErrorCode> {
         let Reader::Follower(id, epoch) = self else {
             return Ok(log);
         };
@@ -70,7 +76,10 @@ impl Reader {
         match is_replica {
             _ if is_old => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             true => Ok(log),
-            false => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+            false if position.current_leader_epoch.is_some() => {
+                Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
+            }
+            false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }
     }
 }
