@@ -14,6 +14,7 @@ mod admin;
 mod cluster;
 mod fixture;
 mod groups;
+mod known;
 mod principals;
 mod records;
 mod summary;
@@ -29,6 +30,9 @@ use crate::broker::{Kind, Setup, free_port};
 use crate::client::Client;
 use fixture::Fixture;
 pub use principals::{FULL, NONE, login, names as principals, secure};
+
+/// The result of a request whose connection closed or timed out.
+const NO_RESPONSE: &str = "no response";
 
 /// A kind of listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -204,7 +208,7 @@ pub fn run(kind: Kind, principals: &[&'static str], in_all_versions: &[&str]) ->
                         .entry((listener, principal))
                         .or_insert_with(|| login(address, principal));
                     let response = (case.send)(&fixture, version, client);
-                    if response.is_none() {
+                    if response.is_none() || case.api == ApiKey::SaslHandshake {
                         clients.remove(&(listener, principal));
                     }
                     outcomes.push(Outcome {
@@ -213,7 +217,7 @@ pub fn run(kind: Kind, principals: &[&'static str], in_all_versions: &[&str]) ->
                         listener,
                         version,
                         principal,
-                        response: response.unwrap_or_else(|| "no response".to_owned()),
+                        response: response.unwrap_or_else(|| NO_RESPONSE.to_owned()),
                     });
                 }
             }
@@ -227,7 +231,7 @@ pub fn differences(kafka: &[Outcome], ours: &[Outcome]) -> Vec<String> {
     assert_eq!(kafka.len(), ours.len());
     let mut found: BTreeMap<_, BTreeMap<&str, Vec<i16>>> = BTreeMap::new();
     for (kafka, ours) in kafka.iter().zip(ours) {
-        if kafka.response != ours.response {
+        if kafka.response != ours.response && !known::is_known_difference(kafka, ours) {
             let excerpts = summary::excerpts(&kafka.response, &ours.response);
             let senders = found
                 .entry((ours.api, &ours.case, ours.listener, excerpts))

@@ -7,9 +7,9 @@ use trialog_core::wire::{
     DeleteAclsRequest, DescribeAclsRequest, F64Bits,
 };
 
-use super::Cases;
 use super::fixture::{DOOMED, Fixture, NAMES, each};
 use super::principals::code::*;
+use super::{Cases, Listener};
 
 const TIMEOUT_MS: i32 = 30_000;
 /// Resource types of the configuration APIs.
@@ -521,7 +521,7 @@ fn alter_quotas(cases: &mut Cases) {
         "duplicate entity",
         request(vec![quota(SPARE, &[(BYTES, Some(1.0))]); 2]),
     );
-    let changes: [(Entity, &[(&str, Option<f64>)]); 17] = [
+    let changes: [(Entity, &[(&str, Option<f64>)]); 18] = [
         (&[], &[(BYTES, Some(1.0))]),
         (&[("group", None)], &[(BYTES, Some(1.0))]),
         (&[("user", Some(""))], &[(BYTES, Some(1.0))]),
@@ -541,6 +541,7 @@ fn alter_quotas(cases: &mut Cases) {
         (SPARE, &[(BYTES, Some(1.5))]),
         (SPARE, &[(BYTES, Some(1e19))]),
         (SPARE, &[(BYTES, Some(f64::NAN))]),
+        (SPARE, &[("request_percentage", Some(f64::INFINITY))]),
         (SPARE, &[("controller_mutation_rate", Some(0.25))]),
     ];
     for (entity, changes) in changes {
@@ -577,6 +578,7 @@ fn scram(cases: &mut Cases) {
             "no list",
             message!(DescribeUserScramCredentialsRequest { users: None }),
         )
+        .on(Listener::Broker)
         .with_full_rights();
     for names in [
         Some(&[][..]),

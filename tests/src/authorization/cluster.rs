@@ -113,7 +113,10 @@ fn from_brokers(cases: &mut Cases) {
     );
     cases.fixed(
         "unknown broker",
-        message!(AlterPartitionRequest { broker_id }),
+        message!(AlterPartitionRequest {
+            broker_id,
+            topics: vec![Default::default()]
+        }),
     );
     cases.fixed(
         "unknown broker",

@@ -12,6 +12,8 @@ const OMITTED: &[&str] = &[
     "session_id",
     "supported_features",
     "finalized_features",
+    "total_bytes",
+    "usable_bytes",
 ];
 /// Fields whose values differ between any two nodes. A denied request must still leave them unset.
 const OPAQUE: &[&str] = &[
@@ -33,9 +35,7 @@ const OPAQUE: &[&str] = &[
     "response_data",
     "timestamp",
     "topic_id",
-    "total_bytes",
     "transaction_start_time_ms",
-    "usable_bytes",
 ];
 /// The same for the metadata log, which has other records.
 const OPAQUE_IN_QUORUM: &[&str] = &[

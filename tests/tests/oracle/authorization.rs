@@ -7,6 +7,7 @@ use trialog_tests::broker::{Kind, target};
 fn every_api_is_authorized_as_by_apache_kafka() {
     let [kafka, ours] =
         [Kind::Kafka, target()].map(|kind| run(kind, &principals(), &[NONE, FULL, "read-write"]));
+    // For a look at what the cases show.
     if let Some(path) = std::env::var_os("TRIALOG_OUTCOMES") {
         let lines = kafka.iter().map(|outcome| format!("{outcome:?}\n"));
         std::fs::write(path, String::from_iter(lines)).expect("a writable file");

@@ -1,0 +1,26 @@
+//! The documented differences from Apache Kafka 4.4.0. None of them grants or denies anything else than Kafka does.
+
+use trialog_core::wire::ApiKey;
+
+use super::{Listener, NO_RESPONSE, Outcome};
+
+pub fn is_known_difference(kafka: &Outcome, ours: &Outcome) -> bool {
+    let has_failed = kafka.response.contains("UNKNOWN_SERVER_ERROR");
+    let is_invalid = ours.response.contains("INVALID_REQUEST");
+    match ours.api {
+        // Kafka cannot parse the code UNKNOWN, and throws on ANY and MATCH in a binding. Trialog rejects that entry alone.
+        ApiKey::CreateAcls => (has_failed || kafka.response == NO_RESPONSE) && is_invalid,
+        ApiKey::DeleteAcls => kafka.response == NO_RESPONSE && is_invalid,
+        ApiKey::DescribeAcls => {
+            kafka.response == NO_RESPONSE && ours.response == "{error_code: NONE, resources: []}"
+        }
+        // Kafka's controller advertises this API, but has no handler for it.
+        ApiKey::DescribeUserScramCredentials => ours.listener == Listener::Controller && has_failed,
+        // Kafka allows another login only in a session that expires.
+        ApiKey::SaslHandshake => {
+            kafka.response.contains("ILLEGAL_SASL_STATE")
+                && ours.response.contains("error_code: NONE")
+        }
+        _ => false,
+    }
+}
