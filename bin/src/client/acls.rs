@@ -10,10 +10,7 @@ use super::admin::{await_on_all_brokers, change};
 use super::cluster::Client;
 use super::error::{Error, Result};
 
-/// In a filter, this code matches every resource type, pattern type, operation or permission.
-pub const ANY: i8 = 1;
-
-/// An ACL with Kafka's codes. As a filter, `None` and [`ANY`] match everything.
+/// An ACL with Kafka's codes. As a filter, `None` and the code `ANY` match everything.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
     pub principal: Option<Str>,

@@ -25,9 +25,11 @@ use trialog_tls::{Failure, FailureKind, Stream};
 const RESPONSE_BYTES_MAX: u32 = 256 << 20;
 /// Supported since Kafka 2.4.
 const API_VERSIONS_VERSION: i16 = 3;
+const CLOSED_AT_ONCE: &str = "closed the connection without a response; it may require TLS or SASL, which --command-config enables";
 
 /// An open connection whose API versions are known.
 pub struct Connection {
+    address: String,
     socket: Box<dyn Socket>,
     connector: Arc<Connector>,
     /// When the SASL session must be renewed.
@@ -83,6 +85,7 @@ impl Connection {
             None => Box::new(stream),
         };
         let mut connection = Connection {
+            address: address.to_owned(),
             socket,
             connector: Arc::clone(connector),
             renew_at: None,
@@ -103,6 +106,14 @@ impl Connection {
 
     /// Classifies the cause of a failed call.
     pub fn error(&self, cause: String) -> Error {
+        if cause == CLOSED_AT_ONCE
+            && self.correlation_id == 2
+            && let Some(mechanisms) = self.required_mechanisms()
+        {
+            return Error::fatal(format_args!(
+                "requires a SASL login with {mechanisms}. Set security.protocol, sasl.mechanism and sasl.jaas.config in --command-config"
+            ));
+        }
         match self.is_rejected {
             true => Error::fatal(cause),
             false => Error::retriable(cause),
@@ -247,6 +258,14 @@ impl Connection {
         Ok(())
     }
 
+    /// A SASL listener closes an anonymous connection without a reason, as a stopping broker does. A new connection tells them apart.
+    fn required_mechanisms(&self) -> Option<String> {
+        let mut probe = Connection::open(&self.address, &self.connector, self.timeout).ok()?;
+        let response = probe.call(&SaslHandshakeRequest::default()).ok()?;
+        let enabled = Vec::from_iter(response.mechanisms.iter().map(|name| name.as_str()));
+        (response.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM).then(|| enabled.join(" or "))
+    }
+
     fn choose_mechanism(&mut self, login: &Login) -> Result<(), String> {
         let mechanism = login.mechanism();
         let response = self.call(&SaslHandshakeRequest {
@@ -281,7 +300,7 @@ impl Connection {
         match self.socket.read(&mut self.buffer) {
             // A SASL listener closes at the second request. Apache Kafka may close a TLS listener's connection without an alert.
             Ok(0) if self.correlation_id <= 2 && self.connector.login.is_none() => {
-                return Err("closed the connection without a response; it may require TLS or SASL, which --command-config enables".to_owned());
+                return Err(CLOSED_AT_ONCE.to_owned());
             }
             Ok(0) => return Err("closed the connection".to_owned()),
             Ok(count) => self.frames.push(&self.buffer[..count]),

@@ -101,6 +101,7 @@ fn alter(
 }
 
 fn describe(client: &mut Client, broker: &str, user: Option<&Str>) -> Result<Vec<Credential>> {
+    // An empty list selects all users. Null does too, but Apache Kafka never responds if it denies that request.
     let users = user.map(|name| {
         vec![UserName {
             name: name.clone(),
@@ -110,7 +111,7 @@ fn describe(client: &mut Client, broker: &str, user: Option<&Str>) -> Result<Vec
     let response = client.call(
         broker,
         &DescribeUserScramCredentialsRequest {
-            users,
+            users: Some(users.unwrap_or_default()),
             ..Default::default()
         },
     )?;

@@ -144,15 +144,16 @@ fn log_dirs(
 
 impl Responses {
     fn of(server: &str, connector: Arc<Connector>) -> Result<Responses, Error> {
-        let client = Connection::open(server, &connector, TIMEOUT)?;
-        let responses = Responses::query(client, connector).map_err(Error::retriable)?;
+        let mut client = Connection::open(server, &connector, TIMEOUT)?;
+        let responses =
+            Responses::query(&mut client, connector).map_err(|cause| client.error(cause))?;
         match &responses.quorum {
             Err(why) if why == DENIED => Err(Error::fatal(DENIED)),
             Ok(_) | Err(_) => Ok(responses),
         }
     }
 
-    fn query(mut client: Connection, connector: Arc<Connector>) -> Result<Responses, String> {
+    fn query(client: &mut Connection, connector: Arc<Connector>) -> Result<Responses, String> {
         let metadata = client.call(&MetadataRequest {
             topics: None,
             allow_auto_topic_creation: false,
@@ -166,9 +167,9 @@ impl Responses {
             ..Default::default()
         })?;
         check_error(cluster.error_code)?;
-        let min_in_sync = min_in_sync(&mut client, &metadata)?;
+        let min_in_sync = min_in_sync(client, &metadata)?;
         // Last, for it may never be answered.
-        let quorum = quorum(&mut client);
+        let quorum = quorum(client);
         Ok(Responses {
             connector,
             metadata,

@@ -1,20 +1,15 @@
 //! `trialog acl`: lists, adds and removes ACLs.
 
-use clap::ValueEnum;
 use serde::Serialize;
+use trialog_core::acl::{
+    ALLOW, ANY, CLUSTER_NAME, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType,
+};
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
-use crate::client::acls::{self, ANY, Acl};
+use crate::client::acls::{self, Acl};
 use crate::exit::Failure;
 use crate::output::{counted, table};
-
-/// In a filter: every ACL that applies to the name, including wildcards and prefixes.
-const MATCH: i8 = 2;
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
 
 /// The arguments of `trialog acl`.
 #[derive(clap::Args)]
@@ -78,8 +73,8 @@ struct Selection {
 
 #[derive(clap::Args)]
 struct Rights {
-    /// Operations, separated by commas.
-    #[arg(long, value_delimiter = ',', ignore_case = true, conflicts_with_all = ["producer", "consumer"])]
+    /// Operations such as read, write, describe-configs or all, separated by commas.
+    #[arg(long, value_delimiter = ',', value_parser = operation, conflicts_with_all = ["producer", "consumer"])]
     operation: Vec<Operation>,
     /// What a producer needs: write, describe and create on its topics, and write and describe on its transactional ids.
     #[arg(long, requires = "topic")]
@@ -90,41 +85,9 @@ struct Rights {
     /// Deny the operations. A denial overrides every ACL that allows them.
     #[arg(long)]
     deny: bool,
-    /// The client's IP address. Repeatable. Default: any.
+    /// The client's IP address, or a range such as 10.0.0.0/8. Repeatable. Default: any.
     #[arg(long, value_name = "ADDRESS", value_parser = name)]
     host: Vec<Str>,
-}
-
-/// With Kafka's codes.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Operation {
-    All = 2,
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    ClusterAction,
-    DescribeConfigs,
-    AlterConfigs,
-    IdempotentWrite,
-    #[value(hide = true)]
-    CreateTokens,
-    #[value(hide = true)]
-    DescribeTokens,
-    TwoPhaseCommit,
-}
-
-/// With Kafka's codes.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Resource {
-    Topic = 2,
-    Group,
-    Cluster,
-    TransactionalId,
-    DelegationToken,
-    User,
 }
 
 #[derive(Serialize)]
@@ -197,13 +160,13 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
 }
 
 impl Selection {
-    fn resources(&self) -> Vec<(Resource, Str)> {
-        let cluster = Vec::from_iter(self.cluster.then(|| Str::from("kafka-cluster")));
+    fn resources(&self) -> Vec<(ResourceType, Str)> {
+        let cluster = Vec::from_iter(self.cluster.then(|| Str::from(CLUSTER_NAME)));
         let named = [
-            (Resource::Topic, &self.topic),
-            (Resource::Group, &self.group),
-            (Resource::TransactionalId, &self.transactional_id),
-            (Resource::Cluster, &cluster),
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+            (ResourceType::Cluster, &cluster),
         ];
         named
             .into_iter()
@@ -214,7 +177,7 @@ impl Selection {
     /// One filter for each principal and resource. `pattern` applies to names without `--prefixed`.
     fn filters(&self, pattern: i8) -> Vec<Acl> {
         let pattern = |resource| {
-            if self.prefixed && resource != Resource::Cluster {
+            if self.prefixed && resource != ResourceType::Cluster {
                 PREFIXED
             } else {
                 pattern
@@ -264,15 +227,13 @@ impl Rights {
         };
         let mut acls = Vec::new();
         for filter in selection.filters(LITERAL) {
-            let resource = Resource::value_variants()
-                .iter()
-                .find(|resource| **resource as i8 == filter.resource_type);
+            let resource = ResourceType::from_code(filter.resource_type);
             let resource = resource.ok_or_else(|| {
                 Failure::usage(
                     "name a resource with --topic, --group, --transactional-id or --cluster.",
                 )
             })?;
-            for operation in self.operations(*resource)? {
+            for operation in self.operations(resource)? {
                 acls.extend(hosts.iter().map(|host| Acl {
                     permission: if self.deny { DENY } else { ALLOW },
                     operation: operation as i8,
@@ -285,10 +246,10 @@ impl Rights {
     }
 
     /// Rejects an operation that no request checks on this type of resource, since its ACL would do nothing.
-    fn operations(&self, resource: Resource) -> Result<Vec<Operation>, Failure> {
+    fn operations(&self, resource: ResourceType) -> Result<Vec<Operation>, Failure> {
         use Operation::*;
         let (valid, of_producer, of_consumer): (&[_], &[_], &[_]) = match resource {
-            Resource::Topic => (
+            ResourceType::Topic => (
                 &[
                     All,
                     Read,
@@ -303,17 +264,17 @@ impl Rights {
                 &[Write, Describe, Create],
                 &[Read, Describe],
             ),
-            Resource::Group => (
+            ResourceType::Group => (
                 &[All, Read, Delete, Describe, DescribeConfigs, AlterConfigs],
                 &[],
                 &[Read],
             ),
-            Resource::TransactionalId => (
+            ResourceType::TransactionalId => (
                 &[All, Write, Describe, TwoPhaseCommit],
                 &[Write, Describe],
                 &[],
             ),
-            Resource::Cluster => (
+            ResourceType::Cluster => (
                 &[
                     All,
                     Create,
@@ -328,16 +289,16 @@ impl Rights {
                 &[],
                 &[],
             ),
-            Resource::DelegationToken | Resource::User => (&[], &[], &[]),
+            ResourceType::DelegationToken | ResourceType::User => (&[], &[], &[]),
         };
         let mut operations = self.operation.clone();
         operations.extend(of_producer.iter().filter(|_| self.producer));
         operations.extend(of_consumer.iter().filter(|_| self.consumer));
         if operations.is_empty() || !operations.iter().all(|operation| valid.contains(operation)) {
-            let valid = Vec::from_iter(valid.iter().map(flag_value)).join(", ");
+            let valid = operation_names(valid);
             return Err(Failure::usage(format_args!(
                 "--{} needs --operation with some of: {valid}.",
-                flag_value(&resource)
+                kebab_case(resource.name())
             )));
         }
         Ok(operations)
@@ -347,12 +308,8 @@ impl Rights {
 impl Row {
     fn of(acl: &Acl) -> Row {
         let text = |text: &Option<Str>| text.as_deref().unwrap_or_default().to_owned();
-        let operation = Operation::value_variants()
-            .iter()
-            .find(|known| **known as i8 == acl.operation);
-        let resource = Resource::value_variants()
-            .iter()
-            .find(|known| **known as i8 == acl.resource_type);
+        let name =
+            |known: Option<&str>, code: i8| known.map_or_else(|| code.to_string(), kebab_case);
         Row {
             principal: text(&acl.principal),
             permission: if acl.permission == ALLOW {
@@ -360,8 +317,14 @@ impl Row {
             } else {
                 "deny"
             },
-            operation: operation.map_or_else(|| acl.operation.to_string(), flag_value),
-            resource: resource.map_or_else(|| acl.resource_type.to_string(), flag_value),
+            operation: name(
+                Operation::from_code(acl.operation).map(Operation::name),
+                acl.operation,
+            ),
+            resource: name(
+                ResourceType::from_code(acl.resource_type).map(ResourceType::name),
+                acl.resource_type,
+            ),
             name: text(&acl.name),
             pattern: if acl.pattern == PREFIXED {
                 "prefixed"
@@ -386,11 +349,35 @@ impl Row {
     }
 }
 
-fn flag_value(value: &impl ValueEnum) -> String {
-    value
-        .to_possible_value()
-        .map(|value| value.get_name().to_owned())
-        .unwrap_or_default()
+/// `describe-configs` for `DescribeConfigs`.
+fn kebab_case(name: &str) -> String {
+    let words = name.chars().flat_map(|c| {
+        c.is_ascii_uppercase()
+            .then_some('-')
+            .into_iter()
+            .chain([c.to_ascii_lowercase()])
+    });
+    words.skip(1).collect()
+}
+
+fn operation_names(operations: &[Operation]) -> String {
+    Vec::from_iter(
+        operations
+            .iter()
+            .map(|operation| kebab_case(operation.name())),
+    )
+    .join(", ")
+}
+
+/// Also accepts Kafka's spellings, `DescribeConfigs` and `DESCRIBE_CONFIGS`.
+fn operation(text: &str) -> Result<Operation, String> {
+    let letters = text.replace(['-', '_'], "");
+    let found = Operation::ALL
+        .iter()
+        .find(|known| known.name().eq_ignore_ascii_case(&letters));
+    found
+        .copied()
+        .ok_or_else(|| format!("expected one of: {}", operation_names(Operation::ALL)))
 }
 
 fn principal(text: &str) -> Result<Str, String> {

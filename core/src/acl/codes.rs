@@ -3,9 +3,9 @@
 use crate::wire::ErrorCode;
 
 /// In a filter, this value of any of the four fields matches every ACL.
-pub(super) const ANY: i8 = 1;
+pub const ANY: i8 = 1;
 /// The pattern type of a filter that selects every ACL that applies to a resource name.
-pub(super) const MATCH: i8 = 2;
+pub const MATCH: i8 = 2;
 /// The pattern type of an ACL for one name, or for all names if that is `*`.
 pub const LITERAL: i8 = 3;
 /// The pattern type of an ACL for all names with a prefix.

@@ -9,7 +9,7 @@ mod host;
 mod index;
 
 pub use access::Access;
-pub use codes::{ALLOW, DENY, LITERAL, Operation, PREFIXED, ResourceType};
+pub use codes::{ALLOW, ANY, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType};
 pub use filter::Filter;
 pub use host::{client_address, is_valid_range};
 pub use index::Acls;

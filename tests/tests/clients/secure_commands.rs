@@ -249,7 +249,7 @@ fn explain_failures(node: &Node) {
             1,
             "is not signed by a trusted authority",
         ),
-        (&node.sasl, certificate(None), 2, "may require TLS or SASL"),
+        (&node.sasl, certificate(None), 1, "requires a SASL login with SCRAM-SHA-512"),
         (&node.sasl, String::new(), 2, "TLS"),
         (
             &node.ssl,
