@@ -3,13 +3,14 @@
 use serde::Serialize;
 use trialog_core::acl::{
     ALLOW, ANY, CLUSTER_NAME, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType,
+    client_address, is_valid_range, java_text,
 };
 use trialog_core::wire::Str;
 
 use super::options::{Options, name};
 use crate::client::acls::{self, Acl};
-use crate::exit::Failure;
-use crate::output::{counted, table};
+use crate::exit::{self, Failure};
+use crate::output::{counted, plain, table};
 
 /// The arguments of `trialog acl`.
 #[derive(clap::Args)]
@@ -86,7 +87,7 @@ struct Rights {
     #[arg(long)]
     deny: bool,
     /// The client's IP address, or a range such as 10.0.0.0/8. Repeatable. Default: any.
-    #[arg(long, value_name = "ADDRESS", value_parser = name)]
+    #[arg(long, value_name = "ADDRESS", value_parser = host)]
     host: Vec<Str>,
 }
 
@@ -110,6 +111,16 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         ),
         Command::Add { selection, rights } => {
             let acls = rights.acls(selection)?;
+            for other in selection
+                .principal
+                .iter()
+                .filter(|principal| !principal.starts_with("User:"))
+            {
+                exit::say(format_args!(
+                    "{} is not of the type User, so it matches no client of Trialog.",
+                    plain(other)
+                ));
+            }
             acls::create(&mut options.connect()?, &acls)?;
             (Some("Added"), acls)
         }
@@ -176,17 +187,17 @@ impl Selection {
 
     /// One filter for each principal and resource. `pattern` applies to names without `--prefixed`.
     fn filters(&self, pattern: i8) -> Vec<Acl> {
-        let pattern = |resource| {
-            if self.prefixed && resource != ResourceType::Cluster {
+        let pattern = |resource, name: &Str| {
+            if self.prefixed && resource != ResourceType::Cluster && name.as_str() != "*" {
                 PREFIXED
             } else {
                 pattern
             }
         };
         let resources = self.resources().into_iter();
-        let mut resources = Vec::from_iter(
-            resources.map(|(resource, name)| (resource as i8, Some(name), pattern(resource))),
-        );
+        let mut resources = Vec::from_iter(resources.map(|(resource, name)| {
+            (resource as i8, Some(name.clone()), pattern(resource, &name))
+        }));
         if resources.is_empty() {
             resources.push((ANY, None, if self.prefixed { PREFIXED } else { ANY }));
         }
@@ -378,6 +389,15 @@ fn operation(text: &str) -> Result<Operation, String> {
     found
         .copied()
         .ok_or_else(|| format!("expected one of: {}", operation_names(Operation::ALL)))
+}
+
+/// Brokers compare a host with a client's address as Java writes it, so any other text would match nobody.
+fn host(text: &str) -> Result<Str, &'static str> {
+    match client_address(text) {
+        Some(address) => Ok(java_text(address).into()),
+        None if text == "*" || is_valid_range(text) => Ok(text.to_owned().into()),
+        None => Err("expected an IP address, a range such as 10.0.0.0/8, or *"),
+    }
 }
 
 fn principal(text: &str) -> Result<Str, String> {

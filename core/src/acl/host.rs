@@ -61,7 +61,8 @@ fn range(text: &str) -> Option<Host> {
 }
 
 /// Kafka compares a host with the client's address as text, and Java writes all eight groups of an IPv6 address.
-fn java_text(address: IpAddr) -> String {
+#[must_use]
+pub fn java_text(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => address

@@ -11,7 +11,7 @@ mod index;
 pub use access::Access;
 pub use codes::{ALLOW, ANY, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType};
 pub use filter::Filter;
-pub use host::{client_address, is_valid_range};
+pub use host::{client_address, is_valid_range, java_text};
 pub use index::Acls;
 
 /// One ACL, in the form of its metadata record.

@@ -11,6 +11,7 @@ use crate::distinguished_name::{self, COMMON_NAME};
 
 const SUBJECT_ALT_NAME: &str = "2.5.29.17";
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
+const NAME_CONSTRAINTS: &str = "2.5.29.30";
 const KEY_USAGE: &str = "2.5.29.15";
 const KEY_CERT_SIGN: u8 = 0x04;
 const BOOLEAN: u8 = 0x01;
@@ -24,6 +25,7 @@ pub(crate) struct Certificate<'a> {
     pub is_version_1: bool,
     /// Whether it may sign other certificates, if it is trusted.
     pub can_issue: bool,
+    pub has_name_constraints: bool,
     /// The bytes that the issuer signed.
     pub signed: &'a [u8],
     pub signature_algorithm: &'a [u8],
@@ -67,6 +69,7 @@ impl<'a> Certificate<'a> {
             is_version_1,
             can_issue: (is_version_1 && issuer.content == subject.content)
                 || (extensions.is_authority && !extensions.forbids_issuing),
+            has_name_constraints: extensions.has_name_constraints,
             signed: signed.encoded,
             signature_algorithm,
             signature,
@@ -173,6 +176,7 @@ fn time(element: Element<'_>) -> Result<UnixTime, Malformed> {
 struct Extensions<'a> {
     alternative_names: Vec<Element<'a>>,
     is_authority: bool,
+    has_name_constraints: bool,
     /// There is a key usage, and it lacks `keyCertSign`.
     forbids_issuing: bool,
 }
@@ -209,6 +213,7 @@ impl<'a> Extensions<'a> {
                         .get(1)
                         .is_none_or(|bits| bits & KEY_CERT_SIGN == 0)
                 }
+                NAME_CONSTRAINTS => found.has_name_constraints = true,
                 _ => {}
             }
         }

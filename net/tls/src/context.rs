@@ -59,6 +59,8 @@ type Contents = [Option<Vec<u8>>; 2];
 struct Loaded {
     contents: Contents,
     keys: Arc<Keys>,
+    /// Why other keys of the store are not used.
+    skipped_keys: Vec<ConfigError>,
     /// `None` for a listener that verifies no peer.
     verifier: Option<Arc<Verifier>>,
     server: Option<Arc<ServerConfig>>,
@@ -89,6 +91,12 @@ impl Context {
                 ));
             }
         }
+        if listener.accepts
+            && settings.client_auth != ClientAuth::None
+            && settings.trust_store.is_none()
+        {
+            settings.warnings.push("ssl.client.auth has no trust store, so any public authority can issue a client certificate. Set ssl.truststore.location".to_owned());
+        }
         if listener.accepts && settings.key_store.is_none() {
             return Err(ConfigError("it has no certificate. Set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain".to_owned()));
         }
@@ -113,12 +121,19 @@ impl Context {
     /// What the operator should know about the settings and the certificate. The messages have no final period.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let invalid = self.current().keys.check_validity().err();
+        let current = self.current();
+        let invalid = current.keys.check_validity().err();
         self.settings
             .warnings
             .iter()
             .cloned()
-            .chain(invalid.map(|error| error.0))
+            .chain(
+                current
+                    .skipped_keys
+                    .iter()
+                    .chain(&invalid)
+                    .map(ToString::to_string),
+            )
             .collect()
     }
 
@@ -247,7 +262,7 @@ impl Loaded {
         let keys = key_store
             .zip(contents[0].as_ref())
             .map(|(store, content)| store.keys(content, settings.key_password.as_deref()));
-        let keys = Arc::new(Keys(keys.transpose()?.unwrap_or_default()));
+        let (keys, skipped_keys) = keys.transpose()?.unwrap_or_default();
         let trusted = match trust_store.zip(contents[1].as_ref()) {
             Some((store, content)) => Some(store.trusted(content)?),
             None if connects || settings.client_auth != ClientAuth::None => {
@@ -263,7 +278,8 @@ impl Loaded {
         };
         let mut loaded = Loaded {
             contents,
-            keys,
+            keys: Arc::new(Keys(keys)),
+            skipped_keys,
             verifier,
             server: None,
             client: None,
@@ -303,12 +319,11 @@ impl Loaded {
             return Ok(());
         };
         for (key, certificate) in self.keys.0.iter().zip(self.keys.certificates()) {
-            let reason =
-                match verifier.verify_server_chain(&key.cert[0], &key.cert[1..], UnixTime::now()) {
-                    Ok(()) => continue,
-                    Err(Error::InvalidCertificate(error)) => explain_certificate(&error).1,
-                    Err(error) => format!("is invalid: {error}"),
-                };
+            let reason = match verifier.verify_node(&key.cert[0], &key.cert[1..], UnixTime::now()) {
+                Ok(()) => continue,
+                Err(Error::InvalidCertificate(error)) => explain_certificate(&error).1,
+                Err(error) => format!("is invalid: {error}"),
+            };
             return Err(ConfigError(format!(
                 "other nodes would reject the certificate {:?}: it {reason}",
                 certificate.name

@@ -48,14 +48,15 @@ pub(crate) fn print(name: &[u8]) -> Result<String, Malformed> {
 fn attribute((oid, value): &Attribute<'_>) -> String {
     let keyword = KEYWORDS.iter().find(|(known, _)| known == oid);
     let mut text = format!("{}=", keyword.map_or(oid.as_str(), |(_, keyword)| keyword));
-    if keyword.is_none() || !STRING_TAGS.contains(&value.tag) {
+    // Java replaces invalid UTF-8, which gives different subjects one name. They are printed in hexadecimal here.
+    let is_string = keyword.is_some() && STRING_TAGS.contains(&value.tag);
+    let Some(value) = str::from_utf8(value.content).ok().filter(|_| is_string) else {
         text.push('#');
         for byte in value.encoded {
             let _ = write!(text, "{byte:02x}");
         }
         return text;
-    }
-    let value = String::from_utf8_lossy(value.content);
+    };
     let blank = [' ', '\r'];
     let inner =
         value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();

@@ -97,6 +97,14 @@ pub(crate) fn explain_certificate(error: &CertificateError) -> (FailureKind, Str
             format!("is valid for {presented:?}, but not for {}. Add that host to its subject alternative names", expected.to_str()),
         ),
         E::ApplicationVerificationFailure => (Untrusted, "matches no rule of ssl.principal.mapping.rules".to_owned()),
+        E::UnsupportedSignatureAlgorithmContext { .. } | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => (
+            Untrusted,
+            "has an unsupported signature in its chain. Issue it with RSA and SHA-2, with P-256 or P-384 and SHA-256 or SHA-384, or with Ed25519".to_owned(),
+        ),
+        E::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => (
+            Untrusted,
+            "is marked as an authority. Add it to the trust store, or issue it with basicConstraints=CA:false".to_owned(),
+        ),
         error => (Untrusted, format!("is invalid: {error}")),
     }
 }

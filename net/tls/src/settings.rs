@@ -294,11 +294,19 @@ impl Properties<'_> {
     }
 
     fn trust_store(&self) -> Result<Option<Source>, ConfigError> {
-        self.store(
+        let source = self.store(
             "ssl.truststore",
             "certificates",
             self.text("ssl.truststore.certificates"),
-        )
+        )?;
+        // An empty value is usually an unset variable, and must not make every public authority trusted.
+        let mut names = ["ssl.truststore.location", "ssl.truststore.certificates"].into_iter();
+        match names.find(|name| source.is_none() && self.0(name).is_some()) {
+            Some(name) => Err(ConfigError(format!(
+                "{name} is empty. Set it, or remove it to trust the system's authorities"
+            ))),
+            None => Ok(source),
+        }
     }
 
     /// `inline` is the text of the property `{store}.{inline_name}`.

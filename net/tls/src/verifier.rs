@@ -54,7 +54,7 @@ impl Verifier {
         for encoded in &trusted {
             if let Ok(certificate) = Certificate::parse(encoded) {
                 subjects.push(certificate.subject.encoded.to_vec().into());
-                // Otherwise a client whose own certificate is trusted could issue one for any name.
+                // As in Java, only a certificate that is marked as an authority can issue others.
                 roots.add_parsable_certificates(certificate.can_issue.then(|| encoded.clone()));
             }
         }
@@ -79,8 +79,42 @@ impl Verifier {
         })
     }
 
-    /// Verifies a server's chain, but not its host name.
-    pub fn verify_server_chain(
+    /// Verifies a node's chain as other nodes with these settings would, except for its host name.
+    pub fn verify_node(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_server_chain(leaf, intermediates, now)?;
+        if self.offer_client_auth() {
+            self.verify_client_cert(leaf, intermediates, now)
+                .inspect_err(|_| REJECTED.set(None))?;
+        }
+        Ok(())
+    }
+
+    /// Whether an authority in the chain may issue only certain names. rustls does not check a common name against them.
+    fn has_name_constraints(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> bool {
+        let constrained = |certificate: Certificate<'_>| {
+            let mut issuers = self
+                .roots
+                .roots
+                .iter()
+                .filter(|root| *root.subject == *certificate.issuer.content);
+            certificate.has_name_constraints || issuers.any(|root| root.name_constraints.is_some())
+        };
+        intermediates
+            .iter()
+            .chain([leaf])
+            .any(|encoded| Certificate::parse(encoded).map_or(true, constrained))
+    }
+
+    fn verify_server_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -110,7 +144,14 @@ impl Verifier {
             return Ok(());
         }
         if !certificate.is_version_1 {
-            return validate_path();
+            // The leaf is valid, so these dates are an issuer's.
+            return validate_path().map_err(|error| match error {
+                Error::InvalidCertificate(
+                    CertificateError::ExpiredContext { .. }
+                    | CertificateError::NotValidYetContext { .. },
+                ) => CertificateError::Expired.into(),
+                error => error,
+            });
         }
         let algorithms = self.algorithms.all.iter().copied();
         let algorithms = algorithms
@@ -185,7 +226,7 @@ impl ServerCertVerifier for Verifier {
         let verified = self.verify_server_chain(leaf, intermediates, now);
         let verified = verified.and_then(|()| {
             if self.verifies_host {
-                verify_host(leaf, host)
+                verify_host(leaf, host, !self.has_name_constraints(leaf, intermediates))
             } else {
                 Ok(())
             }
@@ -308,10 +349,16 @@ fn verify_signature(
 }
 
 /// RFC 2818: the common name counts only for a host name, and only if the certificate has no DNS name.
-fn verify_host(leaf: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+fn verify_host(
+    leaf: &CertificateDer<'_>,
+    host: &ServerName<'_>,
+    allows_common_name: bool,
+) -> Result<(), Error> {
     let certificate = Certificate::parse(leaf)?;
     let mut names = certificate.dns_names();
-    let common_name = certificate.common_name().filter(|_| names.is_empty());
+    let common_name = certificate
+        .common_name()
+        .filter(|_| allows_common_name && names.is_empty());
     let matches = match (host, &common_name) {
         (ServerName::DnsName(host), Some(common_name)) => {
             matches_common_name(host.as_ref(), common_name)

@@ -202,7 +202,7 @@ fn manage_users_and_acls(node: &Node) {
     });
     consumer.stop();
 
-    let denial = "--principal alice --deny --operation read --topic * --host 127.0.0.1";
+    let denial = "--principal alice --deny --operation read --topic * --prefixed --host ::ffff:127.0.0.1";
     admin.text(&format!("acl add {denial}"));
     alice
         .spawn("consume orders --exit")
@@ -319,6 +319,7 @@ fn mistakes_are_reported_before_connecting() {
             "acl add --principal user:a --topic t --producer",
             "must be written as User",
         ),
+        ("acl add --principal a --topic t --producer --host localhost", "expected an IP address"),
         ("acl remove --all", "--all needs"),
         (
             "acl remove --all --principal a --deny",

@@ -1,4 +1,7 @@
 //! Java's JKS format: a list of entries, followed by a SHA-1 digest over the password and the entries.
+//!
+//! The format masks keys with a chain of SHA-1 digests, which no maintained cryptography crate offers. This module only undoes that mask
+//! for a local file; it protects nothing.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest, Sha1};

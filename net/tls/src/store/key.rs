@@ -30,18 +30,20 @@ pub(super) fn certify(
             }
         }));
     };
-    let mut chain = Vec::new();
-    let mut next = Some(index);
-    while let Some(index) = next {
-        let (certificate, encoded) = unused.remove(index);
-        chain.push(encoded.clone());
+    // A store may have an old and a renewed certificate of one issuer. Both are sent, and the peer picks.
+    let mut chain = vec![unused.remove(index)];
+    let mut next = 0;
+    while let Some((certificate, _)) = chain.get(next) {
         let issuer = certificate.issuer.content;
-        next = unused
-            .iter()
-            .position(|(other, _)| other.subject.content == issuer);
-        next = next.filter(|_| certificate.subject.content != issuer);
+        for found in unused.extract_if(.., |(other, _)| other.subject.content == issuer) {
+            if chain.iter().all(|(_, known)| *known != found.1) {
+                chain.push(found);
+            }
+        }
+        next += 1;
     }
-    Ok(CertifiedKey::new(chain, signer))
+    let chain = chain.into_iter().map(|(_, encoded)| encoded.clone());
+    Ok(CertifiedKey::new(chain.collect(), signer))
 }
 
 /// `None` unless the key belongs to the certificate.

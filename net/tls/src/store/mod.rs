@@ -80,19 +80,30 @@ impl Store<'_> {
         }
     }
 
-    /// The keys in `content`, each with its certificate chain. There is at least one.
+    /// The usable keys in `content` with their chains, of which there is at least one, and why each other key is unusable.
     pub fn keys(
         self,
         content: &[u8],
         key_password: Option<&str>,
-    ) -> Result<Vec<Arc<CertifiedKey>>, ConfigError> {
+    ) -> Result<(Vec<Arc<CertifiedKey>>, Vec<ConfigError>), ConfigError> {
         let entries = self.entries(content, Purpose::Keys { key_password })?;
         if entries.keys.is_empty() {
             return Err(self.error(other("it has no private key")));
         }
-        let certify = |key| key::certify(key, &entries.chains).map(Arc::new);
-        let keys: Result<_, _> = entries.keys.iter().map(certify).collect();
-        keys.map_err(|error| self.error(error))
+        let (mut keys, mut skipped) = (Vec::new(), Vec::new());
+        for key in &entries.keys {
+            match key::certify(key, &entries.chains) {
+                Ok(key) => keys.push(Arc::new(key)),
+                Err(error) => skipped.push(self.error(error)),
+            }
+        }
+        if keys.is_empty() {
+            return Err(skipped.remove(0));
+        }
+        let skipped = skipped
+            .iter()
+            .map(|error| ConfigError(format!("skipped a key in {error}")));
+        Ok((keys, skipped.collect()))
     }
 
     /// The trusted certificates in `content`. There is at least one.
@@ -115,6 +126,9 @@ impl Store<'_> {
             Source::Inline(_) | Source::PemFile(_) => pem::parse(content, purpose),
             Source::BinaryFile { password, .. } => match content {
                 [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(content, password.as_deref(), purpose),
+                [0x30, 0x80, ..] => Err(other(
+                    "it is a PKCS12 store in BER encoding. Rewrite it with `keytool -importkeystore`",
+                )),
                 [0x30, ..] => pkcs12::parse(content, password.as_deref(), purpose),
                 _ if pem::is_pem(content) => Err(other(format_args!(
                     "it is a PEM file. Set {}.type=PEM",

@@ -83,6 +83,7 @@ fn a_trusted_certificate_is_useless_without_its_key() {
         crate::store::Store("ssl.keystore", &source)
             .keys(&fixture(name), None)
             .unwrap()
+            .0
             .remove(0)
     };
     let stolen = Arc::new(CertifiedKey::new(
@@ -115,6 +116,21 @@ fn a_trusted_certificate_is_useless_without_its_key() {
 }
 
 #[test]
+fn an_expired_issuer_is_named_and_its_renewed_certificate_is_sent() {
+    let [_, failure] =
+        connect(&server(&pem("by-old-ca")), &client(TRUST), "localhost").unwrap_err();
+    assert_says(
+        failure,
+        "has an issuer whose own certificate is not valid now",
+    );
+    let renewed = inline(&["by-old-ca.pem", "old-ca.pem"]);
+    assert_eq!(
+        connect(&server(&renewed), &client(TRUST), "localhost"),
+        Ok(None)
+    );
+}
+
+#[test]
 fn the_host_must_be_in_the_certificate() {
     let verifying = client(TRUST);
     let trusting = client(&format!("{TRUST};ssl.endpoint.identification.algorithm="));
@@ -127,6 +143,7 @@ fn the_host_must_be_in_the_certificate() {
         ("elsewhere", "a.b.elsewhere.test", false),
         ("version1", "localhost", true),
         ("version1", "other", false),
+        ("by-limited", "localhost", false),
         ("version1", "127.0.0.1", false),
     ] {
         let server = server(&pem(name));

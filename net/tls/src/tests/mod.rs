@@ -22,6 +22,13 @@ fn pem(name: &str) -> String {
     format!("{TRUST};ssl.keystore.type=PEM;ssl.keystore.location=@{name}.pem")
 }
 
+/// An inline key store with the content of `files`.
+fn inline(files: &[&str]) -> String {
+    let text = String::from_utf8(files.iter().flat_map(|name| fixture(name)).collect()).unwrap();
+    let (key, chain) = text.split_at(text.find("-----BEGIN CERT").unwrap());
+    format!("ssl.keystore.type=PEM;ssl.keystore.key={key};ssl.keystore.certificate.chain={chain}")
+}
+
 /// Properties are separated by `;`, the last value wins, and `@` stands for the directory of the fixtures.
 fn lookup(properties: &str) -> impl Fn(&str) -> Option<String> {
     move |name| {

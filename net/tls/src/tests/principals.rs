@@ -14,6 +14,18 @@ fn a_name_is_printed_as_java_prints_it() {
 }
 
 #[test]
+fn names_that_are_not_utf8_stay_distinct() {
+    let latin1 = |letter| {
+        crate::distinguished_name::print(&[0x31, 10, 0x30, 8, 6, 3, 85, 4, 3, 0x14, 1, letter])
+            .unwrap()
+    };
+    assert_eq!(
+        [b'a', 0xf6, 0xfc].map(latin1),
+        ["CN=a", "CN=#1401f6", "CN=#1401fc"]
+    );
+}
+
+#[test]
 fn a_client_that_no_rule_matches_is_rejected() {
     let rules = "ssl.principal.mapping.rules=RULE:^CN=(a.*),O=Trialog$/$1/U";
     let server = server(&format!("{};ssl.client.auth=required;{rules}", pem("node")));

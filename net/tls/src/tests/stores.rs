@@ -162,6 +162,16 @@ fn unusable_properties_and_stores_are_rejected_with_the_reason() {
             "ssl.engine.factory.class=com.example.Factory",
             "com.example.Factory selects a Java",
         ),
+        (
+            &node,
+            "listener.name.secure.ssl.truststore.location=",
+            "ssl.truststore.location is empty",
+        ),
+        (
+            &p12,
+            "ssl.truststore.certificates= ",
+            "ssl.truststore.certificates is empty",
+        ),
         (&node, "ssl.provider=BCJSSE", "ssl.provider=BCJSSE"),
         (
             &node,
@@ -244,4 +254,19 @@ fn the_inter_broker_listener_must_trust_its_own_certificate() {
         "not signed by a trusted authority",
     );
     assert_says(open("expired").unwrap_err(), "expired at");
+    assert!(open("server-only").is_ok());
+    let mutual = pem("server-only") + ";ssl.client.auth=required";
+    assert_says(
+        Context::listener(listener, &lookup(&mutual)).unwrap_err(),
+        "client authentication",
+    );
+}
+
+#[test]
+fn a_key_without_a_certificate_is_skipped_if_another_is_usable() {
+    let extra = String::from_utf8(fixture("alice.pem")).unwrap();
+    let (extra, _) = extra.split_once("-----BEGIN CERT").unwrap();
+    let server = server(&(inline(&["node.pem"]) + extra));
+    assert_eq!(connect(&server, &client(TRUST), "localhost"), Ok(None));
+    assert_says(server.warnings().concat(), "skipped a key");
 }
