@@ -105,32 +105,38 @@ fn random_requests(broker: &Broker, level: i16, seed: u64) -> Vec<String> {
 
 #[test]
 fn random_requests_get_the_responses_of_apache_kafka() {
-    for level in broker::full_or_smoke(&[2, 1, 0][..], &[2]) {
-        let [(_kafka_home, kafka), (_home, ours)] = [Kind::Kafka, broker::target()].map(|kind| {
-            let home = tempfile::tempdir().expect("a home");
-            let setup =
-                setup(kind, home.path()).with_feature(&format!("transaction.version={level}"));
-            setup.format();
-            let broker = setup.start();
-            (home, broker)
-        });
-        for seed in 0..broker::full_or_smoke(30, 3) {
-            let (expected, found) = (
-                random_requests(&kafka, *level, seed),
-                random_requests(&ours, *level, seed),
-            );
-            let same = expected
-                .iter()
-                .zip(&found)
-                .take_while(|(a, b)| a == b)
-                .count();
-            let before = expected[..same].join("\n");
-            assert_eq!(
-                found.get(same),
-                expected.get(same),
-                "level {level}, seed {seed}, after\n{before}"
-            );
+    std::thread::scope(|scope| {
+        for level in broker::full_or_smoke(&[2, 1, 0][..], &[2]) {
+            scope.spawn(move || compare_at(*level));
         }
+    });
+}
+
+/// `level` is the `transaction.version` of both brokers.
+fn compare_at(level: i16) {
+    let [(_kafka_home, kafka), (_home, ours)] = [Kind::Kafka, broker::target()].map(|kind| {
+        let home = tempfile::tempdir().expect("a home");
+        let setup = setup(kind, home.path()).with_feature(&format!("transaction.version={level}"));
+        setup.format();
+        let broker = setup.start();
+        (home, broker)
+    });
+    for seed in 0..broker::full_or_smoke(30, 3) {
+        let (expected, found) = (
+            random_requests(&kafka, level, seed),
+            random_requests(&ours, level, seed),
+        );
+        let same = expected
+            .iter()
+            .zip(&found)
+            .take_while(|(a, b)| a == b)
+            .count();
+        let before = expected[..same].join("\n");
+        assert_eq!(
+            found.get(same),
+            expected.get(same),
+            "level {level}, seed {seed}, after\n{before}"
+        );
     }
 }
 
