@@ -73,6 +73,7 @@ fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
             ApiKey::CreateTopics
             | ApiKey::DeleteTopics
             | ApiKey::CreatePartitions
+            | ApiKey::AlterClientQuotas
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::UpdateFeatures
