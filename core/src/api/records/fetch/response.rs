@@ -80,7 +80,9 @@ pub(super) fn build(
                 leader_epoch: leader.epoch.0,
                 ..Default::default()
             };
-            add_endpoint(&mut response, leader);
+            if !reader.is_follower() {
+                add_endpoint(&mut response, leader);
+            }
         }
         let index = topic_index(&mut response, &result.key.topic);
         response.responses[index].partitions.push(partition);
