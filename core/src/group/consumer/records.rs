@@ -142,8 +142,13 @@ impl Groups {
                 group.epoch = value.epoch;
                 group.metadata_hash = value.metadata_hash;
             }
+            // A pass may have removed the group's own records but not yet its offsets, whose replay has created a simple group.
             (Key::ConsumerGroupMetadata(key), _)
-                if self.consumer_group(&key.group_id).is_some() =>
+                if match self.groups.get(&key.group_id) {
+                    Some(Group::Consumer(_)) => true,
+                    Some(Group::Classic(group)) => group.is_simple(),
+                    None => false,
+                } =>
             {
                 self.groups.remove(&key.group_id);
             }
@@ -498,5 +503,30 @@ fn detached_classic(member: &ClassicMemberMetadata) -> ClassicMemberMetadata {
             })
             .collect(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{OffsetCommitKey, OffsetCommitValue};
+
+    #[test]
+    fn a_deleted_group_stays_deleted_if_only_its_offsets_were_left_uncleaned() {
+        let mut groups = Groups::default();
+        let offset = OffsetCommitKey {
+            group: "g".into(),
+            ..Default::default()
+        };
+        let value = GroupRecordValue::OffsetCommit(OffsetCommitValue::default());
+        groups.apply(offset.clone().into(), Some(value), None);
+        groups.apply(offset.into(), None, None);
+        assert!(groups.groups.contains_key(&Str::from("g")));
+        let group = crate::wire::ConsumerGroupMetadataKey {
+            group_id: "g".into(),
+            ..Default::default()
+        };
+        groups.apply(group.into(), None, None);
+        assert!(groups.groups.is_empty());
     }
 }
