@@ -262,6 +262,7 @@ const BANS: &[&str] = &[
 
 /// What the deterministic crates know of the standard library. Of some of it clippy.toml bans a part, such as the clocks of `time`.
 const STD: &[&str] = &[
+    "any",
     "borrow",
     "cmp",
     "collections",

@@ -202,7 +202,8 @@ fn manage_users_and_acls(node: &Node) {
     });
     consumer.stop();
 
-    let denial = "--principal alice --deny --operation read --topic * --prefixed --host ::ffff:127.0.0.1";
+    let denial =
+        "--principal alice --deny --operation read --topic * --prefixed --host ::ffff:127.0.0.1";
     admin.text(&format!("acl add {denial}"));
     alice
         .spawn("consume orders --exit")
@@ -249,7 +250,12 @@ fn explain_failures(node: &Node) {
             1,
             "is not signed by a trusted authority",
         ),
-        (&node.sasl, certificate(None), 1, "requires a SASL login with SCRAM-SHA-512"),
+        (
+            &node.sasl,
+            certificate(None),
+            1,
+            "requires a SASL login with SCRAM-SHA-512",
+        ),
         (&node.sasl, String::new(), 2, "TLS"),
         (
             &node.ssl,
@@ -319,7 +325,10 @@ fn mistakes_are_reported_before_connecting() {
             "acl add --principal user:a --topic t --producer",
             "must be written as User",
         ),
-        ("acl add --principal a --topic t --producer --host localhost", "expected an IP address"),
+        (
+            "acl add --principal a --topic t --producer --host localhost",
+            "expected an IP address",
+        ),
         ("acl remove --all", "--all needs"),
         (
             "acl remove --all --principal a --deny",
