@@ -204,7 +204,7 @@ catalogue! {
     /// The active controller is lost for good, if it is no broker and a majority of voters remains.
     ControllerLoss "controller-loss": Lasting, on Any, nodes 4, involves [PowerCut];
     /// The transaction coordinator's responses to partition leaders are delayed. Some producers abort meanwhile, so markers overtake them.
-    LateVerification "late-verification": Targeted, on Any, nodes 2, seeds 50 every 15, lasts 5000 to 20000;
+    LateVerification "late-verification": Targeted, on Any, nodes 2, seeds 90 every 8, lasts 10000 to 30000;
 }
 
 impl Fault {

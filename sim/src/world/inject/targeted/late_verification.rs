@@ -10,7 +10,7 @@ use crate::trace::Injection;
 use crate::world::World;
 
 /// The longest delay. A leader waits at least 2 s for the response.
-const DELAY_MS_MAX: u64 = 1000;
+const DELAY_MS_MAX: u64 = 1500;
 
 #[derive(Debug)]
 struct LateVerification {
@@ -40,13 +40,15 @@ impl Targeted for LateVerification {
         let header = RequestHeader::decode(&mut reader).ok()?;
         (header.api == ApiKey::AddPartitionsToTxn).then_some(())?;
         let request = AddPartitionsToTxnRequest::decode(&mut reader, header.version).ok()?;
-        let duration_ns = fault.draws.millis(1, DELAY_MS_MAX);
+        let first = request.transactions.first()?;
+        // From transaction version 2 on, the marker's new epoch already fences the write.
+        let rarity = if first.verify_only { 3 } else { 10 };
+        fault.draws.one_in(rarity).then_some(())?;
+        let duration_ns = fault.draws.millis(DELAY_MS_MAX / 3, DELAY_MS_MAX);
         world.emit_fault(machine, || Injection::LateVerification { duration_ns });
         world.net.delay_incoming(*conn, world.now + duration_ns);
         world.injector.count(fault.name());
-        if let Some(first) = request.transactions.first()
-            && fault.draws.one_in(3)
-        {
+        if !fault.draws.one_in(4) {
             time_out(world, (first.producer_id, first.producer_epoch));
         }
         None
