@@ -50,6 +50,12 @@ fn random_requests(broker: &Broker, level: i16, seed: u64) -> Vec<String> {
             _ => (id, epoch),
         };
         let (version, index, flag) = (below(60), below(2).into(), below(2) == 0);
+        // At level 0, Kafka cannot store a transaction of the new protocol, and no client starts one.
+        let is_old = |version: &i16| version % 6 < 4 && version % 7 < 5 && version % 4 < 2;
+        let version = match level {
+            0 => (version + 30..200).find(is_old).expect("an old version"),
+            _ => version,
+        };
         let (request, error) = match below(12) {
             0 => ("init", client.init(3 + version % 3, flag)),
             1 | 2 => (
