@@ -245,7 +245,7 @@ fn a_bad_plan_names_the_field_and_the_allowed_values() {
         ),
         (
             json!({"properties": {"message.max.bytes": "500"}, "clients": {"groups": 1}}),
-            "message.max.bytes",
+            "properties.message.max.bytes",
             "at least 2000",
         ),
         (
