@@ -178,7 +178,7 @@ impl Checker {
                     continue;
                 };
                 if let Some(records) = records {
-                    self.is_due(asked, ask, answer, log, want, sight);
+                    self.is_due(asked, ask, log, want, sight);
                     let (bytes, most) = (records.len() as i64, i64::from(want.max_bytes));
                     if bytes > most && bytes > first_batch(records) {
                         self.is_too_much("one partition", bytes, most);
@@ -211,7 +211,7 @@ impl Checker {
         for (log, want) in &all {
             let is_there = || sight.image.topics.by_id(log.topic).is_some();
             if has_room(want) && !told_of.contains(log) && is_there() {
-                self.is_due(asked, ask, answer, *log, *want, sight);
+                self.is_due(asked, ask, *log, *want, sight);
                 self.is_left_out(asked, ask, *log, *want, sight);
             }
             if let Some((node, broker_epoch)) = ask.follower.filter(|_| !rejected.contains(log)) {
@@ -238,15 +238,7 @@ impl Checker {
     }
 
     /// A fetch that one record satisfies is answered as soon as there is one.
-    fn is_due(
-        &mut self,
-        asked: &Waiting,
-        ask: &Ask,
-        response: &FetchResponse,
-        log: Log,
-        want: Want,
-        sight: &Sight<'_>,
-    ) {
+    fn is_due(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
         let Some(since) = self
             .readable_since(asked, ask, log, want, sight)
             .filter(|_| ask.min_bytes <= 1)
@@ -255,8 +247,7 @@ impl Checker {
         };
         // What was there before may have to come from the disk.
         let waited = self.now.saturating_sub(since.max(sight.local_calm_since));
-        let allowed = || sight.local_prompt() + self.swap_time(asked, response, sight);
-        if since > asked.arrived && waited > sight.local_prompt() && waited > allowed() {
+        if since > asked.arrived && waited > sight.local_prompt() {
             let (name, from) = (sight.name(log), want.offset);
             self.violate_of(
                 self.about_dir(&name, Some(from)),
@@ -267,30 +258,6 @@ impl Checker {
                 ),
             );
         }
-    }
-
-    /// The additional time for a response with records of a compacted log. A read from disk waits while the cleaner swaps segments, which
-    /// syncs the directory.
-    fn swap_time(&self, request: &Waiting, response: &FetchResponse, sight: &Sight<'_>) -> u64 {
-        let reads_compacted = response.responses.iter().any(|topic| {
-            let named = (topic.topic.clone(), topic.topic_id);
-            let served = topic.partitions.iter().filter(|result| {
-                result
-                    .records
-                    .as_ref()
-                    .is_some_and(|records| !records.is_empty())
-            });
-            served
-                .filter_map(|result| {
-                    self.log(request.arrived, &named, result.partition_index, sight)
-                })
-                .any(|log| self.rules_in(sight.image, log.topic).compact)
-        });
-        let machine = sight
-            .machines
-            .get(sight.machine)
-            .filter(|_| reads_compacted);
-        machine.map_or(0, |machine| 100 * machine.pace.sync)
     }
 
     /// Nothing was told of a partition, and there was room.
