@@ -1,9 +1,7 @@
 //! What one client may do.
 
-use core::net::IpAddr;
-
 use super::index::{Grants, Pattern};
-use super::{Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD, client_address};
+use super::{Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD};
 use crate::config::Config;
 use crate::wire::Str;
 
@@ -22,7 +20,7 @@ enum Rights<'a> {
 struct Subject<'a> {
     acls: &'a Acls,
     user: &'a [u8],
-    address: Option<IpAddr>,
+    address: &'a Str,
     /// `allow.everyone.if.no.acl.found`.
     allows_unlisted: bool,
 }
@@ -38,7 +36,7 @@ impl<'a> Access<'a> {
         config: &Config,
         acls: Option<&'a Acls>,
         user: &'a Str,
-        address: &Str,
+        address: &'a Str,
     ) -> Access<'a> {
         Access(match (config.authorizer(), acls) {
             (None, _) => Rights::Everything,
@@ -47,7 +45,7 @@ impl<'a> Access<'a> {
             (Some(authorizer), Some(acls)) => Rights::Listed(Subject {
                 acls,
                 user: user.as_bytes(),
-                address: client_address(address),
+                address,
                 allows_unlisted: authorizer.allows_unlisted,
             }),
         })

@@ -1,12 +1,13 @@
 //! All ACLs of the cluster, indexed by resource, user and host. A lookup visits only the entries that can apply, and does not allocate.
 
-use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{BitOr, Bound};
 
 use super::codes::MATCH;
 use super::host::Host;
-use super::{ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD};
+use super::{
+    ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD, client_address,
+};
 use crate::ids::Uuid;
 use crate::wire::Str;
 
@@ -246,12 +247,21 @@ impl Pattern {
     }
 
     /// What its ACLs say about a client.
-    pub fn grants(&self, user: &[u8], address: Option<IpAddr>) -> Grants {
+    pub fn grants(&self, user: &[u8], address: &Str) -> Grants {
         let mut grants = Grants::default();
         for rules in [user, WILDCARD.as_bytes()]
             .into_iter()
             .filter_map(|name| self.users.get(name))
         {
+            // Most ACLs are for all hosts, and then the address need not be parsed.
+            if rules
+                .last_key_value()
+                .is_some_and(|((host, _), _)| *host == Host::Any)
+            {
+                grants = rules.values().fold(grants, |all, rule| all | *rule);
+                continue;
+            }
+            let address = client_address(address);
             let wide = rules
                 .iter()
                 .take_while(|((host, _), _)| *host < Host::Unmatched);

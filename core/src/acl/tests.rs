@@ -181,12 +181,12 @@ fn decisions_match_a_naive_authorizer() {
                 hosts,
                 allows_unlisted,
             };
-            let principal = Str::from(user);
+            let (principal, client) = (Str::from(user), Str::from(address));
             let access = Access::new(
                 &configs[usize::from(allows_unlisted)],
                 Some(&acls),
                 &principal,
-                &address.into(),
+                &client,
             );
             let case = format!("seed {seed}: {user} at {address} on {kind:?} {name}");
             for &operation in &Operation::ALL[1..] {
