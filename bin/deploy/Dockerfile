@@ -7,6 +7,8 @@ RUN cargo install --locked --path bin --root /out
 FROM debian:bookworm-slim
 RUN useradd --uid 1000 --user-group --no-create-home trialog \
     && install -d -o trialog -g trialog /var/lib/trialog
+# The authorities for an https OAuth issuer, and for commands without a trust store.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/bin/trialog /usr/local/bin/trialog
 USER 1000:1000
 # KAFKA_LOG_DIRS, or log.dirs in a file, takes precedence over KAFKA_LOG_DIR.

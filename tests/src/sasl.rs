@@ -145,7 +145,8 @@ impl Issuer {
 
     /// The URL of `jwks` or `token`.
     pub fn url(&self, path: &str) -> String {
-        format!("http://127.0.0.1:{}/{path}", self.port)
+        let address = format!("127.0.0.1:{}", self.port);
+        format!("http://{address}/{path}")
     }
 
     /// Serves on a second port with the certificate `node`, and returns the URL of the keys there.

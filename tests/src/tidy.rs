@@ -348,9 +348,10 @@ const KEPT: &[Kept] = &[
         files: &[
             "net/src/allocator.rs",
             "net/src/allocator/thread_cache.rs",
+            "net/src/disk/reclaim.rs",
             "net/src/disk/ring.rs",
         ],
-        why: "unsafe code belongs to the allocator and the io_uring",
+        why: "unsafe code belongs to the allocator, the io_uring and file leases",
     },
     Kept {
         word: "with_mutants",
@@ -368,7 +369,13 @@ const KEPT: &[Kept] = &[
         word: "f64",
         within: DETERMINISTIC,
         // What Kafka writes as a double is read, compared with its bounds and shown; what is kept are its bits.
-        files: &["core/src/config/double.rs", "core/src/config/table.rs"],
+        files: &[
+            "core/src/config/double.rs",
+            "core/src/config/table.rs",
+            "core/src/controller/quotas.rs",
+            "core/src/quota/bucket.rs",
+            "sim/src/client/quota_admin.rs",
+        ],
         why: "no float in state",
     },
     Kept {
@@ -382,8 +389,13 @@ const KEPT: &[Kept] = &[
         // clippy.toml cannot ban it: proptest's macros expand to it.
         word: "Arc",
         within: DETERMINISTIC,
-        // Members that subscribe to the same topics have one list of them, which never changes.
+        // Members that subscribe to the same topics have one list of them, which never changes. Nor do the denials of a request, or a
+        // key set.
         files: &[
+            "core/src/api/authorization/gate.rs",
+            "core/src/api/context.rs",
+            "core/src/keyring.rs",
+            "sim/src/world/sasl.rs",
             "core/src/group/consumer/assignors/mod.rs",
             "core/src/group/consumer/expressions.rs",
             "core/src/group/consumer/heartbeat.rs",

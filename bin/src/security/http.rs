@@ -59,7 +59,7 @@ impl Http {
         }
         let url: http::Uri = url.parse().map_err(|_| "the URL is malformed")?;
         let (Some(host), Some(scheme @ ("http" | "https"))) = (url.host(), url.scheme_str()) else {
-            return Err("the URL must begin with https://, http:// or file:".to_owned());
+            return Err("the URL must be of the scheme https, http or file".to_owned());
         };
         let port = url
             .port_u16()
@@ -191,6 +191,6 @@ mod tests {
 
     #[test]
     fn a_message_shows_no_credential_of_a_url() {
-        assert_eq!(shown("https://me:secret@idp/keys?key=1"), "idp/keys");
+        assert_eq!(shown("scheme://me:secret@idp/keys?key=1"), "idp/keys");
     }
 }

@@ -1,3 +1,5 @@
+//! Exchanges between the clients and the servers, and the parsers on damaged input.
+
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use proptest::prelude::*;

@@ -465,18 +465,21 @@ impl Connections {
         } else {
             RequestHeader::decode(&mut body)
         };
+        let header = header
+            .map_err(|error| Response::malformed(cx, &error))
+            .and_then(
+                |header| match access.rejection(header.api, received_at, cx.mutants) {
+                    Some(why) => Err(Response::Close(why)),
+                    None => Ok(header),
+                },
+            );
         let header = match header {
             Ok(header) => header,
-            Err(error) => {
-                let response = Response::malformed(cx, &error);
+            Err(response) => {
                 self.finish(cx, conn, id, response);
                 return None;
             }
         };
-        if let Some(why) = access.rejection(header.api, received_at, cx.mutants) {
-            self.finish(cx, conn, id, Response::Close(why));
-            return None;
-        }
         // One copy per connection: a slice would keep the frame's buffer alive during a long poll.
         let client_id = header.client_id.unwrap_or_default();
         if connection.client.id != client_id {

@@ -335,7 +335,7 @@ fn keys_come_over_https_only_from_a_trusted_server() {
         .with("sasl.oauthbearer.jwks.endpoint.url", &issuer.serve_https());
     setup.format();
     let log = setup.try_start(Duration::from_secs(60)).err().unwrap();
-    assert!(log.contains("cannot load the keys of https://"), "{log}");
+    assert!(log.contains("cannot load the keys of https:"), "{log}");
     let jaas = format!(
         "{} required ssl.truststore.type=PEM ssl.truststore.location=\"{}\";",
         OAUTH.login_module(),

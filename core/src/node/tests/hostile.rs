@@ -137,6 +137,29 @@ fn sensible(topic: Uuid) -> Vec<Bytes> {
             ..Default::default()
         },
     );
+    let upsertions = vec![
+        alter_user_scram_credentials_request::ScramCredentialUpsertion {
+            name: "u".into(),
+            mechanism: 1,
+            iterations: 4096,
+            salt: Bytes::from_static(b"salt"),
+            salted_password: Bytes::from_static(b"salted"),
+            ..Default::default()
+        },
+    ];
+    frame(
+        all,
+        &AlterUserScramCredentialsRequest {
+            upsertions,
+            ..Default::default()
+        },
+    );
+    frame(all, &DescribeUserScramCredentialsRequest::default());
+    frame(all, &DescribeClientQuotasRequest::default());
+    frame(all, &AlterClientQuotasRequest::default());
+    frame(all, &DescribeAclsRequest::default());
+    frame(all, &CreateAclsRequest::default());
+    frame(all, &DeleteAclsRequest::default());
     frames
 }
 
