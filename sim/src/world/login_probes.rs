@@ -233,8 +233,15 @@ impl Probe {
             return Ok(None);
         };
         let frame = match action {
-            Action::ExpectSilence if response.is_some() => return Err("served"),
-            Action::ExpectSilence => return Ok(None),
+            Action::ExpectSilence => {
+                let trespass = i32::from(ApiKey::DescribeCluster.code()).to_be_bytes();
+                return match response {
+                    Some(response) if response.starts_with(&trespass) => Err("served"),
+                    // A starting node responds late to the handshake.
+                    Some(_) => Ok(Some(Bytes::new())),
+                    None => Ok(None),
+                };
+            }
             Action::LogIn(user, password, must_succeed) => {
                 // A fault may have delayed the response.
                 let Some(response) = response else {
@@ -299,8 +306,9 @@ impl Probe {
     }
 }
 
+/// The correlation id is the API key.
 fn encode<R: Request>(request: &R) -> Bytes {
-    let frame = request_frame(VERSION, 1, Some("probe".into()), request);
+    let frame = request_frame(VERSION, R::API.code().into(), Some("probe".into()), request);
     let frame = frame.expect("probes use only fields of version 1");
     frame.to_bytes().slice(size_of::<u32>()..)
 }
