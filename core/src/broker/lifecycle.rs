@@ -58,6 +58,8 @@ pub struct Lifecycle {
     last_error: Option<ErrorCode>,
     /// The broker has requested to be unfenced, and the metadata does not show it yet. Taking that back would look like a restart.
     wants_unfence: bool,
+    /// This incarnation has sent a heartbeat without `want_fence`, so it never sets the flag again (Kafka's `readyToUnfence`).
+    was_ready: bool,
     wants_shutdown: bool,
     /// The controller has moved this broker's leaderships and permitted the shutdown.
     may_stop: bool,
@@ -77,6 +79,7 @@ impl Lifecycle {
             waits_since: None,
             last_error: None,
             wants_unfence: false,
+            was_ready: false,
             wants_shutdown: false,
             may_stop: false,
         }
@@ -160,7 +163,8 @@ impl Lifecycle {
         entry: &RegisterBrokerRecord,
         status: Status<'_>,
     ) -> BrokerHeartbeatRequest {
-        self.wants_unfence |= entry.fenced && status.settled;
+        self.was_ready |= !entry.fenced || status.settled;
+        self.wants_unfence |= entry.fenced && self.was_ready;
         let is_urgent =
             self.wants_unfence || self.wants_shutdown || is_any_shutting_down(status.image);
         self.next_at = now
@@ -312,6 +316,27 @@ mod tests {
                 panic!("{request:?}");
             };
             assert_eq!(heartbeat.want_fence, fenced);
+        }
+    }
+
+    /// The controller would take the request for a restart.
+    #[test]
+    fn a_broker_that_was_unfenced_never_requests_to_stay_fenced() {
+        let config = Config::single(1, &["/data"], &[]).expect("valid");
+        let mut lifecycle = Lifecycle::new(&config);
+        for fenced in [false, true] {
+            let entry = RegisterBrokerRecord {
+                fenced,
+                ..Default::default()
+            };
+            let status = Status {
+                image: &Image::default(),
+                settled: false,
+                online: &[],
+                offline: &[],
+                previous: PreviousEpoch::Known(-1),
+            };
+            assert!(!lifecycle.heartbeat(Instant(1), &entry, status).want_fence);
         }
     }
 
