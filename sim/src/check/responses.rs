@@ -427,6 +427,11 @@ impl Checker {
         self.door.topics.may_be_created(name)
     }
 
+    /// The partition counts that abandoned requests may still give a topic of this name.
+    pub(super) fn may_grow_to(&self, name: &str) -> BTreeSet<i32> {
+        self.door.topics.may_grow_to(name)
+    }
+
     /// How many processes of a node have ended so far.
     #[must_use]
     pub fn ended(&self, node: i32) -> u64 {

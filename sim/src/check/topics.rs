@@ -206,10 +206,16 @@ impl Checker {
 
     /// The admin asks for a topic.
     pub fn creating(&mut self, topic: TopicNo, partitions: i32, rules: TopicRules) {
+        let mut asked = BTreeSet::from([partitions]);
+        // CreatePartitions has no topic id, so a forwarded request for a deleted topic may reach the next topic of that name.
+        if self.spread.is_some() {
+            let late = self.may_grow_to(&topic_name(topic));
+            asked.extend(late.into_iter().filter(|count| *count > partitions));
+        }
         self.topics.entry(topic).or_insert(TopicModel {
             state: TopicState::Creating,
             partitions: 0,
-            asked: BTreeSet::from([partitions]),
+            asked,
             rules,
             told_at: Offset(0),
             may_return: false,

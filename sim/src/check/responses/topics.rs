@@ -267,6 +267,14 @@ impl Topics {
             .any(|change| matches!(change, Change::Delete(_)))
     }
 
+    pub(super) fn may_grow_to(&self, name: &str) -> BTreeSet<i32> {
+        let counts = self.abandoned(name).filter_map(|change| match change {
+            Change::Grow(_, count) => Some(*count),
+            _ => None,
+        });
+        counts.collect()
+    }
+
     fn abandoned(&self, name: &str) -> impl Iterator<Item = &Change> {
         let abandoned = self
             .unresolved
