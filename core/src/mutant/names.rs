@@ -215,6 +215,7 @@ define! {
     OutrunJoiningFollower,
     DeleteOnIsrOnly,
     SkipFollowerWakeup,
+    KeepDivergedBelowStart,
 
     // compaction
     CleanAboveHighWatermark,

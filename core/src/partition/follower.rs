@@ -632,6 +632,19 @@ impl Followers {
             self.diverged.push((log, same));
             return self.set(cx, log, Phase::Truncating);
         }
+        // The leader has no epochs below its log start, so it cannot tell whether a log that ends there has diverged. Advancing only the
+        // log start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
+        if view.end == Offset(told.log_start_offset)
+            && view.start < view.end
+            && partition.high_watermark() < view.end
+            && store.epoch_at(log, Offset(view.end.0 - 1)) != copy.epoch
+            && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
+        {
+            cx.out.mark(Mark::ReplicaTruncated);
+            partition.on_truncation();
+            store.truncate_fully(cx, log, Offset(told.log_start_offset));
+            return self.set(cx, log, Phase::Truncating);
+        }
         if partition.on_told(Offset(told.high_watermark)) {
             moved.push(log);
         }

@@ -69,6 +69,10 @@ bank! {
     /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
     SkipFollowerWakeup: on 3 [Late],
 
+    /// A follower keeps uncommitted batches below the leader's log start. As leader, it acknowledges their retries as duplicates.
+    KeepDivergedBelowStart: on 3 [InconsistentOffset]
+        missed "a leader must delete records past a replica's point of divergence while that replica is away: 2 seeds in 800; a scenario does it",
+
     /// A new leader remembers only a producer's last five batches, and rejects the retries of those that the old leader never acknowledged.
     ForgetBatchesOfOldLeader: on 3 [Order]
         missed "simulated producers do not write to a new leader while requests to the old one are pending; a scenario does",
