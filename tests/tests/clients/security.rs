@@ -164,9 +164,9 @@ impl Secured {
 
     fn await_rights(&self) {
         until("alice may read", || {
-            finish(&mut self.kcat("alice", &["-C", "-e"]), TIMEOUT)
-                .0
-                .success()
+            let (status, _, errors) = finish(&mut self.kcat("alice", &["-C", "-e"]), TIMEOUT);
+            eprint!("{errors}");
+            status.success()
         });
     }
 }

@@ -152,8 +152,9 @@ fn a_node_is_formatted_started_recorded_and_replayed() {
 /// Four digits that make free ports behind a 1, a 2 and a 3, and those after them do, too.
 fn free_suffix() -> u16 {
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let first = free_port() % 4000;
-    let mut suffixes = (0..4000).map(|nth| 1000 + (first + nth) % 4000);
+    // Even, so that two tests never share a port; and below the ports from 32768 on, which the system gives to clients.
+    let first = free_port() % 380;
+    let mut suffixes = (0..380).map(|nth| 2002 + 2 * ((first + nth) % 380));
     let all_free = |suffix: &u16| {
         let ports = (1..=3).flat_map(|n| [n * 10_000 + suffix, n * 10_000 + suffix + 1]);
         ports.into_iter().all(free)
