@@ -143,6 +143,8 @@ impl Secured {
 
     fn kcat(&self, user: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new("kcat");
+        // Cargo's library path has the tests' own librdkafka, which is built without TLS.
+        command.env_remove("LD_LIBRARY_PATH");
         command
             .args(["-b", &self.addresses[2][0], "-t", "secured"])
             .args(arguments);
