@@ -34,6 +34,8 @@ pub(super) struct Status<'a> {
     pub online: &'a [Uuid],
     /// Log directories that have failed since the start.
     pub offline: &'a [Uuid],
+    /// Log directories that take no new replicas; `None` if the metadata version cannot record them.
+    pub cordoned: &'a Option<Vec<Uuid>>,
     pub previous: PreviousEpoch,
 }
 
@@ -61,6 +63,8 @@ pub struct Lifecycle {
     /// This incarnation has sent a heartbeat without `want_fence`, so it never sets the flag again (Kafka's `readyToUnfence`).
     was_ready: bool,
     wants_shutdown: bool,
+    /// The next heartbeat reports a change, so even a single node sends it.
+    wants_heartbeat: bool,
     /// The controller has moved this broker's leaderships and permitted the shutdown.
     may_stop: bool,
 }
@@ -81,6 +85,7 @@ impl Lifecycle {
             wants_unfence: false,
             was_ready: false,
             wants_shutdown: false,
+            wants_heartbeat: false,
             may_stop: false,
         }
     }
@@ -105,6 +110,12 @@ impl Lifecycle {
         self.next_at = self.next_at.min(now);
     }
 
+    /// Makes a heartbeat due now, also on a single node.
+    pub(super) fn request_heartbeat(&mut self, now: Instant) {
+        self.wants_heartbeat = true;
+        self.expedite(now);
+    }
+
     /// The registration of this incarnation in the metadata.
     pub fn entry<'a>(&self, image: &'a Image) -> Option<&'a RegisterBrokerRecord> {
         let incarnation = self.registration.as_ref()?.incarnation_id;
@@ -116,6 +127,7 @@ impl Lifecycle {
     pub(super) fn is_idle(&mut self, now: Instant, image: &Image, alone: bool) -> bool {
         let entry = self.entry(image);
         self.wants_unfence &= entry.is_some_and(|entry| entry.fenced);
+        let alone = alone && !self.wants_heartbeat;
         entry.is_some_and(|entry| (alone && !entry.fenced) || self.in_flight || self.next_at > now)
     }
 
@@ -137,7 +149,8 @@ impl Lifecycle {
             return None;
         }
         let request = match (self.entry(status.image), status.previous) {
-            (Some(entry), _) if alone && !(entry.fenced && status.settled) => return None,
+            (Some(entry), _) if alone && entry.fenced && !status.settled => return None,
+            (Some(entry), _) if alone && !entry.fenced && !self.wants_heartbeat => return None,
             (Some(entry), _) => LifecycleRequest::Heartbeat(self.heartbeat(now, entry, status)),
             (None, PreviousEpoch::Known(previous_broker_epoch)) => {
                 // In a cluster the response may arrive before the record does.
@@ -163,6 +176,7 @@ impl Lifecycle {
         entry: &RegisterBrokerRecord,
         status: Status<'_>,
     ) -> BrokerHeartbeatRequest {
+        self.wants_heartbeat = false;
         self.was_ready |= !entry.fenced || status.settled;
         self.wants_unfence |= entry.fenced && self.was_ready;
         let is_urgent =
@@ -178,6 +192,7 @@ impl Lifecycle {
             want_fence: entry.fenced && !self.wants_unfence,
             want_shut_down: self.wants_shutdown,
             offline_log_dirs: status.offline.to_vec(),
+            cordoned_log_dirs: status.cordoned.clone(),
             ..fence_request(entry, status.image)
         }
     }
@@ -309,6 +324,7 @@ mod tests {
                 settled: false,
                 online: &[],
                 offline: &[],
+                cordoned: &None,
                 previous: PreviousEpoch::Known(-1),
             };
             let request = lifecycle.next_request(Instant(1), status, false);
@@ -334,6 +350,7 @@ mod tests {
                 settled: false,
                 online: &[],
                 offline: &[],
+                cordoned: &None,
                 previous: PreviousEpoch::Known(-1),
             };
             assert!(!lifecycle.heartbeat(Instant(1), &entry, status).want_fence);
@@ -364,6 +381,7 @@ mod tests {
                 settled: false,
                 online: &directory,
                 offline: &[],
+                cordoned: &None,
                 previous,
             };
             let now = Instant(0) + Duration::from_millis(ms);

@@ -4,6 +4,7 @@
 //! registered and may lead.
 
 mod conflict;
+mod cordons;
 mod directories;
 mod disk_space;
 mod incarnation;
@@ -96,6 +97,7 @@ impl Broker {
             previous: self.incarnation.previous_epoch(cx, logs, quorum)?,
             online: &self.incarnation.online_directories(logs.store),
             offline: &self.incarnation.offline_directories(logs.store),
+            cordoned: &cordons::cordoned_directories(logs),
             image,
             settled,
         };

@@ -275,17 +275,7 @@ impl Config {
         ] {
             self.check_local_retention(local, whole)?;
         }
-        const CORDONED: &str = "cordoned.log.dirs";
-        let mut cordoned = self.list(CORDONED).iter();
-        match cordoned.find(|dir| !self.log_dirs().contains(dir)) {
-            Some(dir) => Err(ConfigError::new(
-                CORDONED,
-                format!(
-                    "Invalid entry in {CORDONED}: {dir}. All cordoned log dirs must be entries of log.dirs or log.dir."
-                ),
-            )),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     fn check_threads(&self, now: &Config, name: &str) -> Result<(), ConfigError> {

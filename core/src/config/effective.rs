@@ -42,7 +42,7 @@ pub fn is_effective_dynamically(name: &str) -> bool {
         "num.network.threads",
         "num.replica.fetchers",
     ];
-    is_effective(name)
+    (is_effective(name) || name.ends_with(".replication.throttled.rate"))
         && !STARTUP_ONLY.contains(&name)
         && super::security::SecurityName::parse(name).is_none()
 }

@@ -13,6 +13,7 @@ pub mod log;
 mod offset_reset;
 pub mod properties;
 pub mod quotas;
+mod replication;
 mod roles;
 mod security;
 pub mod table;
@@ -432,6 +433,7 @@ impl Config {
         self.require_roles(&mut require);
         self.require_quorum(&mut require);
         self.require_available(&mut require);
+        self.require_replication(&mut require);
         self.require_security(&mut require);
         self.notes.extend(self.security_notes());
         if self.int("broker.heartbeat.interval.ms") * 2 > self.int("broker.session.timeout.ms") {

@@ -333,7 +333,7 @@ fn what_a_broker_cannot_become_is_refused() {
         (
             Level::OneBroker,
             &[("cordoned.log.dirs", "/other")],
-            "Invalid entry in cordoned.log.dirs: /other. All cordoned log dirs must be entries of log.dirs or log.dir.",
+            "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : /other",
         ),
         (
             Level::AllBrokers,

@@ -198,6 +198,8 @@ impl Controller {
                 .collect();
             self.lose_directories(NodeId(id), online);
         }
+        // This comes before the unfencing, so that no replica is placed in between.
+        self.note_cordons(request);
         let wants = (request.want_fence, request.want_shut_down);
         let should_shut_down = match (fenced, wants) {
             (true, (_, true)) => true,

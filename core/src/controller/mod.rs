@@ -11,6 +11,7 @@ mod balance;
 mod brokers;
 mod changes;
 mod configs;
+mod cordons;
 mod creation;
 mod directories;
 mod elect_leaders;

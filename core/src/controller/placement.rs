@@ -111,9 +111,14 @@ impl Controller {
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
         for (at, id) in sorted.iter().enumerate() {
-            if !self.image.brokers.contains_key(id) {
+            let Some(broker) = self.image.brokers.get(id) else {
                 return refuse(format!(
                     "The manual partition assignment includes broker {id}, but no such broker is registered."
+                ));
+            };
+            if !has_open_directory(broker) {
+                return refuse(format!(
+                    "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
                 ));
             }
             if at > 0 && sorted[at - 1] == *id {

@@ -60,6 +60,8 @@ pub(super) enum Job {
     Unfence(NodeId),
     /// Brokers may not lead any more.
     Fence(BTreeSet<i32>),
+    /// A broker's cordoned directories change.
+    Cordon(super::cordons::Cordon),
     /// A broker shuts down: it is elected no more.
     ShutDown(i32),
     /// The first replicas lead again that can; partitions up to this one were looked at.
@@ -219,6 +221,7 @@ impl Controller {
                     (self.unfencing(broker), None)
                 }
                 Job::Fence(brokers) => (self.fencing(&brokers), None),
+                Job::Cordon(cordon) => (Vec::from_iter(self.cordoning(&cordon)), None),
                 Job::ShutDown(broker) => (self.shutting_down(broker), None),
                 Job::Balance(from) => {
                     let (records, last) = self.partition_changes(from, |topic, partition| {
@@ -414,7 +417,9 @@ impl Controller {
             ..Default::default()
         };
         let mut records = vec![change(-1, None).into()];
-        if self.image.metadata_version() >= features::CORDONED_DIRECTORIES_FROM {
+        if self.image.metadata_version() >= features::CORDONED_DIRECTORIES_FROM
+            && broker.cordoned_log_dirs.is_none()
+        {
             records.push(change(0, Some(Vec::new())).into());
         }
         records

@@ -39,4 +39,8 @@ pub enum Flow {
     ReplicatedIn,
     /// Returned to a follower.
     ReplicatedOut,
+    /// The part of [`Flow::ReplicatedIn`] that counts towards the follower's throttle.
+    ThrottledIn,
+    /// The part of [`Flow::ReplicatedOut`] that counts towards the leader's throttle.
+    ThrottledOut,
 }

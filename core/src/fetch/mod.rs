@@ -6,7 +6,7 @@ pub mod session;
 
 use std::collections::BTreeMap;
 
-use crate::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, Uuid};
+use crate::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, Uuid};
 use crate::situation::Situation;
 use crate::wire::ErrorCode;
 use crate::wire::{Parts, Str};
@@ -101,6 +101,8 @@ pub struct FetchResult {
     pub aborted: Vec<(ProducerId, Offset)>,
     /// There is, or may be, more to read than `records`.
     pub more: bool,
+    /// The follower that the consumer should read instead (KIP-392).
+    pub preferred_replica: Option<NodeId>,
 }
 
 impl FetchResult {
@@ -118,6 +120,7 @@ impl FetchResult {
             records: Parts::new(),
             aborted: Vec::new(),
             more: false,
+            preferred_replica: None,
         }
     }
 
@@ -125,6 +128,6 @@ impl FetchResult {
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         let told = self.error == ErrorCode::NONE && self.diverging.is_none();
-        told && self.records.is_empty() && !self.more
+        told && self.records.is_empty() && !self.more && self.preferred_replica.is_none()
     }
 }

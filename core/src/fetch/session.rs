@@ -179,6 +179,7 @@ impl Session {
             || !result.records.is_empty()
             || cached.high_watermark != result.high_watermark
             || cached.log_start != result.log_start
+            || result.preferred_replica.is_some()
             || result.diverging.is_some();
         cached.high_watermark = learnt_high_watermark(result);
         cached.log_start = result.log_start;
@@ -360,6 +361,14 @@ impl Sessions {
         let place = session.partitions.get(&key)?.place;
         session.due.insert(place);
         Some(key)
+    }
+
+    /// True if session `id` has not reported the high watermark of `result` yet.
+    #[must_use]
+    pub fn is_high_watermark_new(&self, id: i32, result: &FetchResult) -> bool {
+        let session = self.sessions.get(&id);
+        let cached = session.and_then(|session| session.partitions.get(&result.key));
+        cached.is_some_and(|cached| cached.high_watermark != result.high_watermark)
     }
 
     /// Makes all partitions of each session due at its next request.

@@ -90,6 +90,7 @@ macro_rules! receiver {
             config: &$node.config,
             image: &$node.image,
             as_controller: $ctx.on_controller_listener,
+            is_forwarded: $ctx.envelope.is_some(),
             forwards: !$node.controller.is_active(),
             may_alter_loggers: access!($node, $ctx).allows_on_cluster(AlterConfigs),
         }

@@ -7,6 +7,7 @@ use crate::group::Groups;
 use crate::group::offsets::OffsetKey;
 use crate::ids::{NodeId, Offset, PartitionIndex};
 use crate::metadata::{Partition, Topic};
+use crate::partition::throttle::ThrottleStatus;
 use crate::quorum::status::QuorumStatus;
 use crate::wire::Str;
 
@@ -34,6 +35,8 @@ pub struct Gauges {
     pub connections: Vec<u32>,
     /// The log directories.
     pub directories: Vec<DirectoryGauges>,
+    /// The replication throttles of the leader and of the follower.
+    pub throttles: [ThrottleStatus; 2],
     /// Counts that include what has no row.
     pub totals: Totals,
     /// The topics with a local replica, in name order.
@@ -57,6 +60,8 @@ pub struct DirectoryGauges {
     pub is_offline: bool,
     /// Whether it rejects writes for lack of space.
     pub is_full: bool,
+    /// Whether it is in `cordoned.log.dirs`.
+    pub is_cordoned: bool,
 }
 
 /// Counts over all partitions.
@@ -169,6 +174,7 @@ impl Scan {
                 path: path.clone(),
                 is_offline: node.is_ready() && !node.store().directory_online(index),
                 is_full: node.is_ready() && node.store().is_full(index),
+                is_cordoned: node.config().is_cordoned(index),
             });
         let gauges = Gauges {
             is_serving: node.is_serving(),
@@ -178,6 +184,10 @@ impl Scan {
             fenced_brokers,
             connections: node.connections_by_listener().to_vec(),
             directories: directories.collect(),
+            throttles: [
+                node.api.fetch.throttle_status(),
+                node.followers.throttle_status(),
+            ],
             totals: Totals {
                 topics: node.image().topics.len(),
                 ..Totals::default()

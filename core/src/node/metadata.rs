@@ -154,6 +154,12 @@ impl Node {
         if delta.acls {
             self.api.fetch.on_acls_changed();
         }
+        if delta.configures_brokers() || delta.features || delta.cluster {
+            self.broker.review_cordons(cx.now.mono, &logs!(self));
+        }
+        let (config, image) = (&self.config, &self.image);
+        self.api.fetch.update_throttle(cx, config, image, &delta);
+        self.followers.update_throttle(cx, config, image, &delta);
         self.notify_groups(cx, &delta);
         self.broker.lifecycle.on_metadata(cx.now.mono, &self.image);
         self.followers.guard.note(self.id, &self.image, &delta);

@@ -49,6 +49,7 @@ impl Node {
         if has_committed {
             self.on_high_watermark(cx, log);
         }
+        self.api.fetch.release_joining(&self.partitions, log);
         self.api
             .delete_records
             .on_replica_progress(cx, &mut self.conns, &mut logs!(self), log);
@@ -105,8 +106,7 @@ impl Node {
             fetch.wake(cx, conns, logs, request, log);
         }
         fetch.wake_sessions(cx, conns, logs, log, false);
-        // Followers learn it with their next response.
-        fetch.mark_sessions(logs, log, true);
+        fetch.notify_followers(cx, conns, logs, log);
     }
 
     /// The appends of `waiter` to `log` may be acknowledged or have failed.

@@ -6,6 +6,7 @@
 
 mod append;
 mod fetcher_id;
+mod throttling;
 mod truncation_guard;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use append::{Check, append, awaits_gap, begins_within};
 use fetcher_id::FetcherId;
+use throttling::FollowerThrottle;
 pub use truncation_guard::TruncationGuard;
 
 use super::{Partition, Partitions};
@@ -89,6 +91,7 @@ pub struct Followers {
     /// Empty copies whose leader's log starts within a batch, and where: they are to begin with the whole batch, and the leader has nothing before
     /// its start.
     within: BTreeMap<LogId, Offset>,
+    throttling: FollowerThrottle,
 }
 
 /// What is fetched from one leader.
@@ -124,6 +127,7 @@ struct Known {
     index: PartitionIndex,
     from: Offset,
     epoch: LeaderEpoch,
+    max_bytes: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,6 +138,10 @@ struct Copy {
     epoch: LeaderEpoch,
     /// The leader's log start offset. A fetch session tells it once, perhaps before the copy reaches that far.
     leader_start: Offset,
+    /// The leader's high watermark, once a response has reported it.
+    leader_high_watermark: Option<Offset>,
+    /// The smallest grant of the throttle that may fit the next batch.
+    grant_min: u64,
     phase: Phase,
 }
 
@@ -149,6 +157,8 @@ enum Phase {
     Placing,
     /// Nothing is asked before that time.
     Resting(Instant),
+    /// The replica waits for a grant of the throttle.
+    Held,
 }
 
 /// A broker's epoch, and whether it is fenced.
@@ -192,6 +202,7 @@ impl Followers {
             checks: Pending::new(Room::Follow),
             resting: BTreeSet::new(),
             within: BTreeMap::new(),
+            throttling: FollowerThrottle::new(config),
         }
     }
 
@@ -214,6 +225,8 @@ impl Followers {
                 ),
                 epoch: partition.assignment().leader_epoch,
                 leader_start: Offset(0),
+                leader_high_watermark: None,
+                grant_min: 0,
                 phase: if partition.is_truncating() {
                     Phase::Truncating
                 } else {
@@ -226,7 +239,13 @@ impl Followers {
             (Some(known), Some(wanted))
                 if known.fetcher == wanted.fetcher
                     && (known.epoch == wanted.epoch
-                        || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) => {}
+                        || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) =>
+            {
+                // It may have joined the ISR.
+                if known.phase == Phase::Held {
+                    self.set(cx, log, Phase::Ready);
+                }
+            }
             (_, Some(mut wanted)) => {
                 // What an earlier leader sent is still on its way to the disk: the new one is asked from behind it.
                 let busy = |known: &Copy| matches!(known.phase, Phase::Writing | Phase::Truncating);
@@ -245,6 +264,7 @@ impl Followers {
         let Some(copy) = self.copies.remove(&log) else {
             return;
         };
+        self.throttling.forget(log);
         if let Phase::Resting(until) = copy.phase {
             self.resting.remove(&(until, log));
         }
@@ -261,6 +281,10 @@ impl Followers {
         if let Phase::Resting(until) = copy.phase {
             self.resting.remove(&(until, log));
         }
+        match phase {
+            Phase::Held => self.throttling.held.push(log),
+            _ => self.throttling.held.remove(log),
+        }
         copy.phase = phase;
         let fetcher = self.fetchers.entry(copy.fetcher).or_default();
         fetcher.changed.insert(log);
@@ -271,7 +295,7 @@ impl Followers {
                 }
                 fetcher.busy.insert(log);
             }
-            Phase::Ready | Phase::Placing | Phase::Resting(_) => {
+            Phase::Ready | Phase::Placing | Phase::Resting(_) | Phase::Held => {
                 fetcher.busy.remove(&log);
             }
         }
@@ -341,6 +365,7 @@ impl Followers {
         {
             self.set(cx, log, Phase::Ready);
         }
+        self.grant_held(cx);
         let mut next = self.fetchers.keys().next().copied();
         while let Some(id) = next {
             next = self.fetchers.keys().copied().find(|other| *other > id);
@@ -359,6 +384,8 @@ impl Followers {
                     follow_start(cx, store, partition, copy.leader_start);
                 }
             }
+            self.hold_throttled(cx, store, partitions, id);
+            self.grant_held(cx);
             self.fetch(cx, store, image, id);
         }
         moved
@@ -429,11 +456,13 @@ impl Followers {
             let ready = copy.filter(|copy| copy.phase == Phase::Ready);
             match (ready, store.view(log)) {
                 (Some(copy), Some(view)) => {
+                    let grant = self.throttling.send_grant(log, id);
                     let known = Known {
                         topic_id: copy.topic_id,
                         index: copy.index,
                         from: next_offset(&self.within, log, &view),
                         epoch: copy.epoch,
+                        max_bytes: grant.unwrap_or(self.partition_bytes),
                     };
                     fetcher.known.insert(log, known);
                     // An epoch in which nothing was written says nothing of what the copy has.
@@ -453,7 +482,8 @@ impl Followers {
             !new.is_some_and(|log| fetcher.known.contains_key(&log))
         });
         if fetcher.known.is_empty() {
-            fetcher.session = (0, 0);
+            // The next request closes this session and opens another. Abandoned sessions would fill the leader's cache.
+            fetcher.session.1 = 0;
             if fetcher.busy.is_empty() && !self.copies.values().any(|copy| copy.fetcher == id) {
                 self.fetchers.remove(&id);
             }
@@ -482,14 +512,14 @@ impl Followers {
                 ..Default::default()
             },
             max_wait_ms: match fetcher.busy.is_empty() {
-                true => self.wait_ms,
+                true => self.throttling.limit_wait(cx.now.mono, self.wait_ms),
                 false => SHORT_WAIT_MS.min(self.wait_ms),
             },
             min_bytes: self.min_bytes,
             max_bytes: self.max_bytes,
             session_id: fetcher.session.0,
             session_epoch: fetcher.session.1,
-            topics: topics(&asked, self.partition_bytes, cx.mutants),
+            topics: topics(&asked, cx.mutants),
             forgotten_topics_data: forgotten
                 .iter()
                 .map(|known| ForgottenTopic {
@@ -519,6 +549,7 @@ impl Followers {
             Asked::Fetch => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
                 self.fetched(cx, store, partitions, reply.from, answer, moved);
+                self.settle_grants(cx, reply.from);
             }
             Asked::Place(log, epoch, bound) => {
                 let answer = answer.and_then(|answer| answer.read::<ListOffsetsRequest>());
@@ -574,6 +605,11 @@ impl Followers {
             for told in topic.partitions {
                 let log = store.find(topic.topic_id, PartitionIndex(told.partition_index));
                 if let Some(log) = log {
+                    if let Some((partition, records)) =
+                        partitions.of(log).zip(told.records.as_ref())
+                    {
+                        self.charge_fetched(cx, store, partition, records.len() as u64);
+                    }
                     self.take(cx, store, partitions, (id, log), told, moved);
                 }
             }
@@ -650,6 +686,7 @@ impl Followers {
         }
         if let Some(copy) = self.copies.get_mut(&log) {
             copy.leader_start = Offset(told.log_start_offset);
+            copy.leader_high_watermark = Some(Offset(told.high_watermark));
             follow_start(cx, store, partition, copy.leader_start);
         }
         let block = told.records.unwrap_or_default();
@@ -816,7 +853,8 @@ impl Followers {
             false => fetcher.rests_until.max(fetcher.lingers_until),
         });
         let lingers = lingers.min();
-        let own = rested.into_iter().chain(lingers).min();
+        let granted = self.throttling.next_wakeup();
+        let own = rested.into_iter().chain(lingers).chain(granted).min();
         let own = own.map(|at| (at, Wake::Replicas));
         own.into_iter().chain(self.peers.next_wakeup()).min()
     }
@@ -839,11 +877,7 @@ fn next_offset(within: &BTreeMap<LogId, Offset>, log: LogId, view: &LogView<'_>)
 }
 
 /// The partitions of a fetch, those of a topic together.
-fn topics(
-    asked: &[(Known, LeaderEpoch, Offset)],
-    partition_max_bytes: i32,
-    mutants: &mut Mutants,
-) -> Vec<FetchTopic> {
+fn topics(asked: &[(Known, LeaderEpoch, Offset)], mutants: &mut Mutants) -> Vec<FetchTopic> {
     let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
     for (known, last_epoch, start) in asked {
         let partition = FetchPartition {
@@ -852,7 +886,7 @@ fn topics(
             fetch_offset: known.from.0,
             last_fetched_epoch: last_epoch.0,
             log_start_offset: start.0,
-            partition_max_bytes,
+            partition_max_bytes: known.max_bytes,
             ..Default::default()
         };
         topics.entry(known.topic_id).or_default().push(partition);

@@ -123,6 +123,20 @@ impl InSync {
         self.seen.values().any(|seen| seen.is_joining)
     }
 
+    /// True if the high watermark waits for `follower`, which is outside the ISR.
+    pub(super) fn is_joining(&self, follower: NodeId) -> bool {
+        self.seen.get(&follower).is_some_and(|seen| seen.is_joining)
+    }
+
+    /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.
+    pub(super) fn rank(&self, follower: NodeId, offset: Offset) -> Option<(Offset, Instant)> {
+        let seen = self.seen.get(&follower)?;
+        let Told { start, end, .. } = seen.told;
+        (start..=end)
+            .contains(&offset)
+            .then_some((end, seen.caught_up_at))
+    }
+
     /// The least synced offset of the maximal ISR and the joining followers; `None` if one of them has not fetched in this epoch.
     pub(super) fn least_end(&self, leader: NodeId, isr: &[NodeId]) -> Option<Offset> {
         let joining = self.seen.iter().filter(|(_, seen)| seen.is_joining);

@@ -447,6 +447,25 @@ impl Partition {
         self.advance()
     }
 
+    /// True if the high watermark waits for `follower`, or if the follower has all committed records, given its fetch offset.
+    #[must_use]
+    pub fn is_in_sync(&self, follower: NodeId, offset: Offset) -> bool {
+        self.assignment.isr.contains(&follower)
+            || self.is_joining(follower)
+            || offset >= self.high_watermark
+    }
+
+    /// True if the high watermark waits for `follower`, although it is outside the ISR.
+    #[must_use]
+    pub fn is_joining(&self, follower: NodeId) -> bool {
+        self.in_sync.is_joining(follower)
+    }
+
+    /// What this leader knows of its followers.
+    pub(super) fn followers(&self) -> &InSync {
+        &self.in_sync
+    }
+
     /// True if the high watermark or a deletion may be waiting for a follower outside the ISR.
     #[must_use]
     pub fn awaits_followers(&self) -> bool {

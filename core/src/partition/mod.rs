@@ -12,6 +12,8 @@ pub mod leader;
 mod local_logs;
 pub mod read;
 pub mod replicas;
+pub(crate) mod selector;
+pub mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 

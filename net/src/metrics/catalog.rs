@@ -45,6 +45,7 @@ impl Collector for Snapshot {
         if self.config.roles().broker {
             self.traffic(out)?;
             self.replication(out)?;
+            self.replication_throttles(out)?;
             self.partitions(out)?;
             self.cleaner(out)?;
             self.groups(out)?;
@@ -140,6 +141,27 @@ impl Snapshot {
             kinds
                 .iter()
                 .map(|(labels, (_, sum))| (*labels, sum.as_secs_f64())),
+        )
+    }
+
+    fn replication_throttles(&self, out: &mut Encoder) -> fmt::Result {
+        let sides =
+            (self.gauges.throttles).map(|status| ([("side", Text(status.side.name()))], status));
+        out.gauges(
+            "trialog_replication_throttle_bytes_per_second",
+            "The throttled replication rate of this broker as leader or as follower, or -1 if none is set.",
+            sides.map(|(labels, status)| (labels, status.rate.map_or(-1, u64::cast_signed))),
+        )?;
+        out.gauges(
+            "trialog_replication_throttle_held_replicas",
+            "Replicas that are waiting for a replication throttle.",
+            sides.map(|(labels, status)| (labels, status.held)),
+        )?;
+        let bytes = self.counters.throttled_bytes;
+        out.counters(
+            "trialog_replication_throttle_bytes_total",
+            "Batch bytes that counted towards a replication throttle, including those of in-sync replicas.",
+            sides.map(|(labels, status)| (labels, bytes[status.side as usize])),
         )
     }
 
@@ -248,6 +270,11 @@ impl Snapshot {
             "trialog_log_dir_full",
             "1 while a log directory rejects writes for lack of space.",
             directories().map(|(labels, directory)| (labels, u32::from(directory.is_full))),
+        )?;
+        out.gauges(
+            "trialog_log_dir_cordoned",
+            "1 while a log directory is in cordoned.log.dirs.",
+            directories().map(|(labels, directory)| (labels, u32::from(directory.is_cordoned))),
         )?;
         let is_offline = |directory: &&DirectoryGauges| directory.is_offline;
         out.gauge(

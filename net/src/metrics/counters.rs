@@ -10,6 +10,7 @@ use trialog_core::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
     LoginEvent, RebalanceReason,
 };
+use trialog_core::partition::throttle::Side;
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
 use crate::driver::Observer;
@@ -36,6 +37,8 @@ pub struct Counters {
     pub other_topics: Option<TopicCounters>,
     pub replication_bytes_in: u64,
     pub replication_bytes_out: u64,
+    /// The bytes that counted towards a replication throttle, indexed by [`Side`].
+    pub throttled_bytes: [u64; 2],
     /// The number and the sum of delays, indexed by [`QuotaKind`].
     pub throttles: [(u64, Duration); QuotaKind::ALL.len()],
     pub syncs: Histogram,
@@ -209,6 +212,8 @@ impl Counters {
             Flow::Consumed => self.update_topic(topic, |counters| counters.consumed.add(traffic)),
             Flow::ReplicatedIn => self.replication_bytes_in += traffic.bytes,
             Flow::ReplicatedOut => self.replication_bytes_out += traffic.bytes,
+            Flow::ThrottledIn => self.throttled_bytes[Side::Follower as usize] += traffic.bytes,
+            Flow::ThrottledOut => self.throttled_bytes[Side::Leader as usize] += traffic.bytes,
         }
     }
 

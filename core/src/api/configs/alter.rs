@@ -33,6 +33,8 @@ pub struct Receiver<'a> {
     pub image: &'a Image,
     /// The request came on a controller listener.
     pub as_controller: bool,
+    /// A broker has checked the request and sent it in an Envelope.
+    pub is_forwarded: bool,
     /// Another node will decide the request.
     pub forwards: bool,
     /// The client has AlterConfigs on the cluster.
@@ -255,7 +257,7 @@ impl Receiver<'_> {
         let left = alterations.iter().zip(&checked);
         let left = left.filter(|(_, checked)| **checked == Ok(Remaining::Decision));
         let left: Vec<&Alteration> = left.map(|(alteration, _)| alteration).collect();
-        let by_broker = !self.as_controller;
+        let by_broker = !self.as_controller || self.is_forwarded;
         let outcome = controller.alter_configs(&left, by_broker, validate_only, mutants);
         let mut decided = outcome.response.into_iter();
         let results = alterations.into_iter().zip(checked);

@@ -8,6 +8,7 @@ use crate::config::Config;
 use crate::ids::Uuid;
 use crate::log::{LogStore, LogView};
 use crate::metadata::Image;
+use crate::metadata::features::CORDONED_DIRECTORIES_FROM;
 use crate::wire::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -42,8 +43,7 @@ pub fn handle(
         let topics = found.entry(log.dir).or_default();
         topics.entry(log.topic).or_default().push(partition);
     }
-    let registered = image.brokers.get(&config.node_id());
-    let cordoned = registered.and_then(|broker| broker.cordoned_log_dirs.as_ref());
+    let has_cordons = image.metadata_version() >= CORDONED_DIRECTORIES_FROM;
     let paths = config.log_dirs().iter().enumerate();
     let results = paths.map(|(at, path)| {
         let topics = found.remove(&at).unwrap_or_default().into_iter();
@@ -52,7 +52,6 @@ pub fn handle(
             partitions,
             ..Default::default()
         });
-        let id = store.directory_id(at);
         DescribeLogDirsResult {
             error_code: match store.directory_online(at) {
                 true => ErrorCode::NONE,
@@ -61,7 +60,7 @@ pub fn handle(
             log_dir: Str::from(path.clone()),
             topics: topics.collect(),
             usable_bytes: if store.is_full(at) { 0 } else { -1 },
-            is_cordoned: id.is_some_and(|id| cordoned.is_some_and(|dirs| dirs.contains(&id))),
+            is_cordoned: has_cordons && config.is_cordoned(at),
             ..Default::default()
         }
     });

@@ -96,7 +96,7 @@ fn an_ignored_property_is_reported_when_set_and_after_a_restart() {
     let mut request = topic_request("t", 1);
     for (name, value) in [
         ("retention.ms", "1000000"),
-        ("leader.replication.throttled.replicas", "*"),
+        ("remote.log.copy.disable", "true"),
     ] {
         request.topics[0].configs.push(CreatableTopicConfig {
             name: name.into(),
@@ -113,7 +113,7 @@ fn an_ignored_property_is_reported_when_set_and_after_a_restart() {
         let expected = Event::PropertyIgnored {
             kind: "topic",
             resource: "t".into(),
-            property: "leader.replication.throttled.replicas".into(),
+            property: "remote.log.copy.disable".into(),
         };
         assert_eq!(Vec::from_iter(ignored), [expected]);
         world.restart();

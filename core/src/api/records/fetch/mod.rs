@@ -8,6 +8,7 @@ mod reader;
 mod request;
 mod response;
 mod slot;
+mod throttling;
 mod waiting;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use permission::ReadPermission;
 use reader::Reader;
 pub use request::PendingFetch;
 use slot::Slot;
+use throttling::LeaderThrottle;
 
 use crate::acl::Operation;
 use crate::api::connection::{Connections, FetchAllowance};
@@ -30,6 +32,7 @@ use crate::log::{ReadError, ReadId, Records};
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::partition::LocalLogs;
+use crate::partition::selector::{Location, preferred_read_replica};
 use crate::situation::Situation;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, FetchRequest};
@@ -43,6 +46,9 @@ pub struct Fetches {
     reads: BTreeMap<ReadId, (RequestId, usize)>,
     /// The fetch that waits in each session.
     session_waits: BTreeMap<i32, RequestId>,
+    throttling: LeaderThrottle,
+    /// Consumers are sent to followers in their rack, so followers must learn each new high watermark at once.
+    selects_by_rack: bool,
 }
 
 impl Fetches {
@@ -53,6 +59,8 @@ impl Fetches {
             requests: Delayed::default(),
             reads: BTreeMap::new(),
             session_waits: BTreeMap::new(),
+            throttling: LeaderThrottle::new(config),
+            selects_by_rack: config.selects_replicas_by_rack(),
         }
     }
 
@@ -104,6 +112,12 @@ impl Fetches {
         };
         let max_bytes = quota_bytes.min(logs.config.int("fetch.max.bytes"));
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
+        if self.selects_by_rack && reader.takes_any_replica() && !request.rack_id.is_empty() {
+            fetch.rack = Some(request.rack_id.detached());
+        }
+        // A follower that replaces its session may have missed a high watermark meanwhile.
+        let replaces_session = request.session_id != NO_SESSION && session.session().is_none();
+        fetch.may_wait &= !(self.selects_by_rack && reader.is_follower() && replaces_session);
         fetch.slots.reserve_exact(positions.len());
         let mut rejected = Vec::new();
         let mut permission = ReadPermission::new(cx, &fetch.ctx, logs.config, logs.image, reader);
@@ -163,16 +177,29 @@ impl Fetches {
         if fetch.may_wait
             && fetch.reading == 0
             && !fetch.is_satisfied()
+            && !self.owes_high_watermark(&fetch)
+            && !self.throttling.holds_in_vain(cx, logs, &fetch)
             && !conns.is_gone(&fetch.ctx)
             && fetch.waiting_bytes() <= conns.free_request_bytes()
         {
-            self.await_data(conns, logs, fetch);
+            self.await_data(cx, conns, logs, fetch);
         } else {
             self.respond_after_reads(cx, conns, logs, fetch);
         }
     }
 
-    /// Reads every partition, within the limits of the request and the response budget.
+    /// True if a follower that serves consumers does not know one of the high watermarks in `fetch`.
+    fn owes_high_watermark(&self, fetch: &PendingFetch) -> bool {
+        let mut results = fetch.slots.iter().map(|slot| &slot.result);
+        self.selects_by_rack
+            && fetch.reader.is_follower()
+            && match fetch.session.session() {
+                Some(id) => results.any(|result| self.sessions.is_high_watermark_new(id, result)),
+                None => fetch.has_committed,
+            }
+    }
+
+    /// Reads every partition, within the limits of the request, the response budget and the replication throttle.
     fn read_all(
         &mut self,
         cx: &mut Cx,
@@ -183,11 +210,36 @@ impl Fetches {
         let budget = i64::try_from(conns.free_response_bytes()).unwrap_or(i64::MAX);
         let mut left = fetch.max_bytes.min(budget);
         let mut at_least_one = true;
+        let (reader, fetcher) = (fetch.reader, fetch.fetcher());
+        let location = fetch.rack.as_deref().map(|rack| Location {
+            rack,
+            listener: fetch.ctx.listener_name(logs.config),
+        });
         for (index, slot) in fetch.slots.iter_mut().enumerate() {
-            if let Some(log) = slot.log
-                && let Some(read) = slot.read(cx, logs, log, fetch.reader, left, at_least_one)
-            {
-                slot.reading = Some(read);
+            let Some(log) = slot.log else {
+                continue;
+            };
+            let preferred = location.and_then(|location| {
+                let partition = logs.partitions.of(log)?;
+                preferred_read_replica(logs.image, partition, location, slot.result.ask.offset)
+            });
+            match self.throttling.limit(cx, logs, reader, slot) {
+                _ if preferred.is_some() => {
+                    slot.read_offsets(cx, logs, log, reader);
+                    slot.result.preferred_replica = preferred.filter(|_| !slot.is_urgent());
+                }
+                Some(0) => {
+                    slot.read_offsets(cx, logs, log, reader);
+                    self.throttling.hold(slot, reader, fetcher);
+                }
+                Some(limit) => {
+                    let limit = left.min(i64::try_from(limit).unwrap_or(i64::MAX));
+                    slot.reading = slot.read(cx, logs, log, reader, limit, at_least_one);
+                    self.throttling.reserve(cx.now.mono, slot);
+                }
+                None => slot.reading = slot.read(cx, logs, log, reader, left, at_least_one),
+            }
+            if let Some(read) = slot.reading {
                 fetch.reading += 1;
                 self.reads.insert(read, (fetch.ctx.id, index));
             }
@@ -231,11 +283,13 @@ impl Fetches {
         cx: &mut Cx,
         conns: &mut Connections,
         logs: &LocalLogs,
-        fetch: PendingFetch,
+        mut fetch: PendingFetch,
     ) {
         if fetch.reading > 0 {
             return self.requests.insert(fetch.ctx.id, fetch, None);
         }
+        self.throttling.settle(cx, logs, &mut fetch);
+        self.throttling.forget_request(&fetch);
         let ctx = fetch.ctx;
         let all = fetch.slots.len();
         let mut results: Vec<FetchResult> =
@@ -276,7 +330,8 @@ impl Fetches {
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.requests.next_deadline()
+        let deadlines = [self.requests.next_deadline(), self.throttling.next_wakeup()];
+        deadlines.into_iter().flatten().min()
     }
 
     pub fn describe(&self, out: &mut Situation) {

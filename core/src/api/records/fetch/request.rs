@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::reader::Reader;
 use super::slot::Slot;
+use super::throttling::Fetcher;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
 use crate::fetch::session::{FetchContext, LOOKED_AT, NO_SESSION, SessionRequest};
@@ -27,6 +28,8 @@ pub struct PendingFetch {
     pub(super) ctx: RequestContext,
     pub(super) session: FetchContext,
     pub(super) reader: Reader,
+    /// The consumer's rack, if the broker selects replicas by rack.
+    pub(super) rack: Option<Str>,
     pub(super) min_bytes: u64,
     /// If negative, reading a partition that has records fails.
     pub(super) max_bytes: i64,
@@ -37,6 +40,8 @@ pub struct PendingFetch {
     pub(super) reading: usize,
     /// Set during the long poll.
     pub(super) watch: Option<Watch>,
+    /// The follower's progress has moved a high watermark.
+    pub(super) has_committed: bool,
     /// The slots before this index have reported the follower's progress.
     reported: usize,
 }
@@ -66,6 +71,7 @@ impl PendingFetch {
             ctx,
             session,
             reader,
+            rack: None,
             min_bytes: u64::try_from(min_bytes).unwrap_or(0),
             max_bytes,
             deadline: now + millis(request.max_wait_ms),
@@ -73,6 +79,7 @@ impl PendingFetch {
             slots: Vec::new(),
             reading: 0,
             watch: None,
+            has_committed: false,
             reported: 0,
         }
     }
@@ -107,9 +114,15 @@ impl PendingFetch {
                 result.last_stable_offset =
                     logs.store.last_stable_offset(log, result.high_watermark);
             }
+            self.has_committed |= has_moved;
             return Some((log, has_moved));
         }
         None
+    }
+
+    pub(super) fn fetcher(&self) -> Fetcher {
+        let session = self.session.session();
+        session.map_or(Fetcher::Request(self.ctx.id), Fetcher::Session)
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &FetchKey> {

@@ -203,6 +203,7 @@ fn partition_data(version: i16, reader: Reader, result: &FetchResult) -> Partiti
         log_start_offset: result.log_start.0,
         diverging_epoch: diverging.unwrap_or_default(),
         aborted_transactions: aborted,
+        preferred_read_replica: result.preferred_replica.map_or(-1, |id| id.0),
         records: Some(result.records.clone()),
         ..Default::default()
     }

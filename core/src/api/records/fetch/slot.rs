@@ -19,6 +19,10 @@ pub(super) struct Slot {
     pub readable: u64,
     /// Its disk read in flight.
     pub reading: Option<ReadId>,
+    /// The leader's throttle kept the last read from returning records.
+    pub is_held: bool,
+    /// The bytes that the throttle has charged in advance.
+    pub reserved: u64,
     pub result: FetchResult,
 }
 
@@ -30,15 +34,18 @@ impl Slot {
             bytes: 0,
             readable: 0,
             reading: None,
+            is_held: false,
+            reserved: 0,
             result: FetchResult::failed(key, position, error),
         }
     }
 
-    /// True for a divergence, and for any error except an unknown or denied partition, which the metadata may be about to change.
+    /// True for a divergence or a redirect, and for any error except an unknown or denied partition, which the metadata may be about to change.
     pub fn is_urgent(&self) -> bool {
         let failed = self.result.error != ErrorCode::NONE;
         (failed && (self.log.is_some() || !self.is_unknown_or_denied()))
             || self.result.diverging.is_some()
+            || self.result.preferred_replica.is_some()
     }
 
     /// True if the metadata does not have the partition, or the client may not read it.
@@ -91,6 +98,12 @@ impl Slot {
         self.result.records = Parts::new();
     }
 
+    /// Reads the partition's offsets and errors, but no records.
+    pub fn read_offsets(&mut self, cx: &mut Cx, logs: &mut LocalLogs, log: LogId, reader: Reader) {
+        let later = self.read(cx, logs, log, reader, 0, false);
+        debug_assert_eq!(later, None, "a read of no bytes needs no disk");
+    }
+
     /// A transaction may have begun since an earlier read of the same fetch found none, so only a mutant trusts that read (KAFKA-9807).
     fn trusts_stability(&self, cx: &mut Cx, reader: Reader) -> bool {
         let earlier = &self.result;
@@ -114,6 +127,7 @@ impl Slot {
         let max_bytes = left.min(i64::from(position.max_bytes));
         let wanted = u64::try_from(max_bytes).unwrap_or(0);
         (self.bytes, self.readable) = (0, 0);
+        (self.is_held, self.result.preferred_replica) = (false, None);
         let is_stable = self.trusts_stability(cx, reader);
         let query = Ask {
             room: Room::Api,

@@ -4,6 +4,7 @@ use super::Fetches;
 use super::permission::ReadPermission;
 use super::request::{PendingFetch, Watch};
 use super::slot::Slot;
+use super::throttling::Fetcher;
 use crate::api::connection::{Connections, Response};
 use crate::fetch::session::LOOKED_AT;
 use crate::fetch::{FetchKey, TopicRef};
@@ -17,6 +18,7 @@ use crate::wire::Parts;
 impl Fetches {
     pub(super) fn await_data(
         &mut self,
+        cx: &Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
         mut fetch: PendingFetch,
@@ -35,6 +37,7 @@ impl Fetches {
         for (index, slot) in fetch.slots.iter_mut().enumerate() {
             // A waiting fetch holds no records. It reads them again when it completes.
             slot.result.records = Parts::new();
+            self.throttling.refund(cx.now.mono, slot);
             watch.readable += slot.readable;
             watch.by_log.extend(slot.log.map(|log| (log, index)));
             if session.is_some() {
@@ -56,6 +59,7 @@ impl Fetches {
         log: LogId,
     ) {
         let satisfied = self.requests.remove_if(id, |fetch| {
+            let fetcher = fetch.fetcher();
             let Some(watch) = &mut fetch.watch else {
                 return false;
             };
@@ -69,9 +73,21 @@ impl Fetches {
                 return false;
             }
             watch.readable -= slot.readable;
-            slot.count(cx, logs, log, fetch.reader, fetch.max_bytes);
+            let high_watermark = slot.result.high_watermark;
+            if self.throttling.limit(cx, logs, fetch.reader, slot) == Some(0) {
+                slot.read_offsets(cx, logs, log, fetch.reader);
+                self.throttling.hold(slot, fetch.reader, fetcher);
+            } else {
+                slot.count(cx, logs, log, fetch.reader, fetch.max_bytes);
+            }
             watch.readable += slot.readable;
-            slot.is_urgent() || watch.readable >= fetch.min_bytes
+            let owes_high_watermark = self.selects_by_rack
+                && fetch.reader.is_follower()
+                && match fetcher {
+                    Fetcher::Session(id) => self.sessions.is_high_watermark_new(id, &slot.result),
+                    Fetcher::Request(_) => slot.result.high_watermark != high_watermark,
+                };
+            slot.is_urgent() || watch.readable >= fetch.min_bytes || owes_high_watermark
         });
         if let Some(fetch) = satisfied {
             cx.out.mark(Mark::FetchWokenByAppend);
@@ -113,6 +129,26 @@ impl Fetches {
         for (session, key) in self.mark_sessions(logs, log, followers) {
             self.wake_in_session(cx, conns, logs, session, log, key);
         }
+    }
+
+    /// The high watermark of `log` has moved. Followers learn it with their next response, which is due now if they serve consumers.
+    pub fn notify_followers(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+        log: LogId,
+    ) {
+        if !self.selects_by_rack {
+            self.mark_sessions(logs, log, true);
+            return;
+        }
+        let partition = logs.partitions.of(log).into_iter();
+        let fetches = partition.flat_map(|partition| partition.watchers(true));
+        for id in fetches.collect::<Vec<RequestId>>() {
+            self.wake(cx, conns, logs, id, log);
+        }
+        self.wake_sessions(cx, conns, logs, log, true);
     }
 
     /// Wakes the fetches and sessions of a partition that has failed, moved or changed its leader epoch.
@@ -158,7 +194,7 @@ impl Fetches {
     }
 
     /// Adds the changed partition `key` to the fetch that waits in `session`, and wakes it.
-    fn wake_in_session(
+    pub(super) fn wake_in_session(
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
@@ -215,13 +251,15 @@ impl Fetches {
             let partition = topic.and_then(|topic| logs.partitions.find_mut(topic, key.partition));
             if let Some(partition) = partition {
                 partition.unsubscribe(id);
+                self.throttling.forget(partition.log, Fetcher::Session(id));
             }
         }
         retired > 0
     }
 
-    /// Completes the fetches whose `max_wait_ms` has passed.
+    /// Resumes throttled partitions, and completes the fetches whose `max_wait_ms` has passed.
     pub fn expire(&mut self, cx: &mut Cx, conns: &mut Connections, logs: &mut LocalLogs) {
+        self.resume_held(cx, conns, logs);
         while let Some(fetch) = self.requests.pop_expired(cx.now.mono) {
             cx.out.mark(Mark::FetchTimedOut);
             self.end_wait(cx, conns, logs, fetch);
@@ -281,6 +319,7 @@ impl Fetches {
             return;
         };
         self.stop_watching(logs, &mut fetch);
+        self.throttling.forget_request(&fetch);
         for read in fetch.slots.iter().filter_map(|slot| slot.reading) {
             self.reads.remove(&read);
             logs.store.cancel_read(cx, read);

@@ -1,0 +1,209 @@
+//! The leader's replication throttle. A held partition returns no records and is not due in its session, so it neither completes a long
+//! poll nor delays other partitions. It waits in a queue, and is woken like a partition with new records.
+
+use super::Fetches;
+use super::reader::Reader;
+use super::request::PendingFetch;
+use super::slot::Slot;
+use crate::api::connection::Connections;
+use crate::config::Config;
+use crate::event::{Event, Flow};
+use crate::fetch::session::LOOKED_AT;
+use crate::ids::{LogId, NodeId, RequestId};
+use crate::io::Cx;
+use crate::metadata::{Delta, Image};
+use crate::partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
+use crate::partition::{LocalLogs, Partitions};
+use crate::time::Instant;
+
+/// What to wake when a held partition may continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fetcher {
+    Session(i32),
+    /// A fetch without a session.
+    Request(RequestId),
+}
+
+/// A held partition, and the follower that fetches it.
+type Held = (LogId, Fetcher, NodeId);
+
+#[derive(Clone, Debug)]
+pub(super) struct LeaderThrottle {
+    throttle: Throttle,
+    held: WaitQueue<Held>,
+    /// Held partitions to wake whatever the credit, because their throttle has changed.
+    released: Vec<Held>,
+}
+
+impl LeaderThrottle {
+    pub fn new(config: &Config) -> LeaderThrottle {
+        LeaderThrottle {
+            throttle: Throttle::new(Side::Leader, config),
+            held: WaitQueue::new(),
+            released: Vec::new(),
+        }
+    }
+
+    /// The most bytes that `slot` may read now; `None` if the throttle does not limit it.
+    pub fn limit(&self, cx: &mut Cx, logs: &LocalLogs, reader: Reader, slot: &Slot) -> Option<u64> {
+        let Reader::Follower(follower, _) = reader else {
+            return None;
+        };
+        self.throttle.rate()?;
+        let partition = logs.partitions.of(slot.log?)?;
+        let is_limited = self.throttle.applies_to(partition)
+            && !partition.is_in_sync(follower, slot.result.ask.offset);
+        is_limited.then(|| self.throttle.allowance(cx.now.mono))
+    }
+
+    /// Queues a slot that has read nothing because its limit is 0.
+    pub fn hold(&mut self, slot: &mut Slot, reader: Reader, fetcher: Fetcher) {
+        slot.is_held = std::mem::take(&mut slot.result.more);
+        if let Some(log) = slot.log.filter(|_| slot.is_held)
+            && let Reader::Follower(follower, _) = reader
+        {
+            self.held.push((log, fetcher, follower));
+        }
+    }
+
+    /// Charges a limited read in advance, so that concurrent disk reads do not share one allowance.
+    pub fn reserve(&mut self, now: Instant, slot: &mut Slot) {
+        slot.reserved = slot.bytes;
+        self.throttle.charge(now, slot.reserved);
+        // More will not fit, so there is no reason to wait for `min_bytes`.
+        if slot.result.more {
+            slot.readable = slot.readable.max(u64::from(u32::MAX));
+        }
+    }
+
+    pub fn refund(&mut self, now: Instant, slot: &mut Slot) {
+        if slot.reserved > 0 {
+            self.throttle
+                .refund(now, std::mem::take(&mut slot.reserved));
+        }
+    }
+
+    /// Charges the records of a response.
+    pub fn settle(&mut self, cx: &mut Cx, logs: &LocalLogs, fetch: &mut PendingFetch) {
+        if !fetch.reader.is_follower() || self.throttle.rate().is_none() {
+            return;
+        }
+        let now = cx.now.mono;
+        for slot in &mut fetch.slots {
+            let bytes = slot.result.records.len() as u64;
+            if bytes > 0
+                && let Some(partition) = slot.log.and_then(|log| logs.partitions.of(log))
+                && self.throttle.applies_to(partition)
+            {
+                match slot.reserved {
+                    0 => self.throttle.charge_in_sync(now, bytes),
+                    _ => self.throttle.charge(now, bytes),
+                }
+                cx.out.event(Event::Traffic {
+                    topic: partition.topic.clone(),
+                    flow: Flow::ThrottledOut,
+                    bytes,
+                    records: 0,
+                });
+            }
+            self.refund(now, slot);
+        }
+    }
+
+    pub fn forget(&mut self, log: LogId, fetcher: Fetcher) {
+        let items = (log, fetcher, NodeId(0))..=(log, fetcher, NodeId(i32::MAX));
+        for item in self.held.range(items).collect::<Vec<Held>>() {
+            self.held.remove(item);
+        }
+    }
+
+    /// A fetch has ended. Only a session's partitions stay in the queue.
+    pub fn forget_request(&mut self, fetch: &PendingFetch) {
+        if !self.held.is_empty() && fetch.session.session().is_none() {
+            for log in fetch.slots.iter().filter_map(|slot| slot.log) {
+                self.forget(log, fetch.fetcher());
+            }
+        }
+    }
+
+    /// True if the fetch has a held partition that the throttle no longer limits.
+    pub fn holds_in_vain(&self, cx: &mut Cx, logs: &LocalLogs, fetch: &PendingFetch) -> bool {
+        let mut held = fetch.slots.iter().filter(|slot| slot.is_held);
+        held.any(|slot| self.limit(cx, logs, fetch.reader, slot).is_none())
+    }
+
+    pub fn next_wakeup(&self) -> Option<Instant> {
+        match self.released.is_empty() {
+            true => self.throttle.resumes_at().filter(|_| !self.held.is_empty()),
+            false => Some(Instant(0)),
+        }
+    }
+}
+
+impl Fetches {
+    /// Applies changed metadata to the throttle. After a change, each held partition is checked again.
+    pub fn update_throttle(&mut self, cx: &mut Cx, config: &Config, image: &Image, delta: &Delta) {
+        let LeaderThrottle {
+            throttle,
+            held,
+            released,
+        } = &mut self.throttling;
+        if throttle.update(cx.now.mono, config, image, delta) {
+            released.extend(std::iter::from_fn(|| held.pop()));
+        }
+    }
+
+    /// Releases the held followers of `log` for which the high watermark has begun to wait.
+    pub fn release_joining(&mut self, partitions: &Partitions, log: LogId) {
+        let LeaderThrottle { held, released, .. } = &mut self.throttling;
+        if held.is_empty() {
+            return;
+        }
+        let Some(partition) = partitions.of(log) else {
+            return;
+        };
+        let (first, last) = (Fetcher::Session(0), Fetcher::Request(RequestId(u64::MAX)));
+        let from = released.len();
+        let of_log = held.range((log, first, NodeId(0))..=(log, last, NodeId(i32::MAX)));
+        released.extend(of_log.filter(|(_, _, follower)| partition.is_joining(*follower)));
+        released[from..].iter().for_each(|item| held.remove(*item));
+    }
+
+    /// Wakes a chunk of the held partitions, as long as the throttle has credit.
+    pub(super) fn resume_held(
+        &mut self,
+        cx: &mut Cx,
+        conns: &mut Connections,
+        logs: &mut LocalLogs,
+    ) {
+        for _ in 0..LOOKED_AT {
+            let throttling = &mut self.throttling;
+            let is_due = throttling.next_wakeup().is_some_and(|at| at <= cx.now.mono);
+            let next = || throttling.released.pop().or_else(|| throttling.held.pop());
+            match is_due.then(next).flatten() {
+                Some((log, Fetcher::Request(id), _)) => self.wake(cx, conns, logs, id, log),
+                Some((log, Fetcher::Session(id), _)) => {
+                    if let Some(partition) = logs.partitions.of(log)
+                        && let Some(key) = self.sessions.mark_due(
+                            id,
+                            partition.topic_id,
+                            &partition.topic,
+                            partition.index,
+                        )
+                    {
+                        self.wake_in_session(cx, conns, logs, id, log, key);
+                    }
+                }
+                None => return,
+            }
+        }
+    }
+
+    pub fn throttle_status(&self) -> ThrottleStatus {
+        ThrottleStatus {
+            side: Side::Leader,
+            rate: self.throttling.throttle.rate(),
+            held: self.throttling.held.len(),
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The follower's replication throttle. A throttled replica that is not in sync leaves the fetch session until it gets a grant: bytes that
+//! are charged in advance, and limit its part of one fetch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{FetcherId, Followers, Phase};
+use crate::config::Config;
+use crate::event::{Event, Flow};
+use crate::ids::LogId;
+use crate::io::Cx;
+use crate::log::LogStore;
+use crate::metadata::{Delta, Image};
+use crate::partition::throttle::{RESUME_INTERVAL, Side, Throttle, ThrottleStatus, WaitQueue};
+use crate::partition::{Partition, Partitions};
+use crate::time::Instant;
+
+/// The allowance is not split into smaller grants than this.
+const SHARE_BYTES_MIN: u64 = 16 << 10;
+
+#[derive(Clone, Debug)]
+pub(super) struct FollowerThrottle {
+    throttle: Throttle,
+    /// Exactly the replicas in [`Phase::Held`].
+    pub held: WaitQueue<LogId>,
+    grants: BTreeMap<LogId, Grant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    bytes: u64,
+    /// The fetcher whose request in flight carries the grant.
+    sent_by: Option<FetcherId>,
+}
+
+impl FollowerThrottle {
+    pub fn new(config: &Config) -> FollowerThrottle {
+        FollowerThrottle {
+            throttle: Throttle::new(Side::Follower, config),
+            held: WaitQueue::new(),
+            grants: BTreeMap::new(),
+        }
+    }
+
+    pub fn forget(&mut self, log: LogId) {
+        self.held.remove(log);
+        self.grants.remove(&log);
+    }
+
+    /// The limit for `log` in the request that fetcher `id` is about to send, if it has a grant.
+    pub fn send_grant(&mut self, log: LogId, id: FetcherId) -> Option<i32> {
+        let grant = self.grants.get_mut(&log)?;
+        grant.sent_by = Some(id);
+        Some(i32::try_from(grant.bytes).unwrap_or(i32::MAX))
+    }
+
+    pub fn next_wakeup(&self) -> Option<Instant> {
+        self.throttle.resumes_at().filter(|_| !self.held.is_empty())
+    }
+
+    /// Shortens a long poll, so that it does not keep a held replica out of the session after its grant.
+    pub fn limit_wait(&self, now: Instant, wait_ms: i32) -> i32 {
+        let until_grant = self.next_wakeup().map_or(Duration::MAX, |at| at.since(now));
+        let millis = until_grant.max(RESUME_INTERVAL).as_millis();
+        wait_ms.min(i32::try_from(millis).unwrap_or(i32::MAX))
+    }
+}
+
+impl Followers {
+    /// Applies changed metadata to the throttle. After a change, each held replica is checked again.
+    pub fn update_throttle(&mut self, cx: &mut Cx, config: &Config, image: &Image, delta: &Delta) {
+        let throttle = &mut self.throttling.throttle;
+        if throttle.update(cx.now.mono, config, image, delta) {
+            while let Some(log) = self.throttling.held.pop() {
+                self.set(cx, log, Phase::Ready);
+            }
+        }
+    }
+
+    /// The state of the follower's throttle.
+    #[must_use]
+    pub fn throttle_status(&self) -> ThrottleStatus {
+        ThrottleStatus {
+            side: Side::Follower,
+            rate: self.throttling.throttle.rate(),
+            held: self.throttling.held.len(),
+        }
+    }
+
+    /// True for a member of the ISR, and for a replica that has all committed records: the leader's high watermark may wait for it.
+    fn is_in_sync(&self, store: &LogStore, partition: &Partition) -> bool {
+        let replica = self.copies.get(&partition.log);
+        let committed = replica.and_then(|replica| replica.leader_high_watermark);
+        let end = store.view(partition.log).map(|view| view.end);
+        partition.assignment().isr.contains(&self.node) || (committed.is_some() && end >= committed)
+    }
+
+    /// Holds the replicas that fetcher `id` would add to its next request without a grant.
+    pub(super) fn hold_throttled(
+        &mut self,
+        cx: &mut Cx,
+        store: &LogStore,
+        partitions: &Partitions,
+        id: FetcherId,
+    ) {
+        let FollowerThrottle {
+            throttle, grants, ..
+        } = &self.throttling;
+        let Some(fetcher) = self.fetchers.get(&id).filter(|_| throttle.rate().is_some()) else {
+            return;
+        };
+        let needs_grant = |log: &LogId| {
+            let replica = self.copies.get(log);
+            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
+                && !grants.contains_key(log)
+                && partitions.of(*log).is_some_and(|partition| {
+                    throttle.applies_to(partition) && !self.is_in_sync(store, partition)
+                })
+        };
+        let logs = fetcher.changed.iter().copied().filter(needs_grant);
+        for log in logs.collect::<Vec<LogId>>() {
+            self.set(cx, log, Phase::Held);
+        }
+    }
+
+    /// Shares the allowance among the replicas that have waited longest.
+    pub(super) fn grant_held(&mut self, cx: &Cx) {
+        let now = cx.now.mono;
+        while !self.throttling.held.is_empty()
+            && let allowance @ 1.. = self.throttling.throttle.allowance(now)
+            && let Some(log) = self.throttling.held.pop()
+        {
+            let share = allowance / (self.throttling.held.len() as u64 + 1);
+            let least = self.copies.get(&log).map_or(0, |replica| replica.grant_min);
+            let most = u64::from(self.partition_bytes.max(1).unsigned_abs());
+            let bytes = share
+                .max(allowance.min(SHARE_BYTES_MIN))
+                .max(least)
+                .min(most);
+            self.throttling.throttle.charge(now, bytes);
+            let sent_by = None;
+            self.throttling.grants.insert(log, Grant { bytes, sent_by });
+            self.set(cx, log, Phase::Ready);
+        }
+    }
+
+    /// Charges the records that a response has for `partition`.
+    pub(super) fn charge_fetched(
+        &mut self,
+        cx: &mut Cx,
+        store: &LogStore,
+        partition: &Partition,
+        bytes: u64,
+    ) {
+        if bytes == 0 || !self.throttling.throttle.applies_to(partition) {
+            return;
+        }
+        let has_grant = self.throttling.grants.contains_key(&partition.log);
+        match !has_grant && self.is_in_sync(store, partition) {
+            true => self.throttling.throttle.charge_in_sync(cx.now.mono, bytes),
+            false => self.throttling.throttle.charge(cx.now.mono, bytes),
+        }
+        if let Some(replica) = self.copies.get_mut(&partition.log) {
+            replica.grant_min = replica.grant_min.min(bytes);
+        }
+        cx.out.event(Event::Traffic {
+            topic: partition.topic.clone(),
+            flow: Flow::ThrottledIn,
+            bytes,
+            records: 0,
+        });
+    }
+
+    /// The request of fetcher `id` has ended and its records are charged, so its grants are refunded.
+    pub(super) fn settle_grants(&mut self, cx: &Cx, id: FetcherId) {
+        let FollowerThrottle {
+            throttle, grants, ..
+        } = &mut self.throttling;
+        for (log, grant) in grants.extract_if(.., |_, grant| grant.sent_by == Some(id)) {
+            throttle.refund(cx.now.mono, grant.bytes);
+            if let Some(replica) = self.copies.get_mut(&log)
+                && replica.phase == Phase::Ready
+                && let Some(fetcher) = self.fetchers.get_mut(&id)
+            {
+                // It got no records. Its next batch may exceed the grant, and only the first partition of a response may do that.
+                replica.grant_min = grant.bytes * 2;
+                fetcher.changed.insert(log);
+            }
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Chooses the replica that a consumer should read from, as Kafka's `RackAwareReplicaSelector` does (KIP-392).
+
+use super::Partition;
+use crate::ids::{NodeId, Offset};
+use crate::metadata::Image;
+
+/// Where a consumer is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Location<'a> {
+    /// Its `client.rack`.
+    pub rack: &'a str,
+    /// The name of the listener that it uses.
+    pub listener: &'a str,
+}
+
+/// The in-sync follower in the consumer's rack that has `offset` and the longest log. `None` if the consumer should stay on this broker.
+pub(crate) fn preferred_read_replica(
+    image: &Image,
+    partition: &Partition,
+    consumer: Location<'_>,
+    offset: Offset,
+) -> Option<NodeId> {
+    let is_near = |id: NodeId| {
+        image.brokers.get(&id.0).is_some_and(|broker| {
+            let mut endpoints = broker.end_points.iter();
+            !broker.fenced
+                && broker.rack.as_deref() == Some(consumer.rack)
+                && endpoints.any(|endpoint| endpoint.name.as_str() == consumer.listener)
+        })
+    };
+    let assignment = partition.assignment();
+    if !partition.leads() || is_near(assignment.leader) {
+        return None;
+    }
+    let near = assignment.isr.iter().copied().filter(|id| is_near(*id));
+    let ranked = near.filter_map(|id| Some((partition.followers().rank(id, offset)?, id)));
+    ranked.max().map(|(_, id)| id)
+}
