@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod cluster;
 mod dev;
 mod endpoint;
 mod exit;
@@ -59,6 +60,8 @@ enum Command {
     ///
     /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
+    /// Grow and shrink a cluster: move replicas, and add or remove nodes. Works with Apache Kafka, too.
+    Cluster(cluster::Args),
     /// Create, list, describe, alter and delete topics.
     Topic(tools::topic::Args),
     /// List, describe, reset and delete consumer groups.
@@ -92,6 +95,7 @@ fn main() -> ExitCode {
         Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Cluster(args) => cluster::run(&args),
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),
         Command::Transaction(args) => tools::transaction::run(&args),

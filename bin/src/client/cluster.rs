@@ -153,6 +153,13 @@ impl Client {
         self.with_connection(broker, |connection| Ok(connection.version(api).is_some()))
     }
 
+    /// The address of any broker, and the version of `api` that requests to it use.
+    pub fn any_broker_version(&mut self, api: ApiKey) -> Result<(String, Option<i16>)> {
+        let broker = self.any_broker()?;
+        let version = self.with_connection(&broker, |connection| Ok(connection.version(api)))?;
+        Ok((broker, version))
+    }
+
     /// Sends one request to `broker`, without retries.
     pub fn call<R: Request>(&mut self, broker: &str, request: &R) -> Result<R::Response> {
         if !self.supports(broker, R::API)? {

@@ -1,0 +1,56 @@
+//! `trialog cluster config`: shows and changes the broker properties that are stored in the cluster's metadata.
+
+use crate::client::configs::{self, Changes, Operation};
+use crate::exit::Failure;
+use crate::output::{plain, table};
+use crate::properties::Override;
+use crate::tools::options::Options;
+
+/// The arguments of `trialog cluster config`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The properties of this broker, which must be running. Default: the defaults of all brokers.
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+    broker: Option<i32>,
+    /// Set a property, such as min.insync.replicas=2. Repeatable.
+    #[arg(short = 'X', long, value_name = "NAME=VALUE")]
+    config: Vec<Override>,
+    /// Remove a property. Repeatable.
+    #[arg(long, value_name = "NAME")]
+    delete_config: Vec<String>,
+}
+
+/// Applies the changes, and prints the resulting properties.
+pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
+    let client = &mut options.connect()?;
+    let not_live = || Failure::failed("that broker is not running. See `trialog status`.");
+    let mut current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;
+    let mut changes = Changes::new();
+    for config in &args.config {
+        let operation = Operation::Set(config.value().to_owned());
+        changes.insert(config.name().to_owned(), operation);
+    }
+    for name in &args.delete_config {
+        if let Some(Operation::Set(_)) = changes.insert(name.clone(), Operation::Delete) {
+            let name = plain(name);
+            return Err(Failure::usage(format!("{name} is both set and deleted.")));
+        }
+        // Brokers accept the deletion of a misspelled property.
+        if !current.contains_key(name) {
+            return Err(Failure::failed(format!("{} is not set.", plain(name))));
+        }
+    }
+    if !changes.is_empty() {
+        if !configs::alter_broker(client, args.broker, &changes)? {
+            return Err(not_live());
+        }
+        current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;
+    }
+    options.print(&current, |configs| {
+        let rows = configs.iter().map(|(name, value)| {
+            let value = value.as_deref().unwrap_or("(hidden)");
+            [name.clone(), value.to_owned()]
+        });
+        table(["property", "value"], rows)
+    })
+}

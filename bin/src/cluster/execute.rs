@@ -1,0 +1,181 @@
+//! Runs a plan: starts its moves a few at a time, waits for them, removes the throttles, and elects the preferred leaders.
+//!
+//! It keeps no state outside the cluster. If it ends early, the controller completes the running moves under their throttle, and the next
+//! run adopts them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use super::plan::{Move, Plan, named};
+use super::progress::Progress;
+use super::snapshot::Snapshot;
+use super::throttle::Throttle;
+use crate::client::configs::Operation;
+use crate::client::reassignments::{self, Assignments};
+use crate::client::{Client, Error, TopicPartition};
+use crate::exit::{self, Failure};
+use crate::output::{counted, plain};
+use crate::signals;
+
+/// The poll interval doubles from the first to the second while no move finishes.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
+
+/// Runs `plan` with at most `parallel` moves at a time.
+pub fn run(
+    client: &mut Client,
+    snapshot: &Snapshot,
+    plan: &Plan,
+    throttle: &mut Throttle,
+    parallel: usize,
+) -> Result<(), Failure> {
+    let (sender, interrupts) = mpsc::channel();
+    signals::on_stop(move || sender.send(()).unwrap_or(()))?;
+    let moved = move_replicas(client, plan, throttle, parallel, &interrupts);
+    moved.and_then(|()| throttle.end(client)).map_err(|error| {
+        Failure::failed(format_args!(
+            "{}. Moves in progress continue. Run the command again to complete the plan and remove its throttles.",
+            plain(&error.message)
+        ))
+    })?;
+    let assignments = verify(client, plan)?;
+    Ok(elect_leaders(client, snapshot, &assignments)?)
+}
+
+fn move_replicas(
+    client: &mut Client,
+    plan: &Plan,
+    throttle: &mut Throttle,
+    parallel: usize,
+    interrupts: &Receiver<()>,
+) -> Result<(), Error> {
+    let cancellations = plan.cancelled.iter().map(|name| (name.clone(), None));
+    reassignments::alter(client, &cancellations.collect(), true)?;
+    let all = Vec::from_iter(&plan.moves);
+    throttle.begin(client, &all)?;
+    let (mut running, queue): (Vec<&Move>, Vec<&Move>) =
+        all.into_iter().partition(|step| step.is_adopted);
+    throttle.update_lists(client, &running, Operation::Append)?;
+
+    let (mut queue, mut progress) = (VecDeque::from(queue), Progress::new(plan));
+    let (mut done_moves, mut done_bytes, mut interval) = (0, 0_u64, POLL_INTERVAL_MIN);
+    loop {
+        let in_progress = client.retry(reassignments::list)?;
+        let is_moving = |step: &Move| in_progress.contains_key(&step.partition);
+        let finished = Vec::from_iter(running.extract_if(.., |step| !is_moving(step)));
+        throttle.update_lists(client, &finished, Operation::Subtract)?;
+        for step in finished {
+            done_moves += 1;
+            done_bytes = done_bytes.saturating_add(step.bytes());
+            interval = POLL_INTERVAL_MIN;
+        }
+        if running.is_empty() && queue.is_empty() {
+            return Ok(());
+        }
+
+        // If a reassignment replaces another, the controller no longer waits for the replicas that the first one added.
+        let mut batch = Vec::new();
+        while running.len() + batch.len() < parallel
+            && let Some(index) = queue.iter().position(|step| !is_moving(step))
+        {
+            batch.extend(queue.remove(index));
+        }
+        throttle.update_lists(client, &batch, Operation::Append)?;
+        start(client, &batch)?;
+        running.extend(batch);
+
+        let bytes = done_bytes.saturating_add(replicated_bytes(client, &running));
+        progress.update(done_moves, bytes, &running);
+        if interrupts.recv_timeout(interval).is_ok() {
+            return Err(Error::fatal("interrupted"));
+        }
+        interval = POLL_INTERVAL_MAX.min(interval * 2);
+    }
+}
+
+fn start(client: &mut Client, moves: &[&Move]) -> Result<(), Error> {
+    for may_resize in [false, true] {
+        let resizes = |step: &Move| step.replicas.from.len() != step.replicas.to.len();
+        let selected = moves.iter().filter(|step| resizes(step) == may_resize);
+        let targets = selected.map(|step| (step.partition.clone(), Some(step.replicas.to.clone())));
+        reassignments::alter(client, &targets.collect(), may_resize)?;
+    }
+    Ok(())
+}
+
+/// The bytes that the new replicas of `moves` have so far. A broker that does not respond counts as having none.
+fn replicated_bytes(client: &mut Client, moves: &[&Move]) -> u64 {
+    let mut total = 0_u64;
+    for (id, address) in client.brokers().unwrap_or_default() {
+        let incoming = moves
+            .iter()
+            .filter(|step| step.replicas.added().any(|added| added == id));
+        let expected: BTreeMap<TopicPartition, u64> = incoming
+            .map(|step| (step.partition.clone(), step.replica_bytes))
+            .collect();
+        if expected.is_empty() {
+            continue;
+        }
+        let partitions = Vec::from_iter(expected.keys().cloned());
+        let dirs = reassignments::log_dirs(client, &address, Some(&partitions));
+        for (name, size) in reassignments::sizes(&dirs.unwrap_or_default()) {
+            total = total.saturating_add(size.min(expected.get(&name).copied().unwrap_or(0)));
+        }
+    }
+    total
+}
+
+/// A reassignment also ends when somebody cancels it, so this compares the result with the plan.
+fn verify(client: &mut Client, plan: &Plan) -> Result<Assignments, Failure> {
+    // A later move of a partition overwrites its adopted one.
+    let targets: BTreeMap<&TopicPartition, &Vec<i32>> = plan
+        .moves
+        .iter()
+        .map(|step| (&step.partition, &step.replicas.to))
+        .collect();
+    let deviations = |assignments: &Assignments| {
+        let deviates = |name: &&TopicPartition| {
+            let actual = assignments.get(*name);
+            actual.is_some_and(|actual| actual.replica_nodes != *targets[*name])
+        };
+        Vec::from_iter(targets.keys().copied().filter(deviates))
+    };
+    reassignments::await_assignments(client, &|assignments| deviations(assignments).is_empty());
+    let assignments = client.retry(reassignments::assignments)?;
+    match &deviations(&assignments)[..] {
+        [] => Ok(assignments),
+        partitions => Err(Failure::failed(format_args!(
+            "another client cancelled or replaced the moves of {}. Run the command again for a new plan.",
+            plain(&named(partitions))
+        ))),
+    }
+}
+
+/// Elects the preferred leaders of the snapshot's partitions, where they are in sync.
+fn elect_leaders(
+    client: &mut Client,
+    snapshot: &Snapshot,
+    assignments: &Assignments,
+) -> Result<(), Error> {
+    let misled = assignments.iter().filter(|(name, partition)| {
+        snapshot.partition(name).is_some()
+            && partition.replica_nodes.first() != Some(&partition.leader_id)
+    });
+    let wanted = Vec::from_iter(misled.map(|(name, _)| name.clone()));
+    let elected = reassignments::elect_preferred(client, &wanted)?;
+    if elected.len() < wanted.len() {
+        let partitions = counted(wanted.len() - elected.len(), "partition");
+        exit::say(format_args!(
+            "the preferred leader of {partitions} is not in sync, and was not elected."
+        ));
+    }
+    if !elected.is_empty() {
+        reassignments::await_assignments(client, &|assignments| {
+            let mut partitions = elected.iter().filter_map(|name| assignments.get(name));
+            partitions
+                .all(|partition| partition.replica_nodes.first() == Some(&partition.leader_id))
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! `trialog cluster rebalance` and `drain`: their flags, and the steps from a snapshot to the result.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use trialog_core::wire::Str;
+
+use super::plan::{Plan, named};
+use super::planner::{self, Goal, TooFewBrokers};
+use super::snapshot::Snapshot;
+use super::throttle::Throttle;
+use super::{execute, nodes};
+use crate::client::Client;
+use crate::exit::{self, Failure};
+use crate::output::{counted, plain};
+use crate::tools::options::{Options, name};
+
+/// The moves that are listed before a real run.
+const ROWS_MAX: usize = 20;
+
+/// The arguments of `trialog cluster rebalance`.
+#[derive(clap::Args)]
+pub struct Rebalance {
+    /// Give every partition this many replicas, also those of internal topics. Default: keep their number.
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    /// Balance and change only these topics. Repeatable.
+    #[arg(short, long, value_parser = name, value_delimiter = ',')]
+    topic: Vec<Str>,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// The arguments of `trialog cluster drain`.
+#[derive(clap::Args)]
+pub struct Drain {
+    /// The ids of the brokers. Name all that will leave, so that none gets the replicas of another.
+    #[arg(required = true, value_name = "BROKER", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    brokers: Vec<i32>,
+    /// Drop the replicas that no remaining broker can take, instead of failing.
+    #[arg(long)]
+    lower_replication_factor: bool,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(clap::Args)]
+struct Flags {
+    /// Show the plan, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Run the plan without a confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    /// The bytes a second that each broker may send, and receive, for the moves: such as 500kB or 1GiB, or `none`.
+    #[arg(long, value_name = "RATE", default_value = "50MB", value_parser = rate)]
+    throttle: Rate,
+    /// How many partitions move at a time.
+    #[arg(long, value_name = "COUNT", default_value = "100", value_parser = clap::value_parser!(u16).range(1..=500))]
+    parallel: u16,
+}
+
+/// Bytes a second, or no limit.
+#[derive(Clone, Copy)]
+struct Rate(Option<u64>);
+
+/// Runs `trialog cluster rebalance`.
+pub fn rebalance(args: &Rebalance, options: &Options) -> Result<(), Failure> {
+    let replication_factor = args.replication_factor.map(usize::from);
+    let goal = Goal::Rebalance { replication_factor };
+    run(&goal, &args.topic, &args.flags, options)
+}
+
+/// Runs `trialog cluster drain`.
+pub fn drain(args: &Drain, options: &Options) -> Result<(), Failure> {
+    let goal = Goal::Drain {
+        brokers: args.brokers.iter().copied().collect(),
+        may_lower: args.lower_replication_factor,
+    };
+    run(&goal, &[], &args.flags, options)
+}
+
+/// `selected` limits the plan to some topics, unless it is empty.
+fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Result<(), Failure> {
+    if options.json && !flags.yes && !flags.dry_run {
+        return Err(Failure::usage("--json needs --yes or --dry-run."));
+    }
+    let client = &mut options.connect()?;
+    for topic in selected {
+        client.topic(topic)?;
+    }
+    let mut snapshot = Snapshot::read(client, goal)?;
+    reject_unknown_brokers(goal, &snapshot)?;
+    let partitions = &mut snapshot.partitions;
+    let mut topics = Vec::from_iter(partitions.iter().map(|each| each.name.topic.clone()));
+    topics.dedup();
+    partitions.retain(|each| selected.is_empty() || selected.contains(&each.name.topic));
+    let targets = planner::assign(&snapshot.brokers, &snapshot.partitions, goal)
+        .map_err(|error| too_few_brokers(goal, &error))?;
+    let mut throttle = Throttle::read(client, &topics, flags.throttle.0)?;
+    let plan = Plan::new(&snapshot, &targets, goal, &throttle);
+    if flags.dry_run {
+        return options.print(&plan.json(true), |_| plan.text(usize::MAX));
+    }
+    if !options.json {
+        exit::print(plan.text(ROWS_MAX))?;
+    }
+    if !flags.yes && !plan.is_empty() {
+        confirm()?;
+    }
+    let started = Instant::now();
+    execute::run(
+        client,
+        &snapshot,
+        &plan,
+        &mut throttle,
+        flags.parallel.into(),
+    )?;
+    if let Some(message) = plan.blocked_message() {
+        return Err(Failure::failed(plain(&message)));
+    }
+    let elapsed = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
+    let mut text = format!("Done in {elapsed}.");
+    if let Goal::Drain { brokers, .. } = goal {
+        text += &verify_drained(client, brokers)?;
+    }
+    options.print(&plan.json(false), |_| text)
+}
+
+/// The snapshot omits an unregistered broker that only a cancelled move names.
+fn reject_unknown_brokers(goal: &Goal, snapshot: &Snapshot) -> Result<(), Failure> {
+    if let Goal::Drain { brokers, .. } = goal
+        && let Some(id) = brokers.iter().find(|id| !snapshot.brokers.contains_key(id))
+        && snapshot.cancelled.is_empty()
+    {
+        return Err(Failure::failed(format_args!(
+            "broker {id} is not registered and has no replicas. `trialog status` lists the brokers."
+        )));
+    }
+    Ok(())
+}
+
+fn too_few_brokers(goal: &Goal, error: &TooFewBrokers) -> Failure {
+    let alternative = match goal {
+        _ if error.available == 0 => "",
+        Goal::Rebalance { .. } => ", or choose a lower --replication-factor",
+        Goal::Drain { .. } => ", or pass --lower-replication-factor",
+    };
+    Failure::failed(format_args!(
+        "partition {} needs {}, but only {} can hold it. Add a broker{alternative}.",
+        plain(&error.partition.to_string()),
+        counted(error.needed, "replica"),
+        counted(error.available, "broker")
+    ))
+}
+
+/// The controller keeps placing new partitions on a broker that is not cordoned. Returns the sentences that report success.
+fn verify_drained(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<String, Failure> {
+    let mut text = String::new();
+    for &id in brokers {
+        let left = nodes::replicas_on(client, id)?;
+        if !left.is_empty() {
+            return Err(Failure::failed(format_args!(
+                "broker {id} got new replicas meanwhile: {}. Run the command again.",
+                plain(&named(&left))
+            )));
+        }
+        text += &format!(
+            "\nBroker {id} has no replicas. To remove it, stop it and run `trialog cluster unregister {id}`."
+        );
+    }
+    Ok(text)
+}
+
+fn confirm() -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage(
+            "nothing was changed. Pass --yes to run the plan without a terminal.",
+        ));
+    }
+    let mut answer = String::new();
+    let prompted = io::stderr().write_all(b"Run this plan? [y/N] ");
+    prompted
+        .and_then(|()| io::stdin().read_line(&mut answer))
+        .map_err(Failure::failed)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::failed("nothing was changed.")),
+    }
+}
+
+fn rate(text: &str) -> Result<Rate, &'static str> {
+    const EXPECTED: &str = "expected bytes a second, such as 500kB, 50MB or 1GiB, or `none`";
+    let text = text.trim_end_matches("/s");
+    let unit = text.trim_start_matches(|digit: char| digit.is_ascii_digit());
+    let factor: u64 = match unit {
+        _ if text == "none" => return Ok(Rate(None)),
+        "" | "B" => 1,
+        "kB" | "KB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => return Err(EXPECTED),
+    };
+    let number = text[..text.len() - unit.len()].parse::<u64>().ok();
+    let bytes = number.and_then(|number| number.checked_mul(factor));
+    let bytes = bytes.filter(|bytes| (1..=i64::MAX as u64).contains(bytes));
+    bytes.map(|bytes| Rate(Some(bytes))).ok_or(EXPECTED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_have_units() {
+        let parse = |text| rate(text).ok().map(|rate| rate.0);
+        assert_eq!(parse("none"), Some(None));
+        assert_eq!(parse("500kB/s"), Some(Some(500_000)));
+        assert_eq!(parse("2MiB"), Some(Some(2 << 20)));
+        assert_eq!(parse("7"), Some(Some(7)));
+        for invalid in ["", "0", "-1", "MB", "1.5MB", "5Mb", "9999999999GiB"] {
+            assert_eq!(parse(invalid), None, "{invalid}");
+        }
+    }
+}

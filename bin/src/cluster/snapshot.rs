@@ -1,0 +1,119 @@
+//! Reads what a plan starts from: the brokers, the partitions with their sizes, and the reassignments in progress.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use trialog_core::wire::ErrorCode;
+
+use super::planner::{Broker, Goal, Partition, State};
+use crate::client::reassignments::{self, Reassignment};
+use crate::client::{Client, Error, TopicPartition, address, membership};
+
+/// The time between two reads that must agree.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+/// A cluster as it will be when its reassignments in progress have ended.
+pub struct Snapshot {
+    pub brokers: BTreeMap<i32, Broker>,
+    /// Sorted by name.
+    pub partitions: Vec<Partition>,
+    /// The reassignments in progress that continue.
+    pub adopted: BTreeMap<TopicPartition, Reassignment>,
+    /// Those that add a broker which is to be drained. It may be down, and then they would never end.
+    pub cancelled: Vec<TopicPartition>,
+}
+
+impl Snapshot {
+    /// Reads the cluster. Retries.
+    pub fn read(client: &mut Client, goal: &Goal) -> Result<Snapshot, Error> {
+        client.retry(|client| {
+            // A broker's metadata lags behind the controller. Just after a reassignment, it still lists the old and the new replicas.
+            let first = Snapshot::read_partitions(client, goal)?;
+            std::thread::sleep(SETTLE_TIME);
+            let mut snapshot = Snapshot::read_partitions(client, goal)?;
+            for earlier in &first.partitions {
+                let later = snapshot.partition(&earlier.name);
+                if later.is_some_and(|later| later.replicas != earlier.replicas) {
+                    return Err(Error::retriable("another client is reassigning partitions"));
+                }
+            }
+            snapshot.read_brokers(client)?;
+            Ok(snapshot)
+        })
+    }
+
+    /// Looks up a partition.
+    pub fn partition(&self, name: &TopicPartition) -> Option<&Partition> {
+        let found = self
+            .partitions
+            .binary_search_by(|other| other.name.cmp(name));
+        found.ok().map(|index| &self.partitions[index])
+    }
+
+    fn read_partitions(client: &mut Client, goal: &Goal) -> Result<Snapshot, Error> {
+        let mut adopted = reassignments::list(client)?;
+        let (mut partitions, mut cancelled) = (Vec::new(), Vec::new());
+        for (name, metadata) in reassignments::assignments(client)? {
+            let replicas = match adopted.get(&name).cloned() {
+                Some(unwanted) if unwanted.added().any(|id| goal.drains(id)) => {
+                    adopted.remove(&name);
+                    cancelled.push(name.clone());
+                    unwanted.from
+                }
+                Some(reassignment) => reassignment.to,
+                None => metadata.replica_nodes,
+            };
+            if replicas.is_empty() {
+                return Err(Error::omitted(format_args!("the replicas of {name}")));
+            }
+            partitions.push(Partition {
+                name,
+                replicas,
+                leader: (metadata.leader_id >= 0).then_some(metadata.leader_id),
+                bytes: 0,
+            });
+        }
+        Ok(Snapshot {
+            brokers: BTreeMap::new(),
+            partitions,
+            adopted,
+            cancelled,
+        })
+    }
+
+    fn read_brokers(&mut self, client: &mut Client) -> Result<(), Error> {
+        for registered in membership::registered_brokers(client)? {
+            let mut broker = Broker {
+                rack: registered.rack.map(|rack| rack.to_string()),
+                state: State::Fenced,
+                free_bytes: None,
+            };
+            if !registered.is_fenced {
+                let address = address(&registered.host, registered.port);
+                let mut dirs = reassignments::log_dirs(client, &address, None)?;
+                let sizes = reassignments::sizes(&dirs);
+                for partition in &mut self.partitions {
+                    let size = sizes.get(&partition.name).copied().unwrap_or(0);
+                    partition.bytes = partition.bytes.max(size);
+                }
+                dirs.retain(|dir| dir.error_code == ErrorCode::NONE && !dir.is_cordoned);
+                broker.state = match dirs.is_empty() {
+                    true => State::Cordoned,
+                    false => State::Active,
+                };
+                broker.free_bytes = dirs.iter().try_fold(0, |sum: u64, dir| {
+                    Some(sum.saturating_add(u64::try_from(dir.usable_bytes).ok()?))
+                });
+            }
+            self.brokers.insert(registered.broker_id, broker);
+        }
+        for id in self.partitions.iter().flat_map(|named| &named.replicas) {
+            self.brokers.entry(*id).or_insert(Broker {
+                rack: None,
+                state: State::Unregistered,
+                free_bytes: None,
+            });
+        }
+        Ok(())
+    }
+}
