@@ -13,9 +13,8 @@ use rustix::process::Signal;
 use super::Args;
 use super::control::{self, Asker, Order, Outcome};
 use super::node::Node;
-use super::plan::Plan;
+use super::plan::{NODES_MAX, Plan};
 use crate::client::Connection;
-use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::{format, signals};
 
@@ -32,11 +31,11 @@ enum Event {
     Stop,
 }
 
-struct Cluster {
+struct Cluster<'a> {
+    plan: Plan<'a>,
+    /// In the order of their ids.
     nodes: Vec<Node>,
-    metrics: Vec<Endpoint>,
     program: PathBuf,
-    cluster_id: String,
     /// Where the data is, and what becomes of it.
     data: String,
     events: Sender<Event>,
@@ -55,13 +54,12 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
     control::listen(move |order, asker| drop(hear.send(Event::Asked(order, asker))))?;
     let stops = events.clone();
     signals::on_stop(move || drop(stops.send(Event::Stop)))?;
-    let plan = Plan::of(args, count)?;
+    let mut plan = Plan::of(args, count)?;
     let mut cluster = Cluster {
-        nodes: plan.nodes,
-        metrics: plan.metrics,
+        nodes: plan.nodes()?,
         program: std::env::current_exe().map_err(Failure::failed)?,
-        cluster_id: plan.cluster_id,
         data: super::data(&plan.base.display().to_string(), plan.temporary.as_ref()),
+        plan,
         events,
         starting: 0,
         is_greeted: false,
@@ -74,11 +72,11 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
         let _ = node.signal(Signal::KILL);
         let _ = node.reap();
     }
-    super::remove(plan.temporary);
+    super::remove(cluster.plan.temporary);
     ended
 }
 
-impl Cluster {
+impl Cluster<'_> {
     /// Runs the nodes until the operator stops them.
     fn run(&mut self, happens: &Receiver<Event>) -> Result<(), Failure> {
         for at in 0..self.nodes.len() {
@@ -99,7 +97,7 @@ impl Cluster {
     fn start(&mut self, at: usize) -> Result<(), Failure> {
         let events = self.events.clone();
         let tell = move |process| drop(events.send(Event::Ended(process)));
-        let process = self.nodes[at].start(&self.program, &self.cluster_id, tell)?;
+        let process = self.nodes[at].start(&self.program, &self.plan.cluster_id, tell)?;
         // The first time all wait for all, so that whoever is greeted finds a whole cluster.
         let brokers = if self.is_greeted { 1 } else { self.nodes.len() };
         self.starting += usize::from(!self.is_greeted);
@@ -140,6 +138,7 @@ impl Cluster {
     fn greet(&self) {
         let me = me();
         let urls: Vec<String> = self
+            .plan
             .metrics
             .iter()
             .map(|endpoint| format!("http://{endpoint}/metrics"))
@@ -209,15 +208,12 @@ impl Cluster {
         let outcome = match order {
             Order::Addresses => Ok(self.addresses()),
             _ if self.is_stopping => Err("the cluster is being stopped.".to_owned()),
+            Order::Add => match self.add() {
+                Ok(at) => return self.respond_when_serving(at, asker),
+                Err(why) => Err(why),
+            },
             Order::Restart { node } => match self.restart(node) {
-                Ok(at) => {
-                    let node = &mut self.nodes[at];
-                    node.asker = Some(asker);
-                    if !node.restarts {
-                        self.start_as_asked(at);
-                    }
-                    return;
-                }
+                Ok(at) => return self.respond_when_serving(at, asker),
                 Err(why) => Err(why),
             },
             Order::Kill { node } => self.kill(node),
@@ -231,12 +227,34 @@ impl Cluster {
         asker.tell(&outcome);
     }
 
+    /// Starts a node, unless its previous process has yet to exit, and responds once it serves clients.
+    fn respond_when_serving(&mut self, at: usize, asker: Asker) {
+        let node = &mut self.nodes[at];
+        node.asker = Some(asker);
+        if !node.restarts {
+            self.start_as_asked(at);
+        }
+    }
+
+    /// Prepares a broker with the next id, and returns its index.
+    fn add(&mut self) -> Result<usize, String> {
+        let id = self.nodes.last().map_or(1, |last| last.id + 1);
+        if id > NODES_MAX {
+            return Err(format!(
+                "a development cluster has at most {NODES_MAX} nodes."
+            ));
+        }
+        let node = self.plan.node(id).map_err(|failure| failure.message)?;
+        self.nodes.push(node);
+        Ok(self.nodes.len() - 1)
+    }
+
     fn find(&self, id: u16) -> Result<usize, String> {
         let at = self.nodes.iter().position(|node| node.id == id);
         at.ok_or_else(|| {
             format!(
                 "there is no node {id}: the node ids are 1 to {}.",
-                self.nodes.len()
+                self.nodes.last().map_or(0, |last| last.id)
             )
         })
     }

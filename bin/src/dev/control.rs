@@ -23,6 +23,8 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 /// What the `trialog dev -n` of this directory can be told.
 #[derive(Subcommand, Clone, Copy, Serialize, Deserialize)]
 pub enum Order {
+    /// Add a broker to the cluster that runs in this directory. It is part of the cluster in later runs with the same --data, too.
+    Add,
     /// Kill a node of the cluster that runs in this directory, as `kill -9` does. It stays down until it is restarted.
     Kill {
         /// The node id.

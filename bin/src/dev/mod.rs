@@ -28,7 +28,7 @@ const VOTERS: &str = "controller.quorum.voters";
 pub struct Args {
     #[command(subcommand)]
     order: Option<Order>,
-    /// Run a cluster of COUNT processes. Control them with `trialog dev kill`, `restart`, `pause` and `resume`.
+    /// Run a cluster of COUNT processes. Control them with `trialog dev add`, `kill`, `restart`, `pause` and `resume`.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::NODES_MAX)))]
     nodes: Option<u16>,
     /// Client port (default 9092; 0 picks a free one). A cluster also uses the following ports.

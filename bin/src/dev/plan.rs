@@ -39,25 +39,36 @@ const QUICK: &[(&str, &str)] = &[
 /// More are no cluster that fits on one machine.
 pub const NODES_MAX: u16 = 9;
 
-/// A cluster that can be started.
-pub struct Plan {
-    /// In the order of their numbers, from 1.
-    pub nodes: Vec<Node>,
-    /// The nodes' metrics endpoints; empty without `--metrics`.
-    pub metrics: Vec<Endpoint>,
+/// The line by which a node's file shows that `trialog dev add` created it.
+const BROKER_ONLY: &str = "process.roles=broker";
+
+/// A cluster that can be started, and can grow.
+pub struct Plan<'a> {
     pub cluster_id: String,
     /// The directory that holds the directories of all nodes.
     pub base: PathBuf,
     /// The same, if it goes at exit.
     pub temporary: Option<TempDir>,
+    args: &'a Args,
+    /// The properties that all nodes share.
+    common: Properties,
+    /// The nodes from 1 to this id are brokers and controllers. Those with higher ids are only brokers.
+    controllers: u16,
+    /// The client port of node 1. The other controllers' client ports follow, then their controller ports, then the added brokers' ports.
+    first_port: u16,
+    /// The lowest client port and metrics port that the next added broker may take.
+    next_port: u16,
+    next_metrics_port: u16,
+    /// The metrics endpoints of the nodes so far; empty without `--metrics`.
+    pub metrics: Vec<Endpoint>,
 }
 
-impl Plan {
-    /// Prepares `count` nodes as the command line and the environment ask.
+impl<'a> Plan<'a> {
+    /// Prepares a cluster of `count` controllers, as the command line and the environment request.
     ///
     /// # Errors
     /// What is wrong with that, before anything runs.
-    pub fn of(args: &Args, count: u16) -> Result<Plan, Failure> {
+    pub fn of(args: &'a Args, count: u16) -> Result<Plan<'a>, Failure> {
         if let Some(own) = args.overrides.iter().find(|own| OWN.contains(&own.name())) {
             return Err(Failure::usage(format_args!(
                 "each node of a cluster has its own {}: leave out -X {own}. --host and --port say where clients connect.",
@@ -76,15 +87,99 @@ impl Plan {
         let base = base(&mut common)?;
         let cluster_id = cluster_id(&base, count)?;
         let metrics = metrics_endpoints(args, count)?;
-        let nodes = nodes(args, count, &common, &base, &metrics)?;
+        let host = args.host.as_deref().unwrap_or(HOST);
+        let first_port = free_ports(host, args.port.unwrap_or(PORT), count)?;
         Ok(Plan {
-            nodes,
-            metrics,
             cluster_id,
             base,
             temporary,
+            args,
+            common,
+            controllers: count,
+            first_port,
+            next_port: first_port + 2 * count,
+            next_metrics_port: metrics.last().map_or(0, |last| last.port.saturating_add(1)),
+            metrics,
         })
     }
+
+    /// The controllers, and the brokers that were added in earlier runs, in the order of their ids.
+    pub fn nodes(&mut self) -> Result<Vec<Node>, Failure> {
+        let exists = |id: &u16| *id <= self.controllers || file_of(&self.base, *id).exists();
+        let ids = Vec::from_iter((1..=NODES_MAX).filter(exists));
+        ids.into_iter().map(|id| self.node(id)).collect()
+    }
+
+    /// Prepares a node, and writes its properties beside its directory. That file also records an added broker for later runs.
+    pub fn node(&mut self, id: u16) -> Result<Node, Failure> {
+        let args = self.args;
+        let host = args.host.as_deref().unwrap_or(HOST);
+        let before_controller_ports = self.first_port + self.controllers - 1;
+        let controller_port = |id: u16| before_controller_ports + id;
+        let voters =
+            (1..=self.controllers).map(|id| format!("{id}@{HOST}:{}", controller_port(id)));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let is_controller = id <= self.controllers;
+        let port = match is_controller {
+            true => self.first_port + id - 1,
+            false => take_port(host, &mut self.next_port)?,
+        };
+        let address = format!("{}:{port}", super::bracketed(host));
+        let (roles, listeners) = match is_controller {
+            true => (
+                "broker,controller",
+                super::listeners(host, port, controller_port(id)),
+            ),
+            false => ("broker", format!("PLAINTEXT://{address}")),
+        };
+        let mut arguments = args.options.of_node(id);
+        if let Some(Endpoint { host, .. }) = &args.options.metrics {
+            let index = match is_controller {
+                true => usize::from(id - 1),
+                false => {
+                    let port = take_port(host, &mut self.next_metrics_port)?;
+                    let host = host.clone();
+                    self.metrics.push(Endpoint { host, port });
+                    self.metrics.len() - 1
+                }
+            };
+            arguments.push(format!("--metrics={}", self.metrics[index]).into());
+        }
+        let dir = self.base.join(format!("node{id}")).display().to_string();
+        let mut properties = self.common.clone();
+        for (name, value) in [
+            ("process.roles", roles),
+            ("node.id", &id.to_string()),
+            ("listeners", &listeners),
+            ("controller.listener.names", "CONTROLLER"),
+            (super::VOTERS, &voters),
+            ("log.dirs", &dir),
+        ] {
+            properties.set(name, value);
+        }
+        let config = properties.check()?;
+        let file = file_of(&self.base, id);
+        std::fs::create_dir_all(&self.base)
+            .and_then(|()| std::fs::write(&file, properties.text()))
+            .map_err(|error| {
+                let file = file.display();
+                Failure::failed(format_args!(
+                    "cannot write {file}: {error}. Name a writable directory with --data."
+                ))
+            })?;
+        Ok(Node::new(id, address, file, config, arguments))
+    }
+}
+
+/// The first free port from `next` on. Advances `next` past it.
+fn take_port(host: &str, next: &mut u16) -> Result<u16, Failure> {
+    let mut ports = (*next..u16::MAX).take(100);
+    let port = ports.find(|port| TcpListener::bind((host, *port)).is_ok());
+    let port = port.ok_or_else(|| {
+        Failure::failed(format_args!("found no free port on {host} from {next} on."))
+    })?;
+    *next = port + 1;
+    Ok(port)
 }
 
 /// The directory that holds the directories of all nodes.
@@ -108,9 +203,12 @@ fn file_of(base: &Path, id: u16) -> PathBuf {
     base.join(format!("node{id}.properties"))
 }
 
-/// How many nodes have their data in a directory; none if no cluster was there.
+/// The `-n` of the cluster whose data is in a directory, if there is one. Added brokers do not count.
 pub fn nodes_in(base: &Path) -> Option<u16> {
-    (1..=NODES_MAX).rev().find(|id| file_of(base, *id).exists())
+    (1..=NODES_MAX).rev().find(|id| {
+        let text = std::fs::read_to_string(file_of(base, *id));
+        text.is_ok_and(|text| !text.lines().any(|line| line == BROKER_ONLY))
+    })
 }
 
 /// The id of the cluster whose data is there, or a new one.
@@ -130,53 +228,6 @@ fn cluster_id(base: &Path, count: u16) -> Result<String, Failure> {
     Ok(dirs
         .find_map(|dir| format::cluster_of(&dir))
         .unwrap_or_else(format::random_id))
-}
-
-/// Every node with its own properties, which are written beside its directory.
-fn nodes(
-    args: &Args,
-    count: u16,
-    common: &Properties,
-    base: &Path,
-    metrics: &[Endpoint],
-) -> Result<Vec<Node>, Failure> {
-    let host = args.host.as_deref().unwrap_or(HOST);
-    let first = free_ports(host, args.port.unwrap_or(PORT), count)?;
-    let controller = |id: u16| first + count + id - 1;
-    let voters = (1..=count).map(|id| format!("{id}@{HOST}:{}", controller(id)));
-    let voters = voters.collect::<Vec<_>>().join(",");
-    let node = |id: u16| {
-        let port = first + id - 1;
-        let dir = base.join(format!("node{id}")).display().to_string();
-        let mut properties = common.clone();
-        for (name, value) in [
-            ("process.roles", "broker,controller"),
-            ("node.id", &id.to_string()),
-            ("listeners", &super::listeners(host, port, controller(id))),
-            ("controller.listener.names", "CONTROLLER"),
-            (super::VOTERS, &voters),
-            ("log.dirs", &dir),
-        ] {
-            properties.set(name, value);
-        }
-        let config = properties.check()?;
-        let file = file_of(base, id);
-        std::fs::create_dir_all(base)
-            .and_then(|()| std::fs::write(&file, properties.text()))
-            .map_err(|error| {
-                let file = file.display();
-                Failure::failed(format_args!(
-                    "cannot write {file}: {error}. Name a writable directory with --data."
-                ))
-            })?;
-        let address = format!("{}:{port}", super::bracketed(host));
-        let mut arguments = args.options.of_node(id);
-        if let Some(endpoint) = metrics.get(usize::from(id - 1)) {
-            arguments.push(format!("--metrics={endpoint}").into());
-        }
-        Ok(Node::new(id, address, file, config, arguments))
-    };
-    (1..=count).map(node).collect()
 }
 
 /// Consecutive ports from that of `--metrics`.

@@ -28,10 +28,14 @@ struct Cluster {
 impl Cluster {
     /// Starts it, and waits until it greets.
     fn start() -> Cluster {
+        Cluster::start_with(&["-n", "3"])
+    }
+
+    fn start_with(arguments: &[&str]) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
         let said = File::create(home.path().join("said")).expect("a file");
         let mut command = Command::new(binary());
-        command.args(["dev", "-n", "3", "--port", "0"]);
+        command.args(["dev", "--port", "0"]).args(arguments);
         command.current_dir(home.path());
         command.stdout(Stdio::piped()).stderr(said);
         let mut process = command.spawn().expect("it starts");
@@ -189,6 +193,31 @@ fn nodes_are_killed_paused_and_started_again_from_another_terminal() {
     assert!(code == 1 && err.contains(&here), "{code}: {err}");
     assert!(err.contains("trialog dev -n 3"), "{err}");
     assert!(cluster.answers(2));
+}
+
+#[test]
+fn an_added_broker_gets_replicas_and_is_remembered() {
+    let data = tempfile::tempdir().expect("a directory");
+    let arguments = ["-n", "1", "--data", data.path().to_str().expect("UTF-8")];
+    let succeeds = |cluster: &Cluster, line: &str| {
+        let (code, out, err) = cluster.trialog(&Vec::from_iter(line.split(' ')));
+        assert_eq!(code, 0, "{line}: {out}{err}");
+        out
+    };
+    let mut cluster = Cluster::start_with(&arguments);
+    succeeds(&cluster, "topic create t -p 4");
+    assert!(succeeds(&cluster, "dev add").starts_with("node 2 serves clients at "));
+    cluster.status_when(0, |all| all["nodes"][1]["state"] == "up");
+    let plan = succeeds(&cluster, "cluster rebalance --yes");
+    assert!(plan.contains("2 moves with 2 new replicas"), "{plan}");
+    kill_process(Pid::from_child(&cluster.process), Signal::INT).expect("our child");
+    assert_eq!(cluster.process.wait().expect("it ends").code(), Some(0));
+
+    let cluster = Cluster::start_with(&arguments);
+    assert_eq!(cluster.addresses.len(), 2);
+    let all = cluster.status_when(0, |all| all["nodes"][1]["leads"] == 2);
+    assert_eq!(all["nodes"][1]["is_controller"], false);
+    assert!(succeeds(&cluster, "dev add").starts_with("node 3 serves clients at "));
 }
 
 #[test]
