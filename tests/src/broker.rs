@@ -317,6 +317,13 @@ impl Setup {
         self
     }
 
+    /// Formats for a dynamic quorum with a flag such as `--standalone`. The node finds the leader through `servers`.
+    pub fn with_dynamic_quorum(mut self, flag: &str, servers: &str) -> Setup {
+        self.properties.remove("controller.quorum.voters");
+        self.format_arguments.push(flag.to_owned());
+        self.with("controller.quorum.bootstrap.servers", servers)
+    }
+
     /// Apache Kafka formats with its own default features, even those that Trialog lacks.
     pub fn with_default_features(mut self) -> Setup {
         self.default_features = true;

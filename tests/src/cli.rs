@@ -94,6 +94,11 @@ impl Process {
         assert_eq!(self.wait(), 0);
     }
 
+    /// Sends SIGINT, as Ctrl-C does.
+    pub fn interrupt(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).expect("a child");
+    }
+
     /// Expects the process to exit with `code`, and with `message` on stderr.
     pub fn fails(&mut self, code: i32, message: &str) {
         assert_eq!(self.wait(), code, "expected: {message}");

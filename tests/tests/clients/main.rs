@@ -18,7 +18,10 @@ mod prometheus;
 mod python;
 #[cfg(feature = "librdkafka")]
 mod rdkafka;
+mod rebalance;
 mod replication;
+#[cfg(feature = "librdkafka")]
+mod scaling;
 mod secure_commands;
 mod security;
 mod stalled_directory;
