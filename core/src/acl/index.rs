@@ -5,6 +5,7 @@ use std::ops::{BitOr, Bound};
 
 use super::codes::MATCH;
 use super::host::Host;
+use super::name::Name;
 use super::{
     ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD, client_address,
 };
@@ -23,13 +24,14 @@ pub struct Acls {
 
 type AllowingAcls = BTreeSet<(i8, i8, Uuid)>;
 /// By resource name or prefix.
-type Patterns = BTreeMap<Box<[u8]>, Pattern>;
+type Patterns = BTreeMap<Name<'static>, Pattern>;
+type Rules = BTreeMap<(Host, Uuid), Grants>;
 
 /// The ACLs of one resource pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pattern {
     /// By the name of a principal of type `User`.
-    users: BTreeMap<Box<[u8]>, BTreeMap<(Host, Uuid), Grants>>,
+    users: BTreeMap<Name<'static>, Rules>,
     /// ACLs for other principal types. They match no client, but the resource counts as having an ACL.
     others: BTreeSet<Uuid>,
 }
@@ -83,10 +85,10 @@ impl Acls {
             .entry((acl.resource_type, acl.pattern_type))
             .or_default();
         let pattern = patterns
-            .entry(acl.resource_name.as_bytes().into())
+            .entry(Name::owned(acl.resource_name.as_bytes()))
             .or_default();
         if let Some(user) = user_of(&acl) {
-            let rules = pattern.users.entry(user.into()).or_default();
+            let rules = pattern.users.entry(Name::owned(user)).or_default();
             rules.insert((Host::parse(&acl.host), acl.id), Grants::of(&acl));
             if acl.permission_type == ALLOW {
                 self.allowing.entry(user.into()).or_default().insert((
@@ -113,12 +115,12 @@ impl Acls {
         }
         let (types, name) = (
             (acl.resource_type, acl.pattern_type),
-            acl.resource_name.as_bytes(),
+            &Name::owned(acl.resource_name.as_bytes()),
         );
         let patterns = self.index.get_mut(&types)?;
         let pattern = patterns.get_mut(name)?;
         pattern.others.remove(&id);
-        if let Some(user) = user_of(&acl)
+        if let Some(user) = &user_of(&acl).map(Name::owned)
             && let Some(rules) = pattern.users.get_mut(user)
         {
             rules.remove(&(Host::parse(&acl.host), id));
@@ -146,7 +148,7 @@ impl Acls {
         let Some(user) = user_of(acl) else {
             return pattern.others.iter().any(is_equal);
         };
-        let rules = pattern.users.get(user).into_iter();
+        let rules = find(&pattern.users, user).into_iter();
         let mut rules = rules.flat_map(|rules| rules.range((host, Uuid::ZERO)..=(host, LAST_ID)));
         rules.any(|((_, id), _)| is_equal(id))
     }
@@ -168,7 +170,7 @@ impl Acls {
                 let patterns = self
                     .index
                     .values()
-                    .filter_map(|all| all.get(name.as_bytes()));
+                    .filter_map(|all| find(all, name.as_bytes()));
                 let user = filter.principal.and_then(user_name);
                 patterns
                     .flat_map(|pattern| pattern.ids(user))
@@ -181,8 +183,8 @@ impl Acls {
     }
 
     /// The literal pattern `name`.
-    pub(super) fn literal(&self, kind: ResourceType, name: &[u8]) -> Option<&Pattern> {
-        self.index.get(&(kind as i8, LITERAL))?.get(name)
+    pub(super) fn literal<'a>(&'a self, kind: ResourceType, name: &'a [u8]) -> Option<&'a Pattern> {
+        find(self.index.get(&(kind as i8, LITERAL))?, name)
     }
 
     /// The prefixed patterns that `name` starts with, longest first.
@@ -191,14 +193,14 @@ impl Acls {
         kind: ResourceType,
         name: &'a [u8],
     ) -> impl Iterator<Item = &'a Pattern> {
-        let patterns = self.index.get(&(kind as i8, PREFIXED));
+        let patterns: Option<&BTreeMap<Name<'a>, _>> = self.index.get(&(kind as i8, PREFIXED));
         // Every prefix that is still to be found is a prefix of `rest`.
         let mut rest = Some(name);
         std::iter::from_fn(move || {
             loop {
                 let upto = rest?;
-                let bounds = (Bound::Unbounded, Bound::Included(upto));
-                let (key, pattern) = patterns?.range::<[u8], _>(bounds).next_back()?;
+                let (key, pattern) = patterns?.range(..=Name::borrowed(upto)).next_back()?;
+                let key = key.bytes();
                 let common = key.iter().zip(upto).take_while(|(a, b)| a == b).count();
                 if common == key.len() {
                     rest = common.checked_sub(1).map(|shorter| &upto[..shorter]);
@@ -227,20 +229,19 @@ impl Acls {
     }
 
     /// The pattern that `acl` belongs to.
-    pub(super) fn pattern_of(&self, acl: &Acl) -> Option<&Pattern> {
-        self.index
-            .get(&(acl.resource_type, acl.pattern_type))?
-            .get(acl.resource_name.as_bytes())
+    pub(super) fn pattern_of<'a>(&'a self, acl: &'a Acl) -> Option<&'a Pattern> {
+        let patterns = self.index.get(&(acl.resource_type, acl.pattern_type))?;
+        find(patterns, acl.resource_name.as_bytes())
     }
 }
 
 impl Pattern {
     /// The ids of the ACLs of one user, or of all principals.
     fn ids(&self, user: Option<&[u8]>) -> impl Iterator<Item = &Uuid> {
-        let bound = user.map_or(Bound::Unbounded, Bound::Included);
+        let bound = user.map_or(Bound::Unbounded, |user| Bound::Included(Name::owned(user)));
         let rules = self
             .users
-            .range::<[u8], _>((bound, bound))
+            .range((bound.clone(), bound))
             .flat_map(|(_, rules)| rules.keys());
         let others = user.is_none().then_some(&self.others);
         rules.map(|(_, id)| id).chain(others.into_iter().flatten())
@@ -251,7 +252,7 @@ impl Pattern {
         let mut grants = Grants::default();
         for rules in [user, WILDCARD.as_bytes()]
             .into_iter()
-            .filter_map(|name| self.users.get(name))
+            .filter_map(|name| find(&self.users, name))
         {
             // Most ACLs are for all hosts, and then the address need not be parsed.
             if rules
@@ -306,6 +307,10 @@ impl BitOr for Grants {
             denied: self.denied | other.denied,
         }
     }
+}
+
+fn find<'a, V>(map: &'a BTreeMap<Name<'a>, V>, name: &'a [u8]) -> Option<&'a V> {
+    map.get(&Name::borrowed(name))
 }
 
 fn user_of(acl: &Acl) -> Option<&[u8]> {

@@ -7,6 +7,7 @@ mod codes;
 mod filter;
 mod host;
 mod index;
+mod name;
 
 pub use access::Access;
 pub use codes::{ALLOW, ANY, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType};
