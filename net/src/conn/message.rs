@@ -75,6 +75,8 @@ pub enum Message {
         /// The sentence.
         line: String,
     },
+    /// Several messages, in order, for one wakeup of the driver. None of them is a batch.
+    Batch(Vec<Message>),
     /// The connection has ended. This is the last message of its task.
     Ended {
         /// Which connection.

@@ -7,6 +7,7 @@ mod alarm;
 mod connections;
 mod hooks;
 mod network;
+mod relay;
 mod step_time;
 #[cfg(all(test, not(madsim)))]
 mod tests;
@@ -113,6 +114,10 @@ pub async fn run<M: Machine>(machine: M, world: World<M>) -> (Ended, Box<dyn Dis
     let (sender, mut inbox) = mpsc::channel(INBOX_MAX);
     let runtime = world.threads.network.unwrap_or_else(Handle::current);
     let network = Network {
+        tls_inbox: match &world.threads.tls_network {
+            Some(runtime) => relay::start(runtime, sender.clone()),
+            None => sender.clone(),
+        },
         tls_runtime: world.threads.tls_network.unwrap_or_else(|| runtime.clone()),
         tls: world.threads.tls,
         runtime,
@@ -375,6 +380,7 @@ impl<M: Machine> Driver<M> {
                 }
                 self.event_log.warn(kind, format_args!("{line}"));
             }
+            Message::Batch(batch) => batch.into_iter().for_each(|message| self.receive(message)),
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
@@ -454,8 +460,14 @@ async fn drain(connections: &mut Connections, inbox: &mut Receiver<Message>) {
         while connections.count() > 0
             && let Some(message) = inbox.recv().await
         {
-            if let Message::Ended { conn, .. } = message {
-                connections.remove(conn);
+            let messages = match &message {
+                Message::Batch(batch) => batch,
+                single => std::slice::from_ref(single),
+            };
+            for message in messages {
+                if let Message::Ended { conn, .. } = message {
+                    connections.remove(*conn);
+                }
             }
         }
     };

@@ -29,6 +29,8 @@ pub(super) struct Network {
     pub(super) runtime: Handle,
     /// Runs the tasks of TLS listeners and connections.
     pub(super) tls_runtime: Handle,
+    /// For the tasks of TLS connections. It leads to `inbox`.
+    pub(super) tls_inbox: Sender<Message>,
     pub(super) tls: Tls,
     pub(super) inbox: Sender<Message>,
     pub(super) frame_memory: FrameMemory,
@@ -75,7 +77,8 @@ impl Network {
         control: watch::Receiver<Control>,
         out: UnboundedReceiver<Parts>,
     ) -> JoinHandle<()> {
-        let (inbox, memory) = (self.inbox.clone(), self.frame_memory.clone());
+        let inbox = socket.tls.as_ref().map_or(&self.inbox, |_| &self.tls_inbox);
+        let (inbox, memory) = (inbox.clone(), self.frame_memory.clone());
         let task = Task {
             conn,
             control,
