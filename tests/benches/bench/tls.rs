@@ -18,7 +18,8 @@ use crate::Line;
 use crate::datapath::meter;
 use crate::generator::{self, GIB, Load, Route, Workload, quantile};
 
-const ROUNDS: usize = 3;
+const LOGIN_ROUNDS: usize = 5;
+const TRAFFIC_ROUNDS: usize = 11;
 const IDLE_SOCKETS: usize = 5_000;
 const LOGINS_PER_SECOND: u32 = 200;
 /// A broker delays the response to a failed login by 100 ms.
@@ -27,15 +28,47 @@ const LOGIN_THREADS: u32 = 40;
 const LOADED_TIME: Duration = Duration::from_secs(12);
 const QUIET_TIME: Duration = Duration::from_secs(4);
 
-/// Takes about 90 s. Both brokers use TLS 1.3 with AES-256-GCM.
+/// Takes about two minutes. Both brokers use TLS 1.3 with AES-256-GCM. Their rounds alternate, because the machine's speed drifts.
 pub fn measure_traffic() -> Vec<Line> {
-    let [ours, kafka] = [Kind::Trialog, Kind::Kafka].map(traffic);
-    let rows = ours.into_iter().zip(kafka);
-    rows.map(|((what, unit, ours), (.., kafka))| Line::beside(what, unit, ours, kafka))
-        .collect()
+    let brokers = [Kind::Trialog, Kind::Kafka].map(start_for_traffic);
+    let mut lines = Vec::new();
+    for (what, workload, bytes) in [
+        ("produce over TLS", Workload::PRODUCE, GIB / 2),
+        ("fetch over TLS", Workload::FETCH, GIB),
+    ] {
+        let round = |_| {
+            brokers.each_ref().map(|(_, broker, routes)| {
+                meter::round(&[broker], routes, workload, "t", load(bytes, 3))
+            })
+        };
+        // The first round warms up.
+        let rounds = Vec::from_iter((0..=TRAFFIC_ROUNDS).map(round)).split_off(1);
+        for unit in ["broker CPU s/GB", "MB/s"] {
+            let value = |sample: &meter::Sample| {
+                let figure = sample.iter().find(|(name, _)| *name == unit);
+                figure.expect("a measured figure").1
+            };
+            let pairs = Vec::from_iter(rounds.iter().map(|round| round.each_ref().map(value)));
+            eprintln!("        {what}, {unit}: {pairs:.2?}");
+            let median =
+                |of: fn(&[f64; 2]) -> f64| quantile(&Vec::from_iter(pairs.iter().map(of)), 0.5);
+            lines.push(Line::beside(
+                what,
+                unit,
+                median(|pair| pair[0]),
+                median(|pair| pair[1]),
+            ));
+            lines.push(Line::new(
+                format!("{what}, ratio to Kafka"),
+                unit,
+                median(|pair| pair[0] / pair[1]),
+            ));
+        }
+    }
+    lines
 }
 
-/// Takes about 55 s. The figures are medians of alternating rounds.
+/// Takes about 90 s. The figures are medians of alternating rounds.
 pub fn measure_logins() -> Vec<Line> {
     let jaas =
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"right\";";
@@ -50,7 +83,7 @@ pub fn measure_logins() -> Vec<Line> {
     broker.client().create_topic("t", 1, &[]).expect("a topic");
     let context = tls::context(None);
     let mut client = log_in(&address, &context, "right").expect("a login");
-    let rounds = Vec::from_iter((0..ROUNDS).map(|_| {
+    let rounds = Vec::from_iter((0..LOGIN_ROUNDS).map(|_| {
         let quiet = latencies(&mut client, QUIET_TIME);
         let (loaded, rate, sockets) = under_load(&broker, &address, &context, &mut client);
         let [quiet_p50, quiet_p99, p50, p99] = [
@@ -113,8 +146,9 @@ fn start(
     (home, setup.start(), address)
 }
 
-fn traffic(kind: Kind) -> Vec<(&'static str, &'static str, f64)> {
-    let (_home, broker, address) = start(
+/// Starts a node with the topic `t`, and returns the routes to its partitions, too.
+fn start_for_traffic(kind: Kind) -> (tempfile::TempDir, Broker, Vec<Route>) {
+    let (home, broker, address) = start(
         kind,
         "SSL",
         &[("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384")],
@@ -130,11 +164,6 @@ fn traffic(kind: Kind) -> Vec<(&'static str, &'static str, f64)> {
             ..route
         }))
     };
-    let load = |bytes, seconds| Load {
-        bytes,
-        time_max: Duration::from_secs(seconds),
-        core: None,
-    };
     if kind == Kind::Kafka {
         // Small requests reach the JIT compiler's thresholds soonest.
         let routes = routes("warm-up");
@@ -148,31 +177,16 @@ fn traffic(kind: Kind) -> Vec<(&'static str, &'static str, f64)> {
             generator::run(&routes, small, "warm-up", load(GIB, 12));
         }
     }
-    let (routes, mut figures) = (routes("t"), Vec::new());
-    for (what, workload, bytes) in [
-        ("produce over TLS", Workload::PRODUCE, GIB / 2),
-        ("fetch over TLS", Workload::FETCH, 2 * GIB),
-    ] {
-        // The first round warms up.
-        let rounds = Vec::from_iter(
-            (0..=ROUNDS).map(|_| meter::round(&[&broker], &routes, workload, "t", load(bytes, 3))),
-        );
-        rounds
-            .iter()
-            .for_each(|round| eprintln!("        {kind:?} {what} {round:.2?}"));
-        for unit in ["broker CPU s/GB", "MB/s"] {
-            let values = rounds[1..]
-                .iter()
-                .flatten()
-                .filter(|(name, _)| *name == unit);
-            figures.push((
-                what,
-                unit,
-                quantile(&Vec::from_iter(values.map(|(_, value)| *value)), 0.5),
-            ));
-        }
+    let routes = routes("t");
+    (home, broker, routes)
+}
+
+fn load(bytes: u64, seconds: u64) -> Load {
+    Load {
+        bytes,
+        time_max: Duration::from_secs(seconds),
+        core: None,
     }
-    figures
 }
 
 /// `None` if the broker rejects the password.
@@ -272,6 +286,8 @@ fn idle_socket(address: &str) -> TcpStream {
 
 /// The load stands for other machines, so its thread takes only the CPU time that the broker and the measured client leave.
 fn yield_to_others() {
-    rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19)
-        .expect("a lower priority");
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the pointer is valid during the call. With a process id of 0, Linux changes only the calling thread.
+    let result = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) };
+    assert_eq!(result, 0, "cannot lower the thread's priority");
 }
