@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use trialog_core::config::{Channel, Config};
-use trialog_core::format::{Format, FormatFile};
+use trialog_core::format::{Format, FormatFile, InitialController, InitialVoters};
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::scram_record;
 use trialog_core::sasl::{Mechanism, scram};
@@ -35,9 +35,21 @@ pub struct Args {
     /// running cluster. Default: the id of this node's formatted log directories, else $CLUSTER_ID, else a random id.
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// Make this node the only voter of the metadata quorum, for a file without controller.quorum.voters.
-    #[arg(short, long)]
+    /// Start a new cluster with this node as its only voter. For a file without controller.quorum.voters.
+    #[arg(short, long, group = "voters")]
     standalone: bool,
+    /// Start a new cluster with these voters, separated by commas. Pass the same list on each of them, and never for a replaced disk.
+    #[arg(
+        short = 'I',
+        long,
+        group = "voters",
+        value_name = "ID@HOST:PORT:DIRECTORY_ID",
+        value_delimiter = ','
+    )]
+    initial_controllers: Vec<InitialController>,
+    /// Join an existing cluster. The node is an observer until it is added to the voters.
+    #[arg(short = 'N', long, group = "voters")]
+    no_initial_controllers: bool,
     /// Skip log directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
@@ -85,19 +97,27 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     let chosen = args.cluster_id.clone().or(stored).or(from_environment);
     let cluster_id = chosen.clone().unwrap_or_else(random_id);
+    let voters = match args.initial_controllers.as_slice() {
+        [] if args.standalone => InitialVoters::Standalone,
+        [] if args.no_initial_controllers => InitialVoters::None,
+        [] => InitialVoters::Static,
+        list => InitialVoters::Listed(list),
+    };
     for outcome in format(
         &config,
         Some(&cluster_id),
-        args.standalone,
+        voters,
         args.ignore_formatted,
         &features,
         &scram,
     )? {
         exit::print(outcome)?;
     }
-    if chosen.is_none() && has_other_nodes(&config) {
+    let is_alone =
+        args.standalone || (voters == InitialVoters::Static && !has_other_nodes(&config));
+    if chosen.is_none() && !is_alone {
         exit::say(format_args!(
-            "warning: no cluster id was given, so this node got a random one, but controller.quorum.voters names other nodes.\n\
+            "warning: no cluster id was given, so this node got a random one, but it is not the only node.\n\
              If this is the first node of a new cluster, format the others with `-t {cluster_id}`. Otherwise empty the log directories that were just formatted, and format again with the cluster's id.\n\
              {CLUSTER_ID_HELP}."
         ));
@@ -136,8 +156,11 @@ pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failur
         .iter()
         .all(|dir| is_formatted(Path::new(dir)));
     if !all_formatted {
-        let standalone = config.voters().is_empty();
-        format(config, cluster_id, standalone, true, &[], &[])?;
+        let voters = match default_voters(config) {
+            InitialVoters::Static if needs_voters_flag(config) => InitialVoters::Standalone,
+            voters => voters,
+        };
+        format(config, cluster_id, voters, true, &[], &[])?;
     }
     Ok(())
 }
@@ -162,11 +185,30 @@ pub fn on_first_start(config: &Config, has_file: bool) -> Result<(), Failure> {
         .any(|dir| is_formatted(Path::new(dir)));
     let is_alone = config.voters().len() == 1 && !has_other_nodes(config);
     if is_new && (requested.is_some() || (is_alone && !has_file)) {
-        for outcome in format(config, requested.as_deref(), false, false, &[], &[])? {
+        for outcome in format(
+            config,
+            requested.as_deref(),
+            default_voters(config),
+            false,
+            &[],
+            &[],
+        )? {
             tracing::info!("{outcome}");
         }
     }
     Ok(())
+}
+
+/// Only the operator may start a new dynamic quorum, but a controller that adds itself to one needs no flag.
+fn default_voters(config: &Config) -> InitialVoters<'static> {
+    match config.flag("controller.quorum.auto.join.enable") && has_other_nodes(config) {
+        true => InitialVoters::None,
+        false => InitialVoters::Static,
+    }
+}
+
+fn needs_voters_flag(config: &Config) -> bool {
+    config.voters().is_empty() && config.roles().controller
 }
 
 fn environment_cluster_id() -> Option<String> {
@@ -183,6 +225,9 @@ fn id_mismatch(stored: &str, requested: &str) -> String {
 pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
     let command = command(config, file, overrides);
     match has_other_nodes(config) && stored_cluster_id(config).is_none() {
+        true if needs_voters_flag(config) => format!(
+            "run `{command} -t ID` first to join a running cluster. For a new cluster, use --standalone or --initial-controllers instead. {CLUSTER_ID_HELP}"
+        ),
         true if file.is_none() => {
             format!("set CLUSTER_ID to format it at startup. {CLUSTER_ID_HELP}")
         }
@@ -192,10 +237,20 @@ pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]
 }
 
 fn has_other_nodes(config: &Config) -> bool {
-    config
-        .voters()
-        .iter()
-        .any(|voter| voter.id != config.node_id())
+    if !config.voters().is_empty() {
+        return config
+            .voters()
+            .iter()
+            .any(|voter| voter.id != config.node_id());
+    }
+    let is_local = |(host, port): &(String, u16)| {
+        let is_loopback = ["localhost", "127.0.0.1", "::1"].contains(&host.as_str());
+        let mut listeners = config.advertised_controller_listeners().iter();
+        listeners.any(|listener| {
+            [*port, 0].contains(&listener.port) && (is_loopback || listener.host == *host)
+        })
+    };
+    !config.bootstrap_servers().iter().all(is_local)
 }
 
 fn stored_cluster_id(config: &Config) -> Option<String> {
@@ -218,8 +273,11 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         };
         command += &format!(" -X {}", quoted(&shown));
     }
-    if config.voters().is_empty() {
-        command += " --standalone";
+    if needs_voters_flag(config) {
+        command += match has_other_nodes(config) {
+            true => " --no-initial-controllers",
+            false => " --standalone",
+        };
     }
     if let Some(formatted) = config
         .log_dirs()
@@ -262,7 +320,7 @@ pub fn is_formatted(dir: &Path) -> bool {
 fn format(
     config: &Config,
     cluster_id: Option<&str>,
-    standalone: bool,
+    voters: InitialVoters<'_>,
     ignore_formatted: bool,
     features: &[(&str, i16)],
     scram: &[UserScramCredentialRecord],
@@ -282,16 +340,21 @@ fn format(
         .map(str::to_owned)
         .or_else(|| stored_cluster_id(config))
         .unwrap_or_else(random_id);
-    let directory_ids: Vec<Uuid> = dirs
+    let mut directory_ids: Vec<Uuid> = dirs
         .iter()
         .map(|_| Uuid::random_from(rand::random()))
         .collect();
+    if let InitialVoters::Listed(list) = voters
+        && let Some(own) = list.iter().find(|item| item.id.0 == config.node_id())
+    {
+        directory_ids[config.metadata_log_dir()] = own.directory;
+    }
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let files = Format {
         features,
-        standalone,
+        voters,
         scram,
         now_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
         ..Format::new(config, &cluster_id, &directory_ids)
@@ -382,7 +445,7 @@ mod tests {
             command(&config, file, &[flag]),
             r"trialog format -c 'a b.properties' -X 'log.dirs=it'\''s'"
         );
-        format(&config, Some("own"), false, false, &[], &[]).expect("formatted");
+        format(&config, Some("own"), InitialVoters::Static, false, &[], &[]).expect("formatted");
         fs::remove_dir_all(&two).expect("removed");
         assert_eq!(
             command(&config, Some(Path::new("server.properties")), &[]),
@@ -405,7 +468,15 @@ mod tests {
         let (one, two) = (home.path().join("deep/one"), home.path().join("two"));
         let (one, two) = (one.display().to_string(), two.display().to_string());
         let config = Config::single(1, &[&one, &two], &[]).expect("valid");
-        let outcomes = format(&config, Some("cluster"), false, false, &[], &[]).expect("formatted");
+        let outcomes = format(
+            &config,
+            Some("cluster"),
+            InitialVoters::Static,
+            false,
+            &[],
+            &[],
+        )
+        .expect("formatted");
         assert_eq!(outcomes.len(), 2);
         for dir in [&one, &two] {
             let mut names: Vec<String> = fs::read_dir(dir)
@@ -426,8 +497,15 @@ mod tests {
         assert!(text(&one).contains("cluster.id=cluster\n"));
         assert_ne!(text(&one), text(&two), "a directory id of its own each");
 
-        let again = format(&config, Some("cluster"), false, false, &[], &[])
-            .expect_err("formatted already");
+        let again = format(
+            &config,
+            Some("cluster"),
+            InitialVoters::Static,
+            false,
+            &[],
+            &[],
+        )
+        .expect_err("formatted already");
         assert!(
             again.message.contains("--ignore-formatted"),
             "{}",
@@ -435,7 +513,7 @@ mod tests {
         );
         let before = text(&one);
         fs::remove_dir_all(&two).expect("removed");
-        format(&config, None, false, true, &[], &[]).expect("the other one");
+        format(&config, None, InitialVoters::Static, true, &[], &[]).expect("the other one");
         assert_eq!(text(&one), before);
         assert!(text(&two).contains("cluster.id=cluster\n"));
     }

@@ -44,8 +44,10 @@ pub fn published(config: &Config, bound: &[ListenerBoot]) -> Vec<ListenerBoot> {
             .host
             .parse()
             .is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        // A controller publishes its voter address.
-        if is_wildcard && !config.is_controller_listener(&listener.name) {
+        // A static voter publishes its address in `controller.quorum.voters`.
+        if is_wildcard
+            && (config.voters().is_empty() || !config.is_controller_listener(&listener.name))
+        {
             let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
             listener.host = name.as_deref().map_or("localhost", str::trim).to_owned();
         }

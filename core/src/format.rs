@@ -1,21 +1,23 @@
 //! What a formatted log directory holds before its first start: `meta.properties` and `bootstrap.checkpoint`, and with a dynamic
-//! quorum the snapshot that names its first voter.
+//! quorum the snapshot that names its first voters.
 //!
 //! Pure: says which bytes go where. Whoever writes them syncs every file and every directory (an empty `bootstrap.checkpoint` after
 //! a power cut keeps a node from starting), in the order of the list: `meta.properties` comes last and makes a directory formatted.
 
+use std::str::FromStr;
+
 use bytes::Bytes;
 
 use crate::config::Config;
-use crate::ids::{LeaderEpoch, Uuid};
+use crate::config::listeners::host_and_port;
+use crate::ids::{LeaderEpoch, NodeId, Uuid};
 use crate::io::Name;
 use crate::metadata::features;
 use crate::quorum::checkpoint::BOOTSTRAP_FILE_NAME;
-use crate::quorum::{Checkpoint, KRAFT_VERSION_MAX, SnapshotId};
-use crate::wire::voters_record::{Endpoint, KRaftVersionFeature, Voter};
-use crate::wire::{
-    FeatureLevelRecord, MetadataRecord, Str, UserScramCredentialRecord, VotersRecord,
+use crate::quorum::{
+    Checkpoint, Endpoints, KRAFT_VERSION_MAX, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
+use crate::wire::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
 
 /// One file of a formatted directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +28,54 @@ pub struct FormatFile {
     pub name: Name,
     /// Its bytes.
     pub content: Bytes,
+}
+
+/// Where the first voters of the quorum come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InitialVoters<'a> {
+    /// No flag: from `controller.quorum.voters`, which only a broker may lack.
+    Static,
+    /// `--standalone`: this node alone.
+    Standalone,
+    /// `--initial-controllers`.
+    Listed(&'a [InitialController]),
+    /// `--no-initial-controllers`: the node joins an existing quorum.
+    None,
+}
+
+/// One item of `--initial-controllers`, written `ID@HOST:PORT:DIRECTORY_ID`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitialController {
+    /// Its `node.id`.
+    pub id: NodeId,
+    /// The host of its first controller listener.
+    pub host: String,
+    /// The port of that listener.
+    pub port: u16,
+    /// The id that its metadata directory gets.
+    pub directory: Uuid,
+}
+
+impl FromStr for InitialController {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<InitialController, String> {
+        let parse = || {
+            let (id, rest) = text.trim().split_once('@')?;
+            let (address, directory) = rest.rsplit_once(':')?;
+            let (host, port) = host_and_port(address).filter(|(host, _)| !host.is_empty())?;
+            Some(InitialController {
+                id: NodeId(id.parse().ok().filter(|id| *id >= 0)?),
+                host,
+                port,
+                directory: directory.parse().ok()?,
+            })
+        };
+        parse().ok_or_else(|| {
+            "expected ID@HOST:PORT:DIRECTORY_ID, with a directory id from `trialog random-uuid`"
+                .to_owned()
+        })
+    }
 }
 
 /// What to format a node with.
@@ -39,8 +89,8 @@ pub struct Format<'a> {
     pub directory_ids: &'a [Uuid],
     /// Feature levels that are asked for; the others are Kafka's for a new cluster, as far as this release has them.
     pub features: &'a [(&'a str, i16)],
-    /// The quorum is this node alone, with voters as records (`kafka-storage.sh format --standalone`).
-    pub standalone: bool,
+    /// With [`InitialVoters::Listed`], the metadata directory must have the id that the list gives this node.
+    pub voters: InitialVoters<'a>,
     /// The time that goes into the files, in ms.
     pub now_ms: i64,
     /// The SCRAM credentials that a new cluster begins with.
@@ -56,7 +106,7 @@ impl<'a> Format<'a> {
             cluster_id,
             directory_ids,
             features: &[],
-            standalone: false,
+            voters: InitialVoters::Static,
             now_ms: 0,
             scram: &[],
         }
@@ -72,8 +122,15 @@ impl<'a> Format<'a> {
         let metadata = self.config.metadata_log_dir();
         let directories = self.directory_ids.iter().enumerate().map(|(at, id)| {
             let mut files = vec![file(None, BOOTSTRAP_FILE_NAME, bootstrap.clone())];
-            if self.standalone && at == metadata {
-                let content = self.encode(&self.voters(*id)?);
+            if at == metadata
+                && let Some(voters) = self.initial_voters(*id)?
+            {
+                let content = self.encode(&Checkpoint {
+                    last_timestamp: self.now_ms,
+                    kraft_version: 1,
+                    voters: Some(voters.to_record()),
+                    records: Vec::new(),
+                });
                 files.push(file(
                     Some("__cluster_metadata-0"),
                     &SnapshotId::BOOTSTRAP.file_name(),
@@ -101,10 +158,7 @@ impl<'a> Format<'a> {
                 dirs.len()
             ));
         }
-        let reserved = |id: &Uuid| {
-            id.0[..8] == [0; 8] && u64::from_be_bytes(id.0[8..].try_into().unwrap_or([0; 8])) < 100
-        };
-        if let Some(id) = ids.iter().find(|id| reserved(id)) {
+        if let Some(id) = ids.iter().find(|id| is_reserved(**id)) {
             return Err(format!(
                 "the directory id {id} is reserved; choose a random one"
             ));
@@ -117,10 +171,28 @@ impl<'a> Format<'a> {
         if self.cluster_id.is_empty() || !self.cluster_id.chars().all(plain) {
             return Err("the cluster id must be one word of ASCII; `trialog format` makes one, or take `kafka-storage.sh random-uuid`".to_owned());
         }
-        match (self.config.voters().is_empty(), self.standalone) {
-            (true, false) => Err("controller.quorum.voters is not set: set it, or pass --standalone to format a dynamic quorum with one voter".to_owned()),
-            (false, true) => Err("--standalone makes a dynamic quorum, but controller.quorum.voters names a static one: remove the property or the flag".to_owned()),
-            _ => Ok(()),
+        let (is_static, is_controller) = (
+            !self.config.voters().is_empty(),
+            self.config.roles().controller,
+        );
+        let flag = match self.voters {
+            InitialVoters::Static if is_controller && !is_static => {
+                return Err("controller.quorum.voters is not set: set it, or pass --standalone or --initial-controllers for a new cluster, or --no-initial-controllers to join one".to_owned());
+            }
+            InitialVoters::Static | InitialVoters::None => return Ok(()),
+            InitialVoters::Standalone if !is_controller => {
+                return Err(
+                    "--standalone needs the controller role: format a broker without it".to_owned(),
+                );
+            }
+            InitialVoters::Standalone => "--standalone",
+            InitialVoters::Listed(_) => "--initial-controllers",
+        };
+        match is_static {
+            true => Err(format!(
+                "{flag} makes a dynamic quorum, but controller.quorum.voters names a static one: remove the property or the flag"
+            )),
+            false => Ok(()),
         }
     }
 
@@ -133,10 +205,10 @@ impl<'a> Format<'a> {
         };
         for (name, level) in self.features {
             if *name == features::KRAFT_VERSION {
-                let given = i16::from(self.standalone);
+                let given = i16::from(self.config.voters().is_empty());
                 if *level != given {
                     return Err(format!(
-                        "kraft.version is {given} here: it is 1 with --standalone and 0 without"
+                        "kraft.version is {given} here: it is 0 with controller.quorum.voters and 1 without"
                     ));
                 }
             } else if !features::implements(name, *level) {
@@ -192,45 +264,63 @@ impl<'a> Format<'a> {
         })
     }
 
-    fn voters(&self, directory: Uuid) -> Result<Checkpoint, String> {
-        let listener = self
-            .config
-            .listeners()
+    /// The voters to write into the metadata directory, which has the id `directory`.
+    fn initial_voters(&self, directory: Uuid) -> Result<Option<VoterSet>, String> {
+        let me = ReplicaKey::new(self.config.node_id(), directory);
+        let names = self.config.list("controller.listener.names");
+        let listener = names
+            .first()
+            .ok_or("controller.listener.names names no listener")?;
+        let voter = |key, host: &str, port| Voter {
+            key,
+            endpoints: Endpoints::new([(listener.as_str(), host, port)]),
+            versions: (0, KRAFT_VERSION_MAX),
+        };
+        let list = match self.voters {
+            InitialVoters::Static | InitialVoters::None => return Ok(None),
+            InitialVoters::Standalone => {
+                let own = self.config.advertised_controller_listeners().first();
+                let own = own.ok_or("controller.listener.names names no listener")?;
+                let host = if own.has_host() {
+                    &own.host
+                } else {
+                    "localhost"
+                };
+                return Ok(Some([voter(me, host, own.port)].into_iter().collect()));
+            }
+            InitialVoters::Listed(list) => list,
+        };
+        let voters: VoterSet = list
             .iter()
-            .find(|listener| self.config.is_controller_listener(&listener.name));
-        let listener = listener.ok_or("controller.listener.names names no listener")?;
-        let host = if listener.host.is_empty() {
-            "localhost"
-        } else {
-            &listener.host
-        };
-        let endpoint = Endpoint {
-            name: Str::from(listener.name.clone()),
-            host: Str::from(host.to_owned()),
-            port: listener.port,
-            ..Default::default()
-        };
-        let voter = Voter {
-            voter_id: self.config.node_id(),
-            voter_directory_id: directory,
-            endpoints: vec![endpoint],
-            kraft_version_feature: KRaftVersionFeature {
-                min_supported_version: 0,
-                max_supported_version: KRAFT_VERSION_MAX,
-                ..Default::default()
-            },
-            ..Default::default()
-        };
-        Ok(Checkpoint {
-            last_timestamp: self.now_ms,
-            kraft_version: 1,
-            voters: Some(VotersRecord {
-                voters: vec![voter],
-                ..Default::default()
-            }),
-            records: Vec::new(),
-        })
+            .map(|item| {
+                voter(
+                    ReplicaKey::new(item.id.0, item.directory),
+                    &item.host,
+                    item.port,
+                )
+            })
+            .collect();
+        if voters.is_empty() || voters.len() < list.len() {
+            return Err("--initial-controllers must name each node once".to_owned());
+        }
+        if let Some(key) = voters.keys().find(|key| is_reserved(key.directory)) {
+            return Err(format!(
+                "the directory id {} is reserved; choose a random one",
+                key.directory
+            ));
+        }
+        if voters.contains_id(me.id) && !(voters.contains(me) && self.config.roles().controller) {
+            return Err(format!(
+                "--initial-controllers names node {}, so it needs the controller role and the listed directory id",
+                me.id
+            ));
+        }
+        Ok(Some(voters))
     }
+}
+
+fn is_reserved(id: Uuid) -> bool {
+    u128::from_be_bytes(id.0) < 100
 }
 
 /// The text of `meta.properties`.
@@ -265,7 +355,11 @@ mod tests {
         let directory_ids = [Uuid([1; 16]), Uuid([2; 16])];
         Format {
             features,
-            standalone,
+            voters: if standalone {
+                InitialVoters::Standalone
+            } else {
+                InitialVoters::Static
+            },
             now_ms: 7,
             ..Format::new(&config, "AAAAAAAAQACAAAAAAAAAAQ", &directory_ids)
         }

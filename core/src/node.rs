@@ -73,7 +73,7 @@ use crate::api::sasl::Credentials;
 use crate::broker::{self, Broker, Shutdown, ShutdownStep};
 use crate::config::Config;
 use crate::controller::Controller;
-use crate::controller_client::ControllerClient;
+use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::event::{Event, Level};
 use crate::ids::{ConnId, LogId, NodeId, Offset};
 use crate::io::{Boot, Cx, Effect, Effects, Halt, Input, Room, Wake};
@@ -111,6 +111,7 @@ pub struct Node {
     quorum: Quorum,
     outage: Outage,
     controller: Controller,
+    standby: StandbyRegistration,
     /// The committed metadata.
     image: Image,
     /// The image has once included everything that was committed. Until then its ACLs may be outdated.
@@ -167,7 +168,8 @@ impl Node {
             now: Instant::default(),
             more: false,
             store: LogStore::new(crate::partition::replicas::store_config(&config), &boot),
-            quorum: Quorum::new(QuorumConfig::of(&config)),
+            quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
+            standby: StandbyRegistration::default(),
             controller: Controller::new(&config),
             image: Image::default(),
             partitions: Partitions::default(),
@@ -430,7 +432,8 @@ impl Node {
         match event {
             LogEvent::MetadataLogOpened(log) => {
                 self.quorum.start(cx, &mut self.store, log);
-                if !self.quorum.is_alone() {
+                // A node without static voters learns from its log whether it is alone.
+                if !self.quorum.is_alone() && !self.file.voters().is_empty() {
                     self.conns.serving = Serving::ControllerListeners;
                 }
             }
@@ -722,7 +725,7 @@ impl Node {
     /// Is this node the only controller and the only registered broker?
     fn is_only_node(&self) -> bool {
         let mut brokers = self.controller.image().brokers.keys();
-        self.file.is_standalone() && brokers.all(|id| *id == self.id.0)
+        self.is_broker() && self.quorum.is_alone() && brokers.all(|id| *id == self.id.0)
     }
 }
 

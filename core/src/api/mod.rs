@@ -43,6 +43,7 @@ pub(crate) struct Handlers {
     pub commits: controller::commits::Commits,
     pub forwards: controller::forward::Forwards,
     pub elections: quorum::elections::Elections,
+    pub voter_changes: quorum::voters::VoterChanges,
     pub metadata_fetch: quorum::fetch::MetadataFetches,
 }
 
@@ -64,6 +65,7 @@ impl Handlers {
             commits: Default::default(),
             forwards: Default::default(),
             elections: Default::default(),
+            voter_changes: Default::default(),
             metadata_fetch: Default::default(),
         }
     }
@@ -83,6 +85,7 @@ impl Handlers {
                 Wake::ControllerTimeout,
             ),
             (self.forwards.next_deadline(), Wake::ControllerTimeout),
+            (self.voter_changes.next_deadline(), Wake::Quorum),
             (self.metadata_fetch.next_deadline(), Wake::Quorum),
         ];
         deadlines

@@ -64,20 +64,6 @@ impl Incarnation {
                 None => listener,
             }
         };
-        let controller = config
-            .listeners()
-            .iter()
-            .filter(|l| config.is_controller_listener(&l.name));
-        // Tools cannot connect to a wildcard address: they get the host that the other nodes use.
-        let reachable = |mut listener: Listener| {
-            let voter = quorum.address(node);
-            if let Some((host, _)) =
-                voter.filter(|_| ["0.0.0.0", "::"].contains(&listener.host.as_str()))
-            {
-                host.clone_into(&mut listener.host);
-            }
-            listener
-        };
         Registration {
             node_id: node,
             incarnation: Uuid::random_from(incarnation),
@@ -87,7 +73,7 @@ impl Incarnation {
                 .cloned()
                 .map(bound)
                 .collect(),
-            controller_listeners: controller.cloned().map(bound).map(reachable).collect(),
+            controller_listeners: quorum.advertised_listeners(),
             rack: config.rack().map(str::to_owned),
             log_dirs: self.online_directories(store),
             features: Registration::supported(),

@@ -76,6 +76,12 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// False if the host is empty or a wildcard address, to which nobody can connect.
+    #[must_use]
+    pub fn has_host(&self) -> bool {
+        !["", "0.0.0.0", "::"].contains(&self.host.as_str())
+    }
+
     /// The same with what it leaves open, an empty host and port 0, as the socket of that name is bound to them.
     #[must_use]
     pub fn bound_to(mut self, host: &str, port: u16) -> Listener {
@@ -194,7 +200,7 @@ fn listener(
     })
 }
 
-fn host_and_port(text: &str) -> Option<(String, u16)> {
+pub(crate) fn host_and_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host
         .strip_prefix('[')

@@ -46,6 +46,7 @@ pub struct Config {
     advertised: Vec<Listener>,
     /// `controller.listener.names`: each request asks for them.
     controller_listeners: Vec<String>,
+    advertised_controller: Vec<Listener>,
     voters: Vec<Voter>,
     authorizer: Option<authorizer::Authorizer>,
     /// By address.
@@ -112,6 +113,7 @@ impl Config {
             listeners: Vec::new(),
             advertised: Vec::new(),
             controller_listeners: Vec::new(),
+            advertised_controller: Vec::new(),
             voters: Vec::new(),
             authorizer: None,
             max_connections_overrides: BTreeMap::new(),
@@ -338,6 +340,7 @@ impl Config {
                 .map_err(at("advertised.listeners"))?,
             _ => self.listeners.clone(),
         };
+        self.advertised_controller = self.resolve_controller_listeners(&advertised);
         self.advertised = advertised
             .into_iter()
             .filter(|listener| !self.is_controller_listener(&listener.name))

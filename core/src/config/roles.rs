@@ -1,13 +1,13 @@
 //! `process.roles`, and the listeners and voters that each role needs.
 
-use super::{Channel, Config, Require};
+use super::{Channel, Config, Listener, Require, listeners};
 
 /// What a node is: a broker, a controller, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     /// It holds partitions and serves clients.
     pub broker: bool,
-    /// It is a voter of the metadata quorum. Any other node follows the metadata log as an observer.
+    /// It may be a voter of the metadata quorum. Any other node follows the metadata log as an observer.
     pub controller: bool,
 }
 
@@ -22,10 +22,37 @@ impl Roles {
 }
 
 impl Config {
-    /// Is this node a broker and the only controller, so that it needs no other node?
+    /// Could this node be an entire cluster? Only the metadata log tells whether a dynamic quorum has other voters.
     #[must_use]
     pub fn is_standalone(&self) -> bool {
         self.roles.broker && self.roles.controller && self.voters.len() <= 1
+    }
+
+    /// The host and port of each of `controller.quorum.bootstrap.servers`.
+    #[must_use]
+    pub fn bootstrap_servers(&self) -> Vec<(String, u16)> {
+        let servers = self.list("controller.quorum.bootstrap.servers").iter();
+        servers
+            .filter_map(|server| listeners::host_and_port(server))
+            .collect()
+    }
+
+    /// This node's controller listeners in the order of `controller.listener.names`, from `advertised.listeners` or else `listeners`.
+    #[must_use]
+    pub fn advertised_controller_listeners(&self) -> &[Listener] {
+        &self.advertised_controller
+    }
+
+    pub(super) fn resolve_controller_listeners(&self, advertised: &[Listener]) -> Vec<Listener> {
+        let names = self
+            .controller_listeners
+            .iter()
+            .filter(|_| self.roles.controller);
+        let listeners = names.filter_map(|name| {
+            let mut all = advertised.iter().chain(&self.listeners);
+            all.find(|listener| listener.name.eq_ignore_ascii_case(name))
+        });
+        listeners.cloned().collect()
     }
 
     pub(super) fn require_roles(&self, require: &mut Require) {
@@ -69,11 +96,16 @@ impl Config {
                 )
             },
         );
-        require(!self.voters.is_empty(), VOTERS, &|| {
-            format!(
-                "process.roles=broker: this release finds the controllers by {VOTERS} alone; list each of them there as ID@HOST:PORT"
-            )
-        });
+        const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+        require(
+            !self.flag(AUTO_JOIN) || !self.voters.is_empty(),
+            AUTO_JOIN,
+            &|| {
+                format!(
+                    "process.roles=broker: only controllers can join the quorum; remove {AUTO_JOIN}"
+                )
+            },
+        );
         let listener = self.channel_listener(Channel::Controller);
         require(listener.is_some(), NAMES, &|| {
             format!("listener.security.protocol.map must give the protocol of the first of {NAMES}")

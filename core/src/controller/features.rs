@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{Controller, Outcome, Refusal};
+use crate::ids::NodeId;
 use crate::metadata::features::{self, Supported};
 use crate::wire::update_features_response::UpdatableFeatureResult;
 use crate::wire::{
@@ -21,13 +22,24 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 /// Up to this version the answer names each feature.
 const RESULTS_UP_TO: i16 = 1;
 
+/// What UpdateFeatures needs to know of the quorum.
+#[derive(Clone, Debug, Default)]
+pub struct QuorumFeatures {
+    /// The current `kraft.version`.
+    pub kraft_version: i16,
+    /// Each of them must support a new level.
+    pub voters: Vec<NodeId>,
+    /// Why `kraft.version` cannot rise now, if it cannot.
+    pub upgrade_obstacle: Option<String>,
+}
+
 impl Controller {
-    /// Finalizes the levels that `request` asks for; `kraft_version` is the quorum's, which does not change here.
+    /// Finalizes the requested levels. It only validates a change of `kraft.version`, which the caller passes to the quorum.
     pub fn update_features(
         &mut self,
         request: &UpdateFeaturesRequest,
         version: i16,
-        kraft_version: i16,
+        quorum: &QuorumFeatures,
     ) -> Outcome<UpdateFeaturesResponse> {
         let updates = request.feature_updates.iter();
         let updates: BTreeMap<&Str, (i16, i8)> = updates
@@ -39,7 +51,7 @@ impl Controller {
         let metadata_version = metadata_version.map(|(_, (level, _))| *level);
         let metadata_version = metadata_version.unwrap_or(self.image.metadata_version());
         for (name, (level, upgrade_type)) in updates {
-            let checked = self.check_level(name, level, upgrade_type, kraft_version);
+            let checked = self.check_level(name, level, upgrade_type, quorum);
             let checked = checked.and_then(|()| check_dependency(name, level, metadata_version));
             if let Err(refusal) = checked {
                 let why = refusal.message.unwrap_or_default();
@@ -112,7 +124,7 @@ impl Controller {
         name: &Str,
         level: i16,
         upgrade_type: i8,
-        kraft_version: i16,
+        quorum: &QuorumFeatures,
     ) -> Result<(), Refusal> {
         let refuse = |why: &str| {
             let why = format!("Invalid update version {level} for feature {name}. {why}");
@@ -124,11 +136,11 @@ impl Controller {
         if level < 0 {
             return refuse("A feature version cannot be less than 0.");
         }
-        if let Some(why) = self.unsupported(name, level) {
+        if let Some(why) = self.unsupported(name, level, &quorum.voters) {
             return refuse(&why);
         }
         let now = match name.as_str() {
-            features::KRAFT_VERSION => kraft_version,
+            features::KRAFT_VERSION => quorum.kraft_version,
             name => self.image.features.get(name).copied().unwrap_or(0),
         };
         if level < now && upgrade_type == UPGRADE {
@@ -143,9 +155,9 @@ impl Controller {
             features::KRAFT_VERSION if level < now => {
                 refuse("Can't downgrade the version of this feature.")
             }
-            features::KRAFT_VERSION if level > now => refuse(
-                "This release sets it when the log directories are formatted: with --standalone it is 1.",
-            ),
+            features::KRAFT_VERSION if level > now => {
+                quorum.upgrade_obstacle.as_deref().map_or(Ok(()), refuse)
+            }
             features::METADATA_VERSION if level < now && features::metadata_changed(level, now) => {
                 let why = match upgrade_type {
                     UNSAFE_DOWNGRADE => {
@@ -164,7 +176,7 @@ impl Controller {
     }
 
     /// Who does not support `level` of the feature `name`, if somebody does not.
-    fn unsupported(&self, name: &str, level: i16) -> Option<String> {
+    fn unsupported(&self, name: &str, level: i16, voters: &[NodeId]) -> Option<String> {
         let reason = |who: String, least: i16, most: i16| match () {
             () if (least..=most).contains(&level) => None,
             () if most == 0 => Some(format!("{who} does not support this feature.")),
@@ -181,9 +193,33 @@ impl Controller {
             });
             (format!("Broker {}", broker.broker_id), least, most)
         });
+        let is_remote = |id: i32| id != self.file.node_id();
+        let controllers = self.image.controllers.values();
+        let controllers = controllers.filter(|controller| is_remote(controller.controller_id));
+        let controllers = controllers.map(|controller| {
+            let range = controller.features.iter().find(|range| range.name == name);
+            let (least, most) = range.map_or((0, 0), |range| {
+                (range.min_supported_version, range.max_supported_version)
+            });
+            (
+                format!("Controller {}", controller.controller_id),
+                least,
+                most,
+            )
+        });
+        let can_register = self.image.metadata_version() >= features::CONTROLLER_REGISTRATION_FROM;
+        let unregistered = voters.iter().find(|id| {
+            can_register && is_remote(id.0) && !self.image.controllers.contains_key(&id.0)
+        });
         std::iter::once((me, least, most))
             .chain(brokers)
+            .chain(controllers)
             .find_map(|(who, least, most)| reason(who, least, most))
+            .or_else(|| {
+                unregistered.map(|id| {
+                    format!("controller {id} has not registered, and may not support this feature")
+                })
+            })
     }
 }
 

@@ -17,8 +17,7 @@ use crate::mutant::{Mutant, Mutants};
 use crate::wire::{
     AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord,
     EndTransactionRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
-    RegisterBrokerRecord, RegisterControllerRecord, Str, register_broker_record,
-    register_controller_record,
+    RegisterBrokerRecord, Str, register_broker_record,
 };
 
 /// The most records that one piece writes.
@@ -333,31 +332,7 @@ impl Controller {
         if self.image.metadata_version() < features::CONTROLLER_REGISTRATION_FROM {
             return Vec::new();
         }
-        let end_points = me.controller_listeners.iter().map(|listener| {
-            register_controller_record::ControllerEndpoint {
-                name: Str::from(listener.name.clone()),
-                host: Str::from(listener.host.clone()),
-                port: listener.port,
-                security_protocol: listener.protocol.id(),
-                ..Default::default()
-            }
-        });
-        let supported = me.features.iter().map(|(name, min, max)| {
-            register_controller_record::ControllerFeature {
-                name: name.clone(),
-                min_supported_version: *min,
-                max_supported_version: *max,
-                ..Default::default()
-            }
-        });
-        let record = RegisterControllerRecord {
-            controller_id: me.node_id.0,
-            incarnation_id: me.incarnation,
-            end_points: end_points.collect(),
-            features: supported.collect(),
-            ..Default::default()
-        };
-        vec![record.into()]
+        vec![super::controllers::record(&me.controller_request())]
     }
 
     fn broker_registration(&self, me: &Registration, next: Offset) -> MetadataRecord {

@@ -4,12 +4,14 @@
 //! may or may not take effect, and the sender decides whether to retry.
 
 mod local;
+mod standby;
 mod writer;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use local::LocalCalls;
+pub use standby::StandbyRegistration;
 pub use writer::MetadataWriter;
 
 use crate::config::Config;

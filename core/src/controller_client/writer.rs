@@ -1,14 +1,16 @@
 //! Appends the local controller's decisions to the metadata log. Remote and local brokers are both served through it.
 
-use crate::controller::{Controller, Outcome, VersionedRecord};
+use crate::controller::{Controller, Outcome, QuorumFeatures, VersionedRecord};
 use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::log::LogStore;
+use crate::metadata::features::KRAFT_VERSION;
 use crate::mutant::Mutant;
 use crate::quorum::Quorum;
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerRegistrationRequest,
-    BrokerRegistrationResponse, ErrorCode, NoOpRecord,
+    BrokerRegistrationResponse, ErrorCode, NoOpRecord, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 
 /// This node's controller with the metadata log. Borrowed for one call.
@@ -38,6 +40,44 @@ impl MetadataWriter<'_> {
             return self.append(cx, &[]);
         }
         self.append(cx, &[(NoOpRecord::default().into(), 0)])
+    }
+
+    /// Appends a no-op record if the log ends with a voter set. Images advance only with metadata records, and responses wait for images.
+    pub fn follow_voter_change(&mut self, cx: &mut Cx) {
+        let end = self.quorum.voters_offset().map(Offset::next);
+        if end == Some(self.quorum.next_offset())
+            && self.quorum.is_leading()
+            && self.controller.is_active()
+            && !self.controller.is_busy()
+        {
+            self.append(cx, &[(NoOpRecord::default().into(), 0)]);
+        }
+    }
+
+    /// Decides UpdateFeatures. The quorum itself appends a new `kraft.version`.
+    pub fn update_features(
+        &mut self,
+        cx: &mut Cx,
+        request: &UpdateFeaturesRequest,
+        version: i16,
+    ) -> Outcome<UpdateFeaturesResponse> {
+        let upgraded = self.quorum.upgraded_voters();
+        let quorum = QuorumFeatures {
+            kraft_version: self.quorum.kraft_version(),
+            voters: self.quorum.voters().ids(),
+            upgrade_obstacle: upgraded.as_ref().err().cloned(),
+        };
+        let outcome = self.controller.update_features(request, version, &quorum);
+        let mut updates = request.feature_updates.iter();
+        let update = updates.rfind(|update| update.feature == KRAFT_VERSION);
+        if update.is_some_and(|update| update.max_version_level > quorum.kraft_version)
+            && outcome.response.error_code == ErrorCode::NONE
+            && !request.validate_only
+            && let Ok(voters) = upgraded
+        {
+            self.quorum.upgrade(cx, self.store, &voters);
+        }
+        outcome
     }
 
     /// Starts to register a broker. Returns the response if the request is rejected.

@@ -1,6 +1,6 @@
 //! Events of partitions, brokers, the metadata quorum and the connections between nodes.
 
-use crate::ids::{LeaderEpoch, NodeId, PartitionIndex};
+use crate::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use crate::wire::{ApiKey, Str};
 
 /// A change in the cluster, as this node sees it.
@@ -57,6 +57,13 @@ pub enum ClusterEvent {
         leader: NodeId,
         /// Its epoch.
         epoch: LeaderEpoch,
+    },
+    /// The latest voter set in this node's metadata log is committed.
+    VotersChanged {
+        /// The voters.
+        voters: Vec<NodeId>,
+        /// The offset of their record.
+        offset: Offset,
     },
     /// This node has known no active controller for longer than an election takes. Repeats while that lasts.
     QuorumUnavailable {

@@ -15,7 +15,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The version of the quorum's own protocol: a control record, not a metadata record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// Voters are records, with the directory of each (KIP-853); here there is one.
+/// Voters are records, with the directory of each (KIP-853).
 const KRAFT_VERSION_MAX: i16 = 1;
 
 /// 3.3-IV3, the least that Kafka 4 reads.
@@ -47,6 +47,8 @@ const ELIGIBLE_LEADER_REPLICAS_FROM: i16 = 23;
 pub const CORDONED_DIRECTORIES_FROM: i16 = 30;
 /// From here the host of an ACL may be a range in CIDR notation (4.4-IV1).
 pub const HOST_RANGES_FROM: i16 = 32;
+/// From here controllers can be unregistered (4.4-IV2).
+pub const CONTROLLER_UNREGISTRATION_FROM: i16 = 33;
 /// From here registrations carry the migration flag (3.4-IV0).
 const MIGRATION_FROM: i16 = 8;
 

@@ -190,6 +190,14 @@ define! {
     SkipPreVote,
     GrantPreVoteDespiteLeader,
     ResignDespiteFetches,
+    ChangeVotersBeforeEpochCommit,
+    OverlapVoterChanges,
+    CountVotersFromCommit,
+    KeepTruncatedVoters,
+    SnapshotLatestVoters,
+    CountRemovedLeader,
+    RejectUnknownLeader,
+    IgnoreVoterDirectory,
 
     // replication
     CopyBeforeSync,

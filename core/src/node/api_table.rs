@@ -49,6 +49,8 @@ pub(super) enum Route {
     ForwardRead,
     /// On the active controller, once it is free to change the metadata.
     ForwardWrite,
+    /// On the leader of the quorum, at once. Only a broker listener forwards the request.
+    ForwardToLeader,
 }
 
 /// Builds [`row`] from lines of the form `Api(listeners, route, permission[, check]): handler [=> finish];`.
@@ -181,8 +183,8 @@ api_table! {
         DescribeUserScramCredentials(Both, Local, Cluster(Describe)): describe_scram_credentials(&node.image, &request) => respond;
         AlterUserScramCredentials(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.alter_scram_credentials(&request)) => commit;
         UnregisterBroker(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_broker(&request)) => commit;
-        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)):
-            Decision::admin(node.controller.update_features(&request, ctx.version, node.quorum.kraft_version())) => commit;
+        UnregisterController(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.unregister_controller(&request)) => commit;
+        UpdateFeatures(Both, ForwardWrite, Cluster(Alter)): Decision::admin(writer!(node).update_features(cx, &request, ctx.version)) => commit;
 
         // ACLs
         CreateAcls(Both, ForwardWrite, Cluster(Alter)): Decision::admin(node.controller.create_acls(&request, cx.rng)) => commit;
@@ -208,12 +210,18 @@ api_table! {
             node.api.elections.end_epoch(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
         FetchSnapshot(Controller, Local, Cluster(ClusterAction)):
             node.api.metadata_fetch.fetch_snapshot(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, request);
-        DescribeQuorum(Both, ForwardRead, Cluster(Describe)): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now.wall) => respond;
+        DescribeQuorum(Both, ForwardRead, Cluster(Describe)): quorum::describe::handle(&request, ctx.version, &node.quorum, cx.now) => respond;
+        AddRaftVoter(Both, ForwardToLeader, Cluster(Alter)):
+            node.api.voter_changes.add(cx, &mut node.conns, &mut node.quorum, &node.store, ctx, &request);
+        RemoveRaftVoter(Both, ForwardToLeader, Cluster(Alter)):
+            node.api.voter_changes.remove(cx, &mut node.conns, &mut node.quorum, &mut node.store, ctx, &request);
+        UpdateRaftVoter(Controller, Local, Cluster(ClusterAction)):
+            quorum::voters::update(cx, &mut node.quorum, &mut node.store, &ctx, &request) => respond;
+        ControllerRegistration(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.register_controller(&request)) => commit;
     }
     unsupported {
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
         AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
-        ControllerRegistration UnregisterController AddRaftVoter RemoveRaftVoter UpdateRaftVoter
         ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets
         DeleteShareGroupOffsets InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
         ReadShareGroupStateSummary StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate
@@ -247,7 +255,10 @@ pub fn is_served(controller: bool, api: ApiKey, version: i16) -> bool {
 
 impl Route {
     pub fn forwards(self) -> bool {
-        matches!(self, Route::ForwardRead | Route::ForwardWrite)
+        matches!(
+            self,
+            Route::ForwardRead | Route::ForwardWrite | Route::ForwardToLeader
+        )
     }
 
     pub fn writes(self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Node, Phase};
 use crate::api::connection::Serving;
+use crate::api::controller::Purpose;
 use crate::ids::{LeaderEpoch, Offset, Uuid};
 use crate::io::{Cx, Halt};
 use crate::mark::Mark;
@@ -61,6 +62,11 @@ impl Node {
                 self.broker.client.on_resigned();
                 self.forwarding.on_resigned();
             }
+            QuorumEvent::Joined => {
+                if self.phase == Phase::Starting {
+                    self.conns.serving = Serving::ControllerListeners;
+                }
+            }
             QuorumEvent::Anew => self.replay.incoming = Some(Image::default()),
             QuorumEvent::Whole => self.install_snapshot(cx),
             QuorumEvent::Loaded {
@@ -90,6 +96,21 @@ impl Node {
                 records,
             } => self.apply(cx, last, epoch, records),
             QuorumEvent::Fatal(message) => self.halt(cx, Halt::Fatal(message)),
+        }
+    }
+
+    /// Sends the registration of a standby controller, if the metadata lacks it.
+    pub(super) fn register_standby(&mut self, cx: &mut Cx) {
+        if self.file.roles().controller && self.quorum.is_caught_up() {
+            let incarnation = &mut self.broker.incarnation;
+            let identity = incarnation.identity(cx, &self.config, &self.store, &self.quorum);
+            self.standby.poll(
+                cx.now.mono,
+                identity,
+                &self.image,
+                &mut self.forwarding,
+                Purpose::Registration,
+            );
         }
     }
 

@@ -93,11 +93,13 @@ impl Node {
         rejection: Option<Response>,
     ) -> Option<RequestContext> {
         let (ctx, is_controller) = (&incoming.ctx, self.controller.is_active());
+        let stays_here = route == Route::ForwardToLeader
+            && (ctx.on_controller_listener || self.quorum.is_leading());
         if ctx.envelope.is_some() && !is_controller {
             envelope::reject(cx, &mut self.conns, ctx, ErrorCode::NOT_CONTROLLER);
         } else if let Some(response) = rejection {
             self.conns.complete(cx, ctx, response);
-        } else if route.forwards() && !is_controller {
+        } else if route.forwards() && !is_controller && !stays_here {
             self.api
                 .forwards
                 .forward(cx, &mut self.conns, &mut self.forwarding, incoming);
@@ -216,8 +218,9 @@ impl Node {
 
     /// Exchanges requests and replies between the handlers and the controller. True if anything happened.
     pub(super) fn poll_forwarding(&mut self, cx: &mut Cx) -> bool {
+        self.forwarding.locate(cx, &self.quorum, &self.controller);
+        self.register_standby(cx);
         let (api, conns, client) = (&mut self.api, &mut self.conns, &mut self.forwarding);
-        client.locate(cx, &self.quorum, &self.controller);
         api.auto_creation
             .flush(cx.now.mono, &self.config, conns, client);
         api.producer_ids.allocate(cx.now.mono, client, &self.image);
@@ -233,6 +236,7 @@ impl Node {
                     conns,
                     reply.decode::<AllocateProducerIdsRequest>(),
                 ),
+                Purpose::Registration => self.standby.on_reply(cx, &reply),
                 Purpose::Topics(names) => api.auto_creation.on_response(&names),
             }
         }

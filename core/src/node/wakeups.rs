@@ -213,7 +213,10 @@ impl Node {
 
     /// Completes the requests that waited for the metadata log or the quorum.
     pub(super) fn wake_metadata_waits(&mut self, cx: &mut Cx) {
+        writer!(self).follow_voter_change(cx);
         let (api, conns) = (&mut self.api, &mut self.conns);
+        api.auto_creation.has_other_voters = !self.quorum.is_alone();
+        api.voter_changes.poll(cx, conns, &mut self.quorum);
         api.commits.on_committed(cx, conns, self.image.offset);
         api.elections.poll(cx, conns, &self.quorum);
         api.metadata_fetch

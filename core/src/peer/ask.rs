@@ -3,12 +3,13 @@
 use bytes::Bytes;
 
 use crate::wire::{
-    AddPartitionsToTxnRequest, AllocateProducerIdsRequest, AlterPartitionRequest, ApiKey,
-    ApiVersionsRequest, AssignReplicasToDirsRequest, BeginQuorumEpochRequest,
-    BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
-    CreateTopicsRequest, EncodeError, EndQuorumEpochRequest, EnvelopeRequest, FetchRequest,
-    FetchSnapshotRequest, ListOffsetsRequest, Parts, Request, SaslAuthenticateRequest,
-    SaslHandshakeRequest, Str, VoteRequest, WriteTxnMarkersRequest, decode_response, request_frame,
+    AddPartitionsToTxnRequest, AddRaftVoterRequest, AllocateProducerIdsRequest,
+    AlterPartitionRequest, ApiKey, ApiVersionsRequest, AssignReplicasToDirsRequest,
+    BeginQuorumEpochRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
+    ControllerRegistrationRequest, CreateTopicsRequest, EncodeError, EndQuorumEpochRequest,
+    EnvelopeRequest, FetchRequest, FetchSnapshotRequest, ListOffsetsRequest, Parts,
+    RemoveRaftVoterRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest, Str,
+    UpdateRaftVoterRequest, VoteRequest, WriteTxnMarkersRequest, decode_response, request_frame,
 };
 
 macro_rules! asks {
@@ -61,6 +62,9 @@ asks! {
     EndQuorumEpoch(EndQuorumEpochRequest),
     Fetch(FetchRequest),
     FetchSnapshot(FetchSnapshotRequest),
+    AddRaftVoter(AddRaftVoterRequest),
+    RemoveRaftVoter(RemoveRaftVoterRequest),
+    UpdateRaftVoter(UpdateRaftVoterRequest),
     BrokerRegistration(BrokerRegistrationRequest),
     BrokerHeartbeat(BrokerHeartbeatRequest),
     ControllerRegistration(ControllerRegistrationRequest),

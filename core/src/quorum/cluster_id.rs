@@ -20,7 +20,7 @@ impl Quorum {
             let (host, port) = self.address(voter).unwrap_or_default();
             let local = store.cluster_id().unwrap_or_default();
             let message = format!(
-                "Cluster id mismatch: controller {voter} at {host}:{port} has another cluster id than this node's {local} (INCONSISTENT_CLUSTER_ID); its log names both. Check controller.quorum.voters. If a node was formatted with the wrong id, empty its log directories and run `trialog format -t ID` on it."
+                "Cluster id mismatch: controller {voter} at {host}:{port} has another cluster id than this node's {local} (INCONSISTENT_CLUSTER_ID); its log names both. Check controller.quorum.voters or controller.quorum.bootstrap.servers. If a node was formatted with the wrong id, empty its log directories and run `trialog format -t ID` on it."
             );
             super::note(cx, message);
         }

@@ -6,6 +6,7 @@
 use super::{
     Batch, Content, Control, MetadataLog, PIECE_BYTES, Quorum, QuorumEvent, Role, records,
 };
+use crate::event::{ClusterEvent, Event};
 use crate::ids::Offset;
 use crate::io::{Cx, Room};
 use crate::log::{Read, ReadError, ReadOutcome, Records};
@@ -23,7 +24,7 @@ impl Quorum {
         };
         let end = self.high_watermark;
         while let Some(batch) = self.next_of_leader(end) {
-            self.hand(batch, true);
+            self.hand(cx, batch, true);
         }
         let handed = self.handed;
         let below = self
@@ -73,7 +74,7 @@ impl Quorum {
         for batch in batches {
             // Of the last one a part may be read twice: what was handed on is not again.
             if batch.base == self.handed && batch.last < self.high_watermark {
-                self.hand(batch, false);
+                self.hand(cx, batch, false);
             }
         }
         if self.handed < self.high_watermark {
@@ -82,7 +83,7 @@ impl Quorum {
     }
 
     /// `own`: this node wrote it as the leader that it is.
-    fn hand(&mut self, batch: Batch, own: bool) {
+    fn hand(&mut self, cx: &mut Cx, batch: Batch, own: bool) {
         self.handed = batch.last.next();
         self.snapshots.last_timestamp = batch.timestamp;
         let Batch { last, epoch, .. } = batch;
@@ -103,8 +104,13 @@ impl Quorum {
                 let opens = matches!(controls.first(), Some(Control::LeaderChange(_)));
                 if own && opens && matches!(self.role, Role::Leader(_)) {
                     self.events.push_back(QuorumEvent::Leads { epoch });
-                } else if !own {
-                    self.take_controls(controls);
+                }
+                // A node that catches up does not report the sets that were superseded.
+                if self.voters_offset() == Some(last) {
+                    cx.out.event(Event::Cluster(ClusterEvent::VotersChanged {
+                        voters: self.voters().ids(),
+                        offset: last,
+                    }));
                 }
             }
         }

@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::follower::Fetching;
 use super::voting::TOPIC;
-use super::{Asked, CheckpointReader, MetadataLog, Quorum, QuorumEvent, Role, SnapshotId};
+use super::{
+    Asked, CheckpointReader, MetadataLog, Quorum, QuorumEvent, ReplicaKey, Role, SnapshotId,
+};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::io::Cx;
 use crate::log::ReadId;
@@ -78,7 +80,7 @@ impl Quorum {
         self.set_fetching(Fetching::Copying);
         let waiter = Asked::Snapshot { epoch, position };
         let patience = self.config.request_timeout;
-        self.peers.ask(cx, leader, request, patience, waiter);
+        self.send(cx, leader, request.into(), patience, waiter);
     }
 
     /// The next piece of a snapshot is here. Without one the follower fetches again, and learns what there is now.
@@ -200,10 +202,13 @@ impl Quorum {
             end: Offset(asked.snapshot_id.end_offset),
             epoch: LeaderEpoch(asked.snapshot_id.epoch),
         };
-        if !self.snapshots.has(id) {
+        if !self.snapshots.has(id) || id == SnapshotId::BOOTSTRAP {
             return Err(ErrorCode::SNAPSHOT_NOT_FOUND);
         }
-        self.note_request(cx, crate::ids::NodeId(request.replica_id));
+        self.note_request(
+            cx,
+            ReplicaKey::new(request.replica_id, asked.replica_directory_id),
+        );
         Ok(store.read_file(cx, log, &id.file_name()))
     }
 

@@ -6,21 +6,23 @@
 
 use std::time::Duration;
 
+use super::joining::Joining;
+use super::membership::address_in;
 use super::voting::TOPIC;
-use super::{Asked, MetadataLog, Phase, Quorum, Role, SnapshotId};
+use super::{Asked, MetadataLog, Phase, Quorum, Role, SnapshotId, records};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::log::{Append, AppendError, Origin};
 use crate::mark::Mark;
 use crate::mutant::Mutant;
-use crate::peer::Reply;
+use crate::peer::{Failure, Reply};
 use crate::time::Instant;
 use crate::wire::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use crate::wire::fetch_response::PartitionData;
 use crate::wire::{
-    BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, Parts,
-    Str, VoteRequest, batch,
+    ApiVersionsRequest, BeginQuorumEpochRequest, ErrorCode, FetchRequest, FetchResponse,
+    FetchSnapshotRequest, Parts, Str, VoteRequest, batch,
 };
 use crate::work::ValidBatch;
 
@@ -42,6 +44,7 @@ pub(super) struct Following {
     pub(super) fetching: Fetching,
     /// This node has everything that was committed when the leader last answered.
     pub(super) complete: bool,
+    pub(super) joining: Joining,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +76,7 @@ impl Quorum {
         leader: NodeId,
     ) {
         if epoch > self.state.epoch {
-            self.state.voted = NodeId::NONE;
+            self.state.set_vote(None);
         }
         let returns = matches!(self.role, Role::Candidate(_)) && self.state.leader == leader;
         if self.leader() != Some(leader) && !returns {
@@ -90,6 +93,7 @@ impl Quorum {
             answers: false,
             fetching: Fetching::Due(cx.now.mono),
             complete: false,
+            joining: Joining::default(),
         }));
         cx.out.mark(Mark::ControllerFollowed);
         self.save(cx, store);
@@ -112,7 +116,7 @@ impl Quorum {
             return;
         };
         if cx.now.mono.since(following.heard_at) >= self.config.fetch_timeout {
-            if !self.is_observer() {
+            if self.may_stand() {
                 cx.out.mark(Mark::LeaderLost);
                 let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
                 return self.stand(cx, store, pre_vote);
@@ -141,11 +145,12 @@ impl Quorum {
         }
         following.fetching = Fetching::Asked;
         let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
+        self.reconcile_membership(cx);
         let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
         let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
         let patience = self.config.request_timeout + wait;
         let waiter = Asked::Fetch { epoch, from };
-        self.peers.ask(cx, leader, request, patience, waiter);
+        self.send(cx, leader, request.into(), patience, waiter);
     }
 
     /// A Fetch from the end of this node's log.
@@ -199,25 +204,37 @@ impl Quorum {
                 if let Some(answer) = answer.and_then(|answer| answer.read::<VoteRequest>()) {
                     self.report_cluster_id(cx, store, from, answer.error_code);
                     self.voted(cx, store, from, (epoch, pre), &answer);
+                } else if pre && reply.outcome == Err(Failure::Refused) && self.peers.knows(from) {
+                    // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
+                    self.count_vote(cx, store, from, (epoch, pre), true);
                 }
             }
             Asked::BeginEpoch { epoch: _ } => {
                 let answer = answer.and_then(|answer| answer.read::<BeginQuorumEpochRequest>());
-                if let Some(answer) = &answer {
-                    self.report_cluster_id(cx, store, from, answer.error_code);
-                }
-                let topic = answer.and_then(|answer| answer.topics.into_iter().next());
-                if let Some(told) = topic.and_then(|topic| topic.partitions.into_iter().next()) {
+                let Some(answer) = answer else {
+                    return;
+                };
+                self.report_cluster_id(cx, store, from, answer.error_code);
+                if let Some(told) = answer
+                    .topics
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                {
                     let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
-                    self.hears(cx, store, epoch, leader);
+                    self.hears(cx, store, epoch, leader, address_in!(answer, leader));
                 }
             }
+            Asked::Versions => {
+                let response = answer.and_then(|answer| answer.read::<ApiVersionsRequest>());
+                self.on_versions(cx, store, response);
+            }
+            Asked::Membership { epoch, api } => self.on_membership_reply(cx, epoch, api, reply),
             Asked::Fetch { epoch, from: at } => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
                 if let Some(answer) = &answer {
                     self.report_cluster_id(cx, store, from, answer.error_code);
                 }
-                if answer.is_none() && self.is_observer() {
+                if answer.is_none() && !self.may_stand() {
                     self.seek_leader(cx, store);
                 }
                 self.fetched(cx, store, (epoch, at), answer);
@@ -236,7 +253,8 @@ impl Quorum {
             Asked::EndEpoch { epoch, is_retry } => {
                 // The idle connection to a voter that has rebooted fails at its first use.
                 if answer.is_none() && !is_retry && epoch == self.state.epoch {
-                    let request = self.end_epoch_request(vec![from.0]);
+                    let voter = self.voters().get(from).map(|voter| voter.key);
+                    let request = self.end_epoch_request(voter.as_slice());
                     self.tell(
                         cx,
                         from,
@@ -266,15 +284,17 @@ impl Quorum {
             return;
         }
         following.fetching = Fetching::Due(cx.now.mono + PAUSE);
-        let answer = answer.filter(|answer| answer.error_code == ErrorCode::NONE);
-        let topic = answer.and_then(|answer| answer.responses.into_iter().next());
+        let Some(mut answer) = answer.filter(|answer| answer.error_code == ErrorCode::NONE) else {
+            return;
+        };
+        let topic = std::mem::take(&mut answer.responses).into_iter().next();
         let Some(told) = topic.and_then(|topic| topic.partitions.into_iter().next()) else {
             return;
         };
         let current = &told.current_leader;
         let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
         if told.error_code != ErrorCode::NONE {
-            self.hears(cx, store, epoch, leader);
+            self.hears(cx, store, epoch, leader, address_in!(answer, leader));
             return;
         }
         (following.heard_at, following.answers) = (cx.now.mono, true);
@@ -306,6 +326,9 @@ impl Quorum {
                 );
             }
             return;
+        }
+        if let Err(message) = self.check_kraft_version() {
+            return self.fail(message);
         }
         let rule = Mutant::ReplayUncommitted;
         let told_end = cx
@@ -340,8 +363,12 @@ impl Quorum {
         let Some(log) = self.log.filter(|_| !records.is_empty()) else {
             return Ok(());
         };
-        let bytes = records.to_bytes();
+        let (bytes, from) = (records.to_bytes(), self.next);
         for view in batch::batches(&bytes) {
+            // Kafka may end a response inside a batch, which the next Fetch then returns.
+            if matches!(view, Err(batch::BatchError::Short { .. })) && self.next > from {
+                break;
+            }
             let view =
                 view.map_err(|error| CopyError::Rejected(format!("invalid batch: {error:?}")))?;
             let header = view.header;
@@ -354,6 +381,7 @@ impl Quorum {
             let batch = ValidBatch::trusted(&view.bytes).filter(|_| view.crc_holds());
             let batch =
                 batch.ok_or_else(|| CopyError::Rejected("a batch is damaged".to_owned()))?;
+            let controls = records::controls(&view).map_err(CopyError::Rejected)?;
             let append = Append {
                 batch,
                 epoch: header.leader_epoch,
@@ -369,6 +397,7 @@ impl Quorum {
             })?;
             self.snapshots.note_bytes(view.bytes.len());
             self.next = appended.last.next();
+            self.history.append(appended.last, &controls);
         }
         Ok(())
     }
@@ -392,6 +421,7 @@ impl Quorum {
         if let Role::Follower(following) = &mut self.role {
             following.fetching = Fetching::Truncating;
         }
+        self.truncating = true;
         store.truncate(cx, log, same);
     }
 
@@ -410,7 +440,10 @@ impl Quorum {
 
     /// The log was cut: it ends here now.
     pub(super) fn on_truncated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, end: Offset) {
-        (self.next, self.synced) = (end, end);
+        (self.next, self.synced, self.truncating) = (end, end, false);
+        if self.voters_offset() >= Some(end) && !cx.mutants.has(Mutant::KeepTruncatedVoters) {
+            self.history.truncate(end);
+        }
         if let Phase::Emptying(id) = self.phase {
             return self.restart_from(cx, store, id);
         }

@@ -22,26 +22,28 @@ impl Quorum {
             self.held.is_empty() || self.saving.is_some() || self.unsaved,
             "requests wait for a write of quorum-state that is not in progress"
         );
+        assert!(
+            self.voters_offset() < Some(end),
+            "the voters in force are from offset {:?}, but the metadata log ends at {end}",
+            self.voters_offset()
+        );
         let (me, state) = (self.config.node_id, &self.state);
         match &self.role {
             Role::Leader(leading) => {
                 assert!(state.leader == me, "node {me} leads with {state:?}");
-                assert!(
-                    !leading.voters.contains_key(&me),
-                    "node {me} counts itself twice"
-                );
-                for (voter, progress) in &leading.voters {
+                for (replica, progress) in leading.replicas.iter() {
+                    assert!(replica.id != me, "node {me} counts itself twice");
                     assert!(
                         progress.end <= end,
-                        "voter {voter} counts as synced to {}, beyond the leader's end {end}",
+                        "replica {replica} counts as synced to {}, beyond the leader's end {end}",
                         progress.end
                     );
                 }
             }
             Role::Follower(_) => assert!(state.leader != me, "node {me} follows itself"),
             Role::Candidate(_) => assert!(
-                self.is_alone() || self.config.static_voters.contains_key(&me),
-                "node {me} is a candidate but not a voter"
+                self.config.is_controller,
+                "node {me} is a candidate but not a controller"
             ),
             Role::Unattached { .. } => {}
         }

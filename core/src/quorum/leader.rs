@@ -3,20 +3,20 @@
 //! Every voter counts by what it has synced, the leader too: else a power cut of all could leave a majority without a record that was
 //! committed. A leader that a majority does not ask any more leads no more: it could not know of another.
 
-use std::collections::BTreeMap;
-
+use super::changes::version_and_voters;
+use super::progress::Replicas;
+use super::voters::listeners_of;
 use super::voting::TOPIC;
-use super::{
-    Asked, Batch, Content, Control, GrantingVoter, MetadataLog, Phase, Quorum, Role, records,
-};
+use super::{Asked, Batch, Control, MetadataLog, Phase, Quorum, ReplicaKey, Role, VoterSet};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::time::Instant;
+use crate::wire::leader_change_message::Voter as GrantingVoter;
 use crate::wire::{
-    BeginQuorumEpochRequest, EndQuorumEpochRequest, KRaftVersionRecord, LeaderChangeMessage, Str,
+    BeginQuorumEpochRequest, EndQuorumEpochRequest, LeaderChangeMessage, Str,
     begin_quorum_epoch_request, end_quorum_epoch_request,
 };
 
@@ -29,48 +29,47 @@ pub(super) struct Leading {
     pub(super) first: Offset,
     /// Whose votes it has.
     votes: Vec<NodeId>,
-    /// The other voters.
-    pub(super) voters: BTreeMap<NodeId, Progress>,
-    /// Whoever else copies the log.
-    pub(super) observers: BTreeMap<NodeId, Progress>,
+    pub(super) replicas: Replicas,
+    /// The static voters that have sent UpdateRaftVoter to this leader.
+    pub(super) reported: VoterSet,
     /// When the followers are looked at next.
     pub(super) looks_at: Instant,
-}
-
-/// How far a follower has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Progress {
-    /// It has synced everything before this.
-    pub(super) end: Offset,
-    /// When it asked last.
-    pub(super) asked_at: Instant,
-    /// The same on the wall clock, in ms; 0: never.
-    pub(super) asked_at_ms: i64,
-    /// When it last had everything, in ms.
-    pub(super) caught_up_at_ms: i64,
 }
 
 impl Quorum {
     /// Elected, by these votes: the epoch opens once `quorum-state` says so.
     pub(super) fn lead<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, votes: Vec<NodeId>) {
         let me = self.config.node_id;
-        (self.state.leader, self.state.voted) = (me, NodeId::NONE);
+        self.state.leader = me;
+        self.state.set_vote(None);
         self.blank = false;
-        // Whoever never asks is counted from the election on.
-        let unheard = Progress {
-            asked_at: cx.now.mono,
-            ..Default::default()
-        };
-        let voters = self.others().into_iter().map(|id| (id, unheard));
         self.become_role(Role::Leader(Leading {
             opened: false,
             first: Offset(i64::MAX),
             votes,
-            voters: voters.collect(),
-            observers: BTreeMap::new(),
+            replicas: Replicas::default(),
+            reported: VoterSet::default(),
             looks_at: cx.now.mono,
         }));
+        self.track_voters(cx);
         self.save(cx, store);
+    }
+
+    /// The leader's voter set is new.
+    pub(super) fn track_voters(&mut self, cx: &Cx) {
+        let voters = self.other_voters();
+        if let Role::Leader(leading) = &mut self.role {
+            leading.replicas.track(cx.now.mono, &voters);
+        }
+    }
+
+    /// Does this node lead an epoch whose first record is committed?
+    pub(super) fn has_committed_epoch(&self) -> bool {
+        matches!(&self.role, Role::Leader(leading) if leading.first < self.high_watermark)
+    }
+
+    fn is_removed(&self) -> bool {
+        !self.is_voter() && self.voters_offset() < Some(self.high_watermark)
     }
 
     /// Writes the first record of the epoch.
@@ -87,33 +86,21 @@ impl Quorum {
             voter_id: id.0,
             ..Default::default()
         };
-        let mut all: Vec<NodeId> = leading.voters.keys().copied().chain([me]).collect();
-        all.sort_unstable();
-        let votes = match leading.votes.as_slice() {
-            [] => vec![me],
-            votes => votes.to_vec(),
-        };
+        let votes = leading.votes.clone();
         let change = LeaderChangeMessage {
             leader_id: me.0,
-            voters: all.into_iter().map(voter).collect(),
+            voters: self.voters().ids().into_iter().map(voter).collect(),
             granting_voters: votes.into_iter().map(voter).collect(),
             ..Default::default()
         };
         let mut controls = vec![Control::LeaderChange(change)];
-        if self.kraft_version > 0 {
-            let voters = self.present_voters();
-            if !self.voters_in_log || self.voters.as_ref() != Some(&voters) {
-                controls.push(Control::KRaftVersion(KRaftVersionRecord {
-                    kraft_version: self.kraft_version,
-                    ..Default::default()
-                }));
-                controls.push(Control::Voters(voters.clone()));
-                self.voters = Some(voters);
-                self.voters_in_log = true;
+        if self.kraft_version() > 0 && self.is_voter() {
+            let voters = self.voters().with(self.local_voter());
+            if self.voters_offset().is_none() || voters != *self.voters() {
+                controls.extend(version_and_voters(self.kraft_version(), &voters));
             }
         }
-        let bytes = records::encode_control(&controls, cx.now.wall.0);
-        self.append_batch(cx, store, &bytes, Content::Control(controls));
+        self.append_controls(cx, store, controls);
         if !self.is_alone() && cx.mutants.has(Mutant::DecideBeforeReplay) {
             let epoch = self.state.epoch;
             self.events.push_back(super::QuorumEvent::Leads { epoch });
@@ -133,65 +120,60 @@ impl Quorum {
 
     /// Tells those who have not asked lately that this node leads, and resigns if they are a majority.
     pub(super) fn look_at_followers(&mut self, cx: &mut Cx) {
-        let patience = self.config.fetch_timeout;
-        let (epoch, needed) = (self.state.epoch, self.majority());
+        if self.is_removed() {
+            return self.resign(cx);
+        }
+        let timeout = self.config.fetch_timeout;
+        let (epoch, needed) = (self.state.epoch, self.voters().majority());
+        let (mut others, own_vote) = (self.other_voters(), usize::from(self.is_voter()));
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        leading.looks_at = cx.now.mono + patience / 4;
-        let silent_for = |progress: &Progress| cx.now.mono.since(progress.asked_at);
-        let heard = leading.voters.values();
+        leading.looks_at = cx.now.mono + timeout / 4;
+        let replicas = &leading.replicas;
+        let silent_for = |voter: &ReplicaKey| cx.now.mono.since(replicas.get(*voter).active_at);
         // Kafka's one and a half fetch timeouts (KIP-835): the followers give up their leader after one.
-        let heard = heard
-            .filter(|voter| silent_for(voter) < patience * 3 / 2)
-            .count();
-        if heard + 1 < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
+        let active = others
+            .iter()
+            .filter(|voter| silent_for(voter) < timeout * 3 / 2);
+        if active.count() + own_vote < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
             cx.out.mark(Mark::ControllerResigned);
             super::note(cx, "This node resigned as the active controller: a majority of voters has not fetched from it in time. Check the other controllers and the network.".to_owned());
             return self.unattached(cx);
         }
-        let silent = leading.voters.iter();
-        let silent =
-            silent.filter(|(_, own)| own.asked_at_ms == 0 || silent_for(own) > patience / 2);
-        let silent: Vec<NodeId> = silent.map(|(id, _)| *id).collect();
-        for voter in silent {
+        others.retain(|voter| {
+            replicas.get(*voter).fetched.is_none() || silent_for(voter) > timeout / 2
+        });
+        for voter in others {
             let partition = begin_quorum_epoch_request::PartitionData {
                 leader_id: self.config.node_id.0,
                 leader_epoch: epoch.0,
+                voter_directory_id: voter.directory,
                 ..Default::default()
             };
-            let (name, host, port) = self.config.endpoint.clone();
             let request = BeginQuorumEpochRequest {
                 cluster_id: self.cluster_id.clone(),
-                voter_id: voter.0,
+                voter_id: voter.id.0,
                 topics: vec![begin_quorum_epoch_request::TopicData {
                     topic_name: Str::from_static(TOPIC),
                     partitions: vec![partition],
                     ..Default::default()
                 }],
-                leader_endpoints: vec![begin_quorum_epoch_request::LeaderEndpoint {
-                    name: Str::from(name),
-                    host: Str::from(host),
-                    port,
-                    ..Default::default()
-                }],
+                leader_endpoints: listeners_of!(
+                    self.local_endpoints(),
+                    begin_quorum_epoch_request::LeaderEndpoint
+                ),
                 ..Default::default()
             };
-            self.tell(cx, voter, request, Asked::BeginEpoch { epoch });
+            self.tell(cx, voter.id, request, Asked::BeginEpoch { epoch });
         }
     }
 
     /// The high watermark follows what a majority has synced. Nothing of an earlier epoch is committed before the first record of this one is
     /// (Raft, figure 8): only batches of this epoch are in flight.
     pub(super) fn advance<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let needed = self.majority();
         if let Role::Leader(leading) = &self.role {
-            let others = leading.voters.values().map(|voter| voter.end);
-            let rule = Mutant::CountOwnUnsynced;
-            let own = cx.mutants.instead(rule, self.synced, || self.next);
-            let mut ends: Vec<Offset> = others.chain([own]).collect();
-            ends.sort_unstable_by(|a, b| b.cmp(a));
-            let common = ends.get(needed - 1).copied().unwrap_or(Offset(0));
+            let common = self.majority_end(cx, &leading.replicas);
             let committed = self
                 .in_flight
                 .iter()
@@ -202,10 +184,39 @@ impl Quorum {
                 self.high_watermark = common;
             }
         }
+        if self.is_removed()
+            && let Role::Leader(leading) = &mut self.role
+        {
+            // It resigns in the next step, after the followers have received the high watermark.
+            leading.looks_at = cx.now.mono;
+        }
         if let Some(log) = self.log {
             store.note_high_watermark(log, self.high_watermark);
         }
         self.hand_on(cx, store);
+    }
+
+    /// The offset below which a majority of the voters has synced the log. A leader that is not a voter does not count.
+    fn majority_end(&self, cx: &mut Cx, replicas: &Replicas) -> Offset {
+        let (me, rule) = (self.replica_key(), Mutant::CountVotersFromCommit);
+        let voters = cx
+            .mutants
+            .instead(rule, self.voters(), || self.committed_voters());
+        let own = cx
+            .mutants
+            .instead(Mutant::CountOwnUnsynced, self.synced, || self.next);
+        let ends = voters.keys().map(|voter| match voter.matches(me) {
+            true => own,
+            false => replicas.get(voter).end,
+        });
+        let mut ends: Vec<Offset> = ends.collect();
+        if !voters.contains(me) && cx.mutants.has(Mutant::CountRemovedLeader) {
+            ends.push(own);
+        }
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        ends.get(voters.majority() - 1)
+            .copied()
+            .unwrap_or(Offset(0))
     }
 
     /// The node stops: another voter should lead, the one first that has most.
@@ -222,27 +233,26 @@ impl Quorum {
         let Role::Leader(leading) = &self.role else {
             return;
         };
-        let mut heirs: Vec<(Offset, NodeId)> = leading
-            .voters
-            .iter()
-            .map(|(id, progress)| (progress.end, *id))
-            .collect();
-        heirs.sort_unstable_by(|a, b| b.cmp(a));
-        let request = self.end_epoch_request(heirs.into_iter().map(|(_, id)| id.0).collect());
+        let mut successors = self.other_voters();
+        successors.sort_unstable_by_key(|voter| {
+            std::cmp::Reverse((leading.replicas.get(*voter).end, voter.id))
+        });
+        let request = self.end_epoch_request(&successors);
         let sent = Asked::EndEpoch {
             epoch: self.state.epoch,
             is_retry: false,
         };
-        for voter in self.others() {
-            self.tell(cx, voter, request.clone(), sent);
+        for voter in self.other_voters() {
+            self.tell(cx, voter.id, request.clone(), sent);
         }
         self.unattached(cx);
     }
 
     /// The request that ends the current epoch and names the preferred successors.
-    pub(super) fn end_epoch_request(&self, heirs: Vec<i32>) -> EndQuorumEpochRequest {
-        let candidate = |id: &i32| end_quorum_epoch_request::ReplicaInfo {
-            candidate_id: *id,
+    pub(super) fn end_epoch_request(&self, successors: &[ReplicaKey]) -> EndQuorumEpochRequest {
+        let candidate = |voter: &ReplicaKey| end_quorum_epoch_request::ReplicaInfo {
+            candidate_id: voter.id.0,
+            candidate_directory_id: voter.directory,
             ..Default::default()
         };
         EndQuorumEpochRequest {
@@ -252,12 +262,16 @@ impl Quorum {
                 partitions: vec![end_quorum_epoch_request::PartitionData {
                     leader_id: self.config.node_id.0,
                     leader_epoch: self.state.epoch.0,
-                    preferred_candidates: heirs.iter().map(candidate).collect(),
-                    preferred_successors: heirs,
+                    preferred_candidates: successors.iter().map(candidate).collect(),
+                    preferred_successors: successors.iter().map(|voter| voter.id.0).collect(),
                     ..Default::default()
                 }],
                 ..Default::default()
             }],
+            leader_endpoints: listeners_of!(
+                self.local_endpoints(),
+                end_quorum_epoch_request::LeaderEndpoint
+            ),
             ..Default::default()
         }
     }

@@ -1,59 +1,69 @@
-//! The metadata log as a quorum keeps it: KRaft (KIP-595), of one voter or of several.
+//! The metadata log as a quorum keeps it: KRaft (KIP-595), with static or dynamic voters (KIP-853).
 //!
 //! Owns the epoch (in `quorum-state`, on disk before anything of it leaves this node), who leads it, the leader-change record that opens
 //! an epoch, the order in which batches are handed on, and the high watermark: what a majority of the voters has synced. One voter is the
 //! degenerate case: it elects itself, and its own log is the majority. Knows nothing of what the records mean.
 
+mod changes;
 pub mod checkpoint;
 mod cluster_id;
 mod commits;
+mod config;
 mod copying;
 mod follower;
+mod history;
 mod invariants;
+mod joining;
 mod leader;
+mod membership;
 mod observer;
 mod outage;
+mod progress;
 pub mod records;
 mod serving;
 mod snapshots;
+mod startup;
 pub mod state_file;
 pub mod status;
 mod store;
+mod voters;
 mod voting;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use changes::{AppendedChange, Rejection};
 use checkpoint::CheckpointReader;
 pub use checkpoint::{Checkpoint, SnapshotId};
+pub use config::QuorumConfig;
 use copying::Copying;
 pub(crate) use outage::Outage;
 pub use records::{Batch, Content, Control};
 pub use serving::Fetched;
 pub use state_file::QuorumState;
 pub use store::MetadataLog;
+pub(crate) use voters::endpoints_of;
+pub use voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
 
+use changes::Addition;
 use follower::Following;
+use history::VoterHistory;
 use leader::Leading;
+use membership::LeaderAddress;
 use observer::Search;
 use snapshots::Snapshots;
 use voting::Campaign;
 
-use crate::config::Config;
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use crate::io::{Cx, Room, Wake};
-use crate::log::{
-    Append, AppendError, LogEvent, Origin, Read, ReadError, ReadId, ReadOutcome, Records,
-};
+use crate::log::{Append, AppendError, LogEvent, Origin, ReadError, ReadId, Records};
 use crate::mutant::Mutant;
-use crate::peer::{Ask, Peers, SetupTimeout};
+use crate::peer::{Ask, Peers};
 use crate::time::Instant;
-use crate::wire::leader_change_message::Voter as GrantingVoter;
-use crate::wire::voters_record::{Endpoint, KRaftVersionFeature, Voter};
-use crate::wire::{MetadataRecord, Str, VotersRecord};
+use crate::wire::{ApiKey, MetadataRecord, Str};
 use crate::work::ValidBatch;
 
 /// The greatest `kraft.version` that is implemented: voters as records, with the directory of each (KIP-853).
@@ -61,78 +71,6 @@ pub const KRAFT_VERSION_MAX: i16 = 1;
 
 /// How much of the log is read at a time when it is replayed, in bytes: some hundred records.
 const PIECE_BYTES: u32 = 64 << 10;
-
-/// Who this voter is, and when it writes snapshots.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumConfig {
-    /// `node.id`.
-    pub node_id: NodeId,
-    /// `controller.quorum.voters`, with host and port of each; empty with a dynamic quorum.
-    pub static_voters: BTreeMap<NodeId, (String, u16)>,
-    /// `controller.quorum.election.timeout.ms`: a voter that knows no leader stands after this time, or up to twice as long.
-    pub election_timeout: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: a leader that did not answer for so long is given up, and one that a majority did not ask.
-    pub fetch_timeout: Duration,
-    /// `controller.quorum.request.timeout.ms`.
-    pub request_timeout: Duration,
-    /// How long connecting to a voter may take.
-    pub setup_timeout: SetupTimeout,
-    /// `sasl.mechanism.controller.protocol`, if the controller listener has SASL.
-    pub mechanism: Option<trialog_sasl::Mechanism>,
-    /// `controller.quorum.election.backoff.max.ms`: who was not elected stands again within this time.
-    pub election_backoff_max: Duration,
-    /// Name, host and port of the first controller listener, which a dynamic quorum keeps in its voters.
-    pub endpoint: (String, String, u16),
-    /// `metadata.log.max.record.bytes.between.snapshots`.
-    pub snapshot_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; 0: no limit.
-    pub snapshot_interval_ms: u64,
-    /// `metadata.max.retention.bytes`; `None`: no limit.
-    pub retention_bytes: Option<u64>,
-    /// `metadata.max.retention.ms`; `None`: no limit.
-    pub retention_ms: Option<u64>,
-}
-
-impl QuorumConfig {
-    /// What `config` says of it. A listener without a host stands for this machine.
-    #[must_use]
-    pub fn of(config: &Config) -> QuorumConfig {
-        let at_least =
-            |name: &str, least: u64| u64::try_from(config.int(name)).unwrap_or(least).max(least);
-        let time = |name: &str| Duration::from_millis(at_least(name, 1));
-        let listener = config
-            .listeners()
-            .iter()
-            .find(|listener| config.is_controller_listener(&listener.name));
-        let endpoint = listener.map_or_else(Default::default, |listener| {
-            let host = if listener.host.is_empty() {
-                "localhost"
-            } else {
-                &listener.host
-            };
-            (listener.name.clone(), host.to_owned(), listener.port)
-        });
-        QuorumConfig {
-            node_id: NodeId(config.node_id()),
-            static_voters: config
-                .voters()
-                .iter()
-                .map(|voter| (NodeId(voter.id), (voter.host.clone(), voter.port)))
-                .collect(),
-            election_timeout: time("controller.quorum.election.timeout.ms"),
-            fetch_timeout: time("controller.quorum.fetch.timeout.ms"),
-            setup_timeout: SetupTimeout::of(config),
-            mechanism: config.channel_mechanism(Room::Quorum.channel()),
-            request_timeout: time("controller.quorum.request.timeout.ms"),
-            election_backoff_max: time("controller.quorum.election.backoff.max.ms"),
-            endpoint,
-            snapshot_bytes: at_least("metadata.log.max.record.bytes.between.snapshots", 1),
-            snapshot_interval_ms: at_least("metadata.log.max.snapshot.interval.ms", 0),
-            retention_bytes: u64::try_from(config.int("metadata.max.retention.bytes")).ok(),
-            retention_ms: u64::try_from(config.int("metadata.max.retention.ms")).ok(),
-        }
-    }
-}
 
 /// What the quorum tells: what is in the log already, that it leads, what it committed since.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,6 +89,8 @@ pub enum QuorumEvent {
         /// The new epoch.
         epoch: LeaderEpoch,
     },
+    /// The log has other voters, whose requests this node must serve from now on.
+    Joined,
     /// Everything comes anew, up to [`QuorumEvent::Whole`]: the leader's log begins after the end of this one.
     Anew,
     /// The snapshot that took the place of the log is handed on.
@@ -178,12 +118,16 @@ enum Phase {
     State(ReadId),
     /// The newest snapshot is read.
     Snapshot(ReadId),
+    /// The newest snapshot does not fit the log. It is read for its voters.
+    Inspecting(ReadId),
     /// The records of the snapshot are handed on.
     Restoring,
     /// The log is emptied, to begin behind this snapshot.
     Emptying(SnapshotId),
     /// `bootstrap.checkpoint` is read.
     Bootstrap(ReadId),
+    /// The log is searched for voter sets from this offset on; `None`: the next read is due.
+    Scanning(Offset, Option<ReadId>),
     /// A lone voter reads its log, all of which is committed when it leads; `None`: the next piece is due.
     Loading(Option<ReadId>),
     /// It takes part: its [`Role`] says how.
@@ -215,6 +159,8 @@ pub enum Asked {
     Snapshot { epoch: LeaderEpoch, position: i64 },
     EndEpoch { epoch: LeaderEpoch, is_retry: bool },
     Leader,
+    Versions,
+    Membership { epoch: LeaderEpoch, api: ApiKey },
 }
 
 /// One voter or observer of the metadata quorum.
@@ -229,7 +175,7 @@ pub struct Quorum {
     directory_id: Uuid,
     cluster_id: Option<Str>,
     state: QuorumState,
-    /// There is no `quorum-state`: this voter has never taken part, or its disk was replaced and it has not copied everything yet.
+    /// A static voter has no `quorum-state`: it has never taken part, or its disk was replaced and it has not copied everything yet.
     blank: bool,
     role: Role,
     /// The operator was told what that means.
@@ -244,10 +190,11 @@ pub struct Quorum {
     /// The voters whose last response was INCONSISTENT_CLUSTER_ID.
     foreign_voters: BTreeSet<NodeId>,
     search: Search,
-    kraft_version: i16,
-    voters: Option<VotersRecord>,
-    /// The voters are in the log, not only in the snapshot of the format.
-    voters_in_log: bool,
+    history: VoterHistory,
+    leader_address: Option<LeaderAddress>,
+    addition: Addition,
+    /// The log is being truncated.
+    truncating: bool,
     bootstrap: Vec<MetadataRecord>,
     /// Where the next record goes; while the log is loaded, where to read on.
     next: Offset,
@@ -286,6 +233,7 @@ impl Quorum {
         let peers =
             Peers::new(Room::Quorum, client_id, config.setup_timeout).with_login(config.mechanism);
         Quorum {
+            history: VoterHistory::new(config.static_voter_set()),
             config,
             phase: Phase::Stopped,
             log: None,
@@ -303,9 +251,9 @@ impl Quorum {
             peers,
             foreign_voters: BTreeSet::new(),
             search: Search::default(),
-            kraft_version: 0,
-            voters: None,
-            voters_in_log: false,
+            leader_address: None,
+            addition: Addition::default(),
+            truncating: false,
             bootstrap: Vec::new(),
             next: Offset(0),
             synced: Offset(0),
@@ -375,19 +323,6 @@ impl Quorum {
         }
     }
 
-    /// Where another voter is reached.
-    #[must_use]
-    pub fn address(&self, node: NodeId) -> Option<(&str, u16)> {
-        let known = self.config.static_voters.get(&node);
-        known.map(|(host, port)| (host.as_str(), *port))
-    }
-
-    /// Is this node the only voter?
-    #[must_use]
-    pub fn is_alone(&self) -> bool {
-        self.config.static_voters.len() <= 1 && !self.is_observer()
-    }
-
     /// The epoch that this node is in.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
@@ -413,13 +348,7 @@ impl Quorum {
         complete && self.handed >= self.high_watermark && self.events.is_empty()
     }
 
-    /// The finalized `kraft.version`.
-    #[must_use]
-    pub fn kraft_version(&self) -> i16 {
-        self.kraft_version
-    }
-
-    /// The records that an empty cluster starts with; none if there is no `bootstrap.checkpoint`.
+    /// The records that an empty cluster starts with; none if formatting wrote none.
     #[must_use]
     pub fn bootstrap(&self) -> &[MetadataRecord] {
         &self.bootstrap
@@ -429,7 +358,7 @@ impl Quorum {
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         let piece = self.resume_at.map(|at| (at, Wake::Continue));
-        if self.phase != Phase::Voting || self.is_alone() {
+        if self.phase != Phase::Voting {
             return piece;
         }
         let role = self.role_due().map(|at| (at, Wake::Quorum));
@@ -442,12 +371,13 @@ impl Quorum {
         if self.resume_at.take().is_some() {
             match self.phase {
                 Phase::Restoring => self.restore(cx, store),
+                Phase::Scanning(from, None) => self.scan(cx, store, from),
                 Phase::Loading(None) => self.load(cx, store),
                 Phase::Voting => self.hand_on(cx, store),
                 _ => {}
             }
         }
-        if self.phase == Phase::Voting && !self.is_alone() {
+        if self.phase == Phase::Voting {
             self.peers.on_wakeup(cx);
             self.take_replies(cx, store);
             self.role_wakes(cx, store);
@@ -491,6 +421,7 @@ impl Quorum {
         let step = match self.phase {
             Phase::State(read) if read == id => self.on_state(cx, store, result),
             Phase::Snapshot(read) if read == id => self.on_snapshot(cx, store, result),
+            Phase::Inspecting(read) if read == id => self.on_unfit_snapshot(cx, store, result),
             Phase::Bootstrap(read) if read == id => self.on_bootstrap(cx, store, result),
             _ => return false,
         };
@@ -531,10 +462,13 @@ impl Quorum {
             self.on_committed_piece(cx, result.clone());
             return true;
         }
-        if self.phase != Phase::Loading(Some(id)) {
-            return false;
+        match self.phase {
+            Phase::Scanning(from, Some(read)) if read == id => {
+                self.on_scanned(cx, store, from, result.clone());
+            }
+            Phase::Loading(Some(read)) if read == id => self.on_piece(cx, store, result.clone()),
+            _ => return false,
         }
-        self.on_piece(cx, store, result.clone());
         true
     }
 
@@ -594,6 +528,22 @@ impl Quorum {
         self.append_batch(cx, store, &bytes, content)
     }
 
+    /// Appends control records as one batch, and returns the offset of the last. A voter set among them is in force at once.
+    fn append_controls<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        controls: Vec<Control>,
+    ) -> Offset {
+        let bytes = records::encode_control(&controls, cx.now.wall.0);
+        let last = self.append_batch(cx, store, &bytes, Content::Control(controls.clone()));
+        if last < self.next {
+            self.history.append(last, &controls);
+            self.track_voters(cx);
+        }
+        last
+    }
+
     fn append_batch<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -636,221 +586,11 @@ impl Quorum {
         expected
     }
 
-    fn on_state<L: MetadataLog>(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut L,
-        file: &Result<Option<Bytes>, String>,
-    ) -> Result<(), String> {
-        if let Some(bytes) = readable(state_file::FILE_NAME, file)? {
-            let text = String::from_utf8_lossy(bytes);
-            self.blank = false;
-            self.state = QuorumState::parse(&text).map_err(|why| {
-                format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
-            })?;
-        }
-        self.find_snapshot(cx, store)
-    }
-
-    fn on_bootstrap<L: MetadataLog>(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut L,
-        file: &Result<Option<Bytes>, String>,
-    ) -> Result<(), String> {
-        let name = checkpoint::BOOTSTRAP_FILE_NAME;
-        self.bootstrap = match readable(name, file)? {
-            Some(bytes) => Checkpoint::decode(bytes).map_err(|why| format!("{name} is damaged: {why}. Format the log directory again if it was never started"))?.records,
-            None => Vec::new(),
-        };
-        if self.is_alone() {
-            self.phase = Phase::Loading(None);
-            self.load(cx, store);
-        } else {
-            self.take_part(cx, store);
-        }
-        Ok(())
-    }
-
-    fn load<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| self.phase == Phase::Loading(None)) else {
-            return;
-        };
-        let (_, end) = store.bounds(log);
-        if self.next >= end {
-            return self.lead_alone(cx, store);
-        }
-        let read = Read {
-            from: self.next,
-            max_bytes: PIECE_BYTES,
-            below: end,
-            at_least_one: true,
-            skips_empty: false,
-            room: Room::Quorum,
-        };
-        match store.read(cx, log, read) {
-            Ok(ReadOutcome::Ready(records)) => self.on_piece(cx, store, Ok(records)),
-            Ok(ReadOutcome::Later(id)) => self.phase = Phase::Loading(Some(id)),
-            Err(error) => self.on_piece(cx, store, Err(error)),
-        }
-    }
-
-    /// Takes a piece of the log; the next comes with the next step.
-    fn on_piece<L: MetadataLog>(
-        &mut self,
-        cx: &mut Cx,
-        store: &mut L,
-        piece: Result<Records, ReadError>,
-    ) {
-        self.phase = Phase::Loading(None);
-        // A stop in the middle of the start: there is nothing left to load for.
-        if piece == Err(ReadError::Stopping) {
-            return;
-        }
-        let batches = piece
-            .map_err(|error| format!("the metadata log cannot be read: {error:?}"))
-            .and_then(|records| {
-                let progress = records.next > self.next;
-                let bytes = records.parts.to_bytes();
-                self.snapshots.note_bytes(bytes.len());
-                let batches = records::decode(&bytes)?;
-                if !progress {
-                    return Err(format!(
-                        "the metadata log has no record at offset {}",
-                        self.next
-                    ));
-                }
-                self.next = records.next;
-                Ok(batches)
-            });
-        match batches {
-            Err(message) => return self.fail(message),
-            Ok(batches) => batches
-                .into_iter()
-                .for_each(|batch| self.take_loaded(batch)),
-        }
-        let (_, end) = self
-            .log
-            .map_or((Offset(0), Offset(0)), |log| store.bounds(log));
-        if self.next >= end {
-            self.lead_alone(cx, store);
-        } else {
-            self.resume_at = Some(cx.now.mono);
-        }
-    }
-
-    fn take_loaded(&mut self, batch: Batch) {
-        match batch.content {
-            Content::Records(records) => self.events.push_back(QuorumEvent::Loaded {
-                last: batch.last,
-                epoch: batch.epoch,
-                records,
-            }),
-            Content::Control(controls) => self.take_controls(controls),
-        }
-    }
-
-    fn take_controls(&mut self, controls: Vec<Control>) {
-        for control in controls {
-            match control {
-                Control::KRaftVersion(record) => self.kraft_version = record.kraft_version,
-                Control::Voters(record) => {
-                    self.voters = Some(record);
-                    self.voters_in_log = true;
-                }
-                Control::LeaderChange(_)
-                | Control::SnapshotHeader(_)
-                | Control::SnapshotFooter(_)
-                | Control::Unknown(_) => {}
-            }
-        }
-    }
-
-    /// The only voter leads in an epoch that nobody has used: its own vote is the majority.
-    fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        if let Err(message) = self.check_voters() {
-            return self.fail(message);
-        }
-        self.phase = Phase::Voting;
-        self.handed = self.next;
-        self.state.epoch = self.last_epoch(store);
-        self.state.epoch.0 += 1;
-        self.lead(cx, store, Vec::new());
-    }
-
     /// The latest epoch that this voter has seen. KAFKA-10527: an epoch whose unsynced tail was lost must not be used again, so every life takes
     /// a new one.
     fn last_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
         let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
         self.state.epoch.max(in_log).max(self.restored_epoch)
-    }
-
-    fn check_voters(&self) -> Result<(), String> {
-        let me = self.config.node_id;
-        if self.kraft_version == 0 {
-            let voters: Vec<NodeId> = self.config.static_voters.keys().copied().collect();
-            return match voters.as_slice() {
-                [only] if *only == me => Ok(()),
-                [] => Err("the directory was formatted for a static quorum, but controller.quorum.voters is not set: set it to this node, or format with --standalone".to_owned()),
-                _ => Err(format!("controller.quorum.voters must name node {me}")),
-            };
-        }
-        if self.kraft_version > KRAFT_VERSION_MAX {
-            return Err(format!(
-                "the cluster has finalized kraft.version {}; this release implements {}",
-                self.kraft_version, KRAFT_VERSION_MAX
-            ));
-        }
-        let voters = self
-            .voters
-            .as_ref()
-            .map(|record| record.voters.as_slice())
-            .unwrap_or_default();
-        match voters {
-            [only] if only.voter_id == me.0 && only.voter_directory_id == self.directory_id => {
-                Ok(())
-            }
-            [only] if only.voter_id == me.0 => Err(format!(
-                "the voter of node {me} has directory id {}, but this log directory has {}, so it cannot vote. Restore the original directory, or format a new cluster",
-                only.voter_directory_id, self.directory_id
-            )),
-            _ => {
-                let ids: Vec<String> = voters
-                    .iter()
-                    .map(|voter| voter.voter_id.to_string())
-                    .collect();
-                Err(format!(
-                    "the voters of the quorum are [{}]: this release supports a dynamic quorum of one voter only, which must be node {me}",
-                    ids.join(", ")
-                ))
-            }
-        }
-    }
-
-    /// This node as the only voter, at its present address.
-    fn present_voters(&self) -> VotersRecord {
-        let (name, host, port) = &self.config.endpoint;
-        let endpoint = Endpoint {
-            name: Str::from(name.clone()),
-            host: Str::from(host.clone()),
-            port: *port,
-            ..Default::default()
-        };
-        let voter = Voter {
-            voter_id: self.config.node_id.0,
-            voter_directory_id: self.directory_id,
-            endpoints: vec![endpoint],
-            kraft_version_feature: KRaftVersionFeature {
-                min_supported_version: 0,
-                max_supported_version: KRAFT_VERSION_MAX,
-                ..Default::default()
-            },
-            ..Default::default()
-        };
-        VotersRecord {
-            voters: vec![voter],
-            ..Default::default()
-        }
     }
 
     fn fail(&mut self, message: String) {

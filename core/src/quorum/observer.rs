@@ -1,11 +1,12 @@
-//! A broker without the controller role follows the metadata log as an observer: it neither votes nor stands. KIP-595.
+//! The search for the leader (KIP-595).
 //!
-//! A new leader announces itself to the voters only. So an observer that has no leader, or whose leader does not answer, sends a Fetch to the
-//! other voters, whose responses name the leader.
+//! A new leader announces itself to its voters only. So an observer that has no leader, or whose leader does not respond, sends a Fetch to
+//! the voters and the bootstrap servers, whose responses name the leader. So does a voter whose voter set may be outdated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::membership::address_in;
 use super::{Asked, MetadataLog, Quorum, Role};
 use crate::ids::{LeaderEpoch, NodeId};
 use crate::io::Cx;
@@ -14,71 +15,92 @@ use crate::mutant::Mutant;
 use crate::time::Instant;
 use crate::wire::FetchResponse;
 
-/// The pause between two rounds of asking.
-const AGAIN: Duration = Duration::from_millis(100);
+/// The pause between two rounds of requests.
+const BACKOFF: Duration = Duration::from_millis(100);
 
-/// An observer's search for the leader.
+/// The state of the search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Search {
     /// The next round starts no sooner.
     pub(super) next_at: Instant,
-    /// Voters whose response is outstanding.
-    asked: BTreeSet<NodeId>,
-    /// The voters that were logged as unresponsive.
+    /// The nodes whose response is outstanding.
+    in_flight: BTreeSet<NodeId>,
+    /// The nodes that were logged as unresponsive.
     reported: BTreeSet<NodeId>,
 }
 
 impl Quorum {
-    /// Does this node follow the log without a vote?
-    pub(super) fn is_observer(&self) -> bool {
-        let voters = &self.config.static_voters;
-        !voters.is_empty() && !voters.contains_key(&self.config.node_id)
-    }
-
-    /// Asks the voters who leads, if a round is due. The observer keeps fetching from its old leader meanwhile.
+    /// Starts an observer's next round, if it is due. The observer keeps fetching from its old leader meanwhile.
     pub(super) fn seek_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
         let is_due = self.search.next_at <= cx.now.mono;
         if is_due {
-            self.search.next_at = cx.now.mono + AGAIN;
+            self.search.next_at = cx.now.mono + BACKOFF;
         }
         if let Role::Unattached { stands_at } = &mut self.role {
             *stands_at = self.search.next_at;
         }
-        if !is_due || (self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
+        if is_due && !(self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
+            self.request_leader(cx, store);
+        }
+    }
+
+    /// Sends one round of requests.
+    pub(super) fn request_leader<L: MetadataLog>(&mut self, cx: &mut Cx, store: &L) {
+        // The leader may count this node as a voter, and takes a fetch offset as synced.
+        if self.config.is_controller && self.synced < self.next {
             return;
         }
-        for voter in self.others() {
-            if Some(voter) != self.leader() && self.search.asked.insert(voter) {
+        let mut nodes: BTreeSet<NodeId> = self.voters().ids().into_iter().collect();
+        nodes.extend(self.config.static_voters.keys());
+        let known: Vec<_> = nodes.iter().filter_map(|id| self.address(*id)).collect();
+        let servers = self.config.bootstrap_servers.iter();
+        let servers = servers.filter(|(_, (host, port))| !known.contains(&(host.as_str(), *port)));
+        nodes.extend(servers.map(|(id, _)| id));
+        nodes.remove(&self.config.node_id);
+        for node in nodes {
+            if Some(node) != self.leader() && self.search.in_flight.insert(node) {
                 let request = self.fetch_request(store, 0, 0);
-                self.tell(cx, voter, request, Asked::Leader);
+                self.tell(cx, node, request, Asked::Leader);
             }
         }
     }
 
-    /// A voter has responded to the search, or has failed to.
+    /// A node has responded to the search, or has failed to.
     pub(super) fn on_leader_named<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        voter: NodeId,
-        answer: Option<FetchResponse>,
+        node: NodeId,
+        response: Option<FetchResponse>,
     ) {
-        self.search.asked.remove(&voter);
-        let topic = answer.as_ref().and_then(|answer| answer.responses.first());
-        if let Some(told) = topic.and_then(|topic| topic.partitions.first()) {
-            let current = &told.current_leader;
-            let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
-            if leader != NodeId::NONE && self.hears(cx, store, epoch, leader) {
-                cx.out.mark(Mark::ObserverFoundLeader);
+        self.search.in_flight.remove(&node);
+        let Some(response) = response else {
+            if self.leader().is_none() && self.search.reported.insert(node) {
+                let message = format!(
+                    "{} does not respond. This node retries until it finds the active controller.",
+                    self.describe_peer(node)
+                );
+                super::note(cx, message);
             }
             return;
+        };
+        let topic = response.responses.first();
+        if let Some(partition) = topic.and_then(|topic| topic.partitions.first()) {
+            let current = &partition.current_leader;
+            let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
+            let address = address_in!(response, leader);
+            if leader != NodeId::NONE && self.hears(cx, store, epoch, leader, address) {
+                cx.out.mark(Mark::ObserverFoundLeader);
+            }
         }
-        if answer.is_none() && self.leader().is_none() && self.search.reported.insert(voter) {
-            let (host, port) = self.address(voter).unwrap_or_default();
-            let message = format!(
-                "Controller {voter} at {host}:{port} does not respond. The broker retries until it finds the active controller."
-            );
-            super::note(cx, message);
+    }
+
+    /// Names a voter or a bootstrap server at the start of a sentence.
+    fn describe_peer(&self, node: NodeId) -> String {
+        let (host, port) = self.address(node).unwrap_or_default();
+        match node.0 < 0 {
+            true => format!("The bootstrap controller at {host}:{port}"),
+            false => format!("Controller {node} at {host}:{port}"),
         }
     }
 }

@@ -117,6 +117,17 @@ pub fn decode(block: &Bytes) -> Result<Vec<Batch>, String> {
         .collect()
 }
 
+/// The control records of a batch; none if it holds metadata records, which stay undecoded.
+pub(super) fn controls(view: &BatchView) -> Result<Vec<Control>, String> {
+    if view.header.is_control()
+        && let Some(Content::Control(controls)) =
+            decode(&view.bytes)?.pop().map(|batch| batch.content)
+    {
+        return Ok(controls);
+    }
+    Ok(Vec::new())
+}
+
 fn decode_batch(view: &BatchView) -> Result<Batch, String> {
     let header = &view.header;
     if header.compression() != Some(Compression::None) {

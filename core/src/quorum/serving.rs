@@ -2,15 +2,17 @@
 //!
 //! Holds no request: whoever asks waits elsewhere, and asks again when something has changed.
 
-use std::collections::BTreeMap;
-
-use super::leader::Progress;
-use super::{MetadataLog, Quorum, Role, SnapshotId};
+use super::progress::Progress;
+use super::voters::listeners_of;
+use super::{MetadataLog, Quorum, ReplicaKey, Role, SnapshotId};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::{Cx, Room};
 use crate::log::{Read, ReadId, ReadOutcome};
 use crate::mutant::Mutant;
-use crate::wire::describe_quorum_response::{Node, PartitionData as Described, ReplicaState};
+use crate::time::Now;
+use crate::wire::describe_quorum_response::{
+    Listener, Node, PartitionData as Described, ReplicaState,
+};
 use crate::wire::fetch_response::{
     EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId as TheirSnapshotId,
 };
@@ -99,12 +101,14 @@ impl Quorum {
             -1 => request.replica_id,
             id => id,
         };
-        self.note_progress(cx, store, NodeId(replica), from);
+        self.note_progress(
+            cx,
+            store,
+            ReplicaKey::new(replica, asked.replica_directory_id),
+            from,
+        );
         // A leader that has just started may know less than what is committed: it says nothing of it before its first record is.
-        let knows = match &self.role {
-            Role::Leader(leading) => leading.first < self.high_watermark,
-            _ => false,
-        };
+        let knows = self.has_committed_epoch();
         let committed = if knows { self.high_watermark.0 } else { -1 };
         told.high_watermark = committed;
         told.last_stable_offset = committed;
@@ -142,35 +146,41 @@ impl Quorum {
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        replica: NodeId,
+        replica: ReplicaKey,
         end: Offset,
     ) {
-        let (next, now) = (self.next, cx.now);
+        let key = self.tracked_key(cx, replica);
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        let known = match leading.voters.get_mut(&replica) {
-            Some(voter) => voter,
-            None if replica.0 < 0 => return,
-            None => leading.observers.entry(replica).or_default(),
-        };
-        if known.end == end && cx.mutants.has(Mutant::ResignDespiteFetches) {
+        if key.id.0 < 0
+            || key.id == self.config.node_id
+            || (leading.replicas.get(key).end == end
+                && cx.mutants.has(Mutant::ResignDespiteFetches))
+        {
             return;
         }
-        (known.end, known.asked_at, known.asked_at_ms) = (end, now.mono, now.wall.0);
-        if end >= next {
-            known.caught_up_at_ms = now.wall.0;
-        }
+        let voters = &self.history.latest().voters;
+        leading
+            .replicas
+            .on_fetch(cx.now, voters, key, end, self.next);
         self.advance(cx, store);
     }
 
-    /// A follower has asked for something else than records: it is alive.
-    pub(super) fn note_request(&mut self, cx: &Cx, replica: NodeId) {
-        if let Role::Leader(leading) = &mut self.role
-            && let Some(voter) = leading.voters.get_mut(&replica)
-        {
-            (voter.asked_at, voter.asked_at_ms) = (cx.now.mono, cx.now.wall.0);
+    /// A follower has requested something other than records, so it is alive.
+    pub(super) fn note_request(&mut self, cx: &mut Cx, replica: ReplicaKey) {
+        let key = self.tracked_key(cx, replica);
+        if let Role::Leader(leading) = &mut self.role {
+            leading.replicas.on_request(cx.now.mono, key);
         }
+    }
+
+    /// The key under which the leader tracks a replica. A voter's node with another directory is an observer.
+    fn tracked_key(&self, cx: &mut Cx, replica: ReplicaKey) -> ReplicaKey {
+        let voter = self.voters().get(replica.id).map(|voter| voter.key);
+        voter
+            .filter(|key| key.matches(replica) || cx.mutants.has(Mutant::IgnoreVoterDirectory))
+            .unwrap_or(replica)
     }
 
     /// What a fetch that waits might wait for: a new record, a new high watermark, another leader.
@@ -182,8 +192,8 @@ impl Quorum {
 
     /// The quorum as its leader sees it; others name the leader.
     #[must_use]
-    pub fn describe(&self, now_ms: i64) -> (Described, Vec<Node>) {
-        let me = self.config.node_id;
+    pub fn describe(&self, now: Now) -> (Described, Vec<Node>) {
+        let me = self.replica_key();
         let mut told = Described {
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
             leader_epoch: self.state.epoch.0,
@@ -194,53 +204,31 @@ impl Quorum {
             told.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             return (told, Vec::new());
         };
-        let state = |id: NodeId, own: &Progress| ReplicaState {
-            replica_id: id.0,
-            log_end_offset: own.end.0,
-            last_fetch_timestamp: if own.asked_at_ms == 0 {
-                -1
-            } else {
-                own.asked_at_ms
-            },
-            last_caught_up_timestamp: if own.caught_up_at_ms == 0 {
-                -1
-            } else {
-                own.caught_up_at_ms
-            },
+        let state = |(key, progress): (ReplicaKey, Progress)| ReplicaState {
+            replica_id: key.id.0,
+            replica_directory_id: key.directory,
+            log_end_offset: progress.end.0,
+            last_fetch_timestamp: progress.fetched.map_or(-1, |(at, _)| at.wall.0),
+            last_caught_up_timestamp: progress.caught_up_at.map_or(-1, |at| at.wall.0),
             ..Default::default()
         };
         let own = Progress {
             end: self.next,
-            asked_at_ms: now_ms,
-            caught_up_at_ms: now_ms,
-            ..Default::default()
+            active_at: now.mono,
+            fetched: Some((now, self.next)),
+            caught_up_at: Some(now),
         };
-        let voters = leading
-            .voters
-            .iter()
-            .map(|(id, progress)| state(*id, progress));
-        told.current_voters = voters.chain([state(me, &own)]).collect();
-        told.current_voters
-            .sort_unstable_by_key(|voter| voter.replica_id);
-        let observers = leading.observers.iter();
-        told.observers = observers
-            .map(|(id, progress)| state(*id, progress))
-            .collect();
-        let (name, ..) = &self.config.endpoint;
-        let own = (self.config.endpoint.1.clone(), self.config.endpoint.2);
-        let own = BTreeMap::from([(me, own)]);
-        let all = match self.config.static_voters.is_empty() {
-            true => &own,
-            false => &self.config.static_voters,
-        };
-        let nodes = all.iter().map(|(id, (host, port))| Node {
-            node_id: id.0,
-            listeners: vec![crate::wire::describe_quorum_response::Listener {
-                name: name.clone().into(),
-                host: host.clone().into(),
-                port: *port,
-                ..Default::default()
-            }],
+        let voters = self.voters().keys().map(|key| match key.matches(me) {
+            true => (key, own),
+            false => (key, leading.replicas.get(key)),
+        });
+        told.current_voters = voters.map(state).collect();
+        let mut observers = leading.replicas.observers(now.mono, self.voters());
+        observers.extend((!self.is_voter()).then_some((me, own)));
+        told.observers = observers.into_iter().map(state).collect();
+        let nodes = self.voters().iter().map(|voter| Node {
+            node_id: voter.key.id.0,
+            listeners: listeners_of!(voter.endpoints, Listener),
             ..Default::default()
         });
         (told, nodes.collect())

@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 
-use super::checkpoint::{CheckpointReader, CheckpointWriter, Head, SnapshotId};
+use super::checkpoint::{CheckpointReader, CheckpointWriter, SnapshotId};
+use super::history::VoterHistory;
 use super::{MetadataLog, Phase, Quorum, QuorumEvent, checkpoint, readable};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::io::Cx;
@@ -103,11 +104,12 @@ impl Quorum {
         if id.end <= Offset(0) || newest.is_some_and(|newest| newest.id.end >= id.end) {
             return false;
         }
-        let head = Head {
-            last_timestamp: self.snapshots.last_timestamp,
-            kraft_version: self.kraft_version,
-            voters: self.voters.clone().filter(|_| self.kraft_version > 0),
-        };
+        let (rule, history) = (Mutant::SnapshotLatestVoters, &self.history);
+        let entry = cx
+            .mutants
+            .instead(rule, history.at(id.end), || history.latest());
+        let head = entry.to_head(self.snapshots.last_timestamp);
+        self.history.compact(id.end.min(self.high_watermark));
         let writer = CheckpointWriter::new(&head, id.epoch, cx.now.wall.0);
         self.snapshots.writing = Some(Writing::Encoding(id, Box::new(writer)));
         true
@@ -226,14 +228,15 @@ impl Quorum {
         });
         self.snapshots.taken = taken.collect();
         match newest {
-            Some(id) if (id.end > end || has_diverged(id)) && !self.is_alone() => {
-                self.begin_behind(cx, store, log, id);
+            Some(id) if id.end > end || has_diverged(id) => {
+                match self.config.static_voters.len() > 1 {
+                    true => self.begin_behind(cx, store, log, id),
+                    false => {
+                        self.phase = Phase::Inspecting(store.read_file(cx, log, &id.file_name()));
+                    }
+                }
                 Ok(())
             }
-            Some(id) if id.end > end => Err(format!(
-                "the newest snapshot of the metadata ends at offset {}, the metadata log at {end}: restore the log from a backup",
-                id.end
-            )),
             Some(id) => {
                 self.phase = Phase::Snapshot(store.read_file(cx, log, &id.file_name()));
                 Ok(())
@@ -243,6 +246,34 @@ impl Quorum {
             )),
             None => self.read_bootstrap(cx, store),
         }
+    }
+
+    /// The newest snapshot does not fit the log. With other voters it replaces the log, but the only voter has lost records.
+    pub(super) fn on_unfit_snapshot<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let log = self.log.ok_or("the metadata log is not open")?;
+        let id = self.snapshots.newest().ok_or("no snapshot was requested")?;
+        let bytes = readable(&id.file_name(), file)?.cloned();
+        let mut reader = CheckpointReader::new(bytes.unwrap_or_default());
+        let is_readable = reader.go_on().is_ok();
+        self.history =
+            VoterHistory::from_snapshot(self.config.static_voter_set(), id, &reader.head);
+        let (_, end) = store.bounds(log);
+        if is_readable && !self.is_alone() {
+            self.begin_behind(cx, store, log, id);
+            return Ok(());
+        }
+        if id.end > end {
+            return Err(format!(
+                "the newest snapshot of the metadata ends at offset {}, the metadata log at {end}: restore the log from a backup",
+                id.end
+            ));
+        }
+        self.on_snapshot(cx, store, file)
     }
 
     /// The log is empty: what this snapshot says is all there is.
@@ -310,7 +341,10 @@ impl Quorum {
         let id = *id;
         match reader.go_on() {
             Ok(Some(records)) => {
-                if !records.is_empty() {
+                if id == SnapshotId::BOOTSTRAP {
+                    // These records are not committed: the first leader appends them.
+                    self.bootstrap.extend(records);
+                } else if !records.is_empty() {
                     let last = Offset(id.end.0 - 1);
                     self.events.push_back(QuorumEvent::Loaded {
                         last,
@@ -328,10 +362,8 @@ impl Quorum {
                 for taken in &mut self.snapshots.taken {
                     taken.last_timestamp = head.last_timestamp;
                 }
-                self.kraft_version = head.kraft_version;
-                self.voters = head.voters;
-                // The first epoch of a dynamic quorum writes them once; the snapshot of the format is no record of it.
-                self.voters_in_log = id != SnapshotId::BOOTSTRAP;
+                self.history =
+                    VoterHistory::from_snapshot(self.config.static_voter_set(), id, &head);
                 let end = self.log.map_or(id.end, |log| store.bounds(log).1);
                 let rule = Mutant::SkipRecordBehindSnapshot;
                 let second = || id.end.next().min(end);

@@ -2,6 +2,7 @@
 //!
 //! Owns the text only; that it is on disk before anything of its epoch is the [quorum](super::Quorum)'s.
 
+use super::ReplicaKey;
 use crate::ids::{LeaderEpoch, NodeId, Uuid};
 
 /// The file's name, in the directory of the metadata log.
@@ -21,6 +22,17 @@ pub struct QuorumState {
 }
 
 impl QuorumState {
+    pub(super) fn set_vote(&mut self, candidate: Option<ReplicaKey>) {
+        (self.voted, self.voted_directory) =
+            candidate.map_or((NodeId::NONE, Uuid::ZERO), |key| (key.id, key.directory));
+    }
+
+    /// Is the vote of this epoch unused, or already given to `candidate`?
+    pub(super) fn may_vote_for(&self, candidate: ReplicaKey) -> bool {
+        let voted = ReplicaKey::new(self.voted.0, self.voted_directory);
+        self.voted == NodeId::NONE || voted.matches(candidate)
+    }
+
     /// The file's text for a quorum of these voters.
     #[must_use]
     pub fn to_text(&self, kraft_version: i16, voters: impl IntoIterator<Item = NodeId>) -> String {

@@ -42,7 +42,7 @@ impl Quorum {
         QuorumStatus {
             state: match &self.role {
                 Role::Leader(_) => "leader",
-                Role::Follower(_) if self.is_observer() => "observer",
+                Role::Follower(_) if !self.is_voter() => "observer",
                 Role::Follower(_) => "follower",
                 Role::Candidate(campaign) if campaign.pre => "prospective",
                 Role::Candidate(_) => "candidate",

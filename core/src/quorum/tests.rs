@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
+use crate::config::Config;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 use crate::io::{Effects, Room};
-use crate::log::{AppendError, Appended};
+use crate::log::{AppendError, Appended, Read, ReadOutcome};
 use crate::mutant::Mutants;
 use crate::rng::Rng;
 use crate::time::{Instant, Now};
@@ -346,17 +347,11 @@ fn voting(static_voters: &[i32]) -> QuorumConfig {
     QuorumConfig {
         node_id: NodeId(1),
         static_voters: static_voters.iter().map(address).collect(),
-        election_timeout: Duration::from_secs(1),
-        fetch_timeout: Duration::from_secs(2),
-        mechanism: None,
-        setup_timeout: SetupTimeout::of(&Config::single(1, &["/a"], &[]).expect("valid")),
-        request_timeout: Duration::from_secs(2),
-        election_backoff_max: Duration::from_secs(1),
-        endpoint: ("CONTROLLER".to_owned(), "127.0.0.1".to_owned(), 9093),
         snapshot_bytes: 1000,
         snapshot_interval_ms: 0,
         retention_bytes: Some(2000),
         retention_ms: None,
+        ..QuorumConfig::of(&Config::single(1, &["/a"], &[]).expect("valid"), &[])
     }
 }
 
@@ -599,12 +594,6 @@ fn a_dynamic_quorum_takes_its_voters_from_the_snapshot_and_writes_them_once() {
     world.restart(1);
     world.start();
     assert_eq!(world.quorum.next_offset(), Offset(4), "leader change only");
-
-    let mut other = World::new(&[]);
-    other.store.files = world.store.files.clone();
-    other.quorum.config.node_id = NodeId(2);
-    other.start();
-    assert!(matches!(&other.told[..], [QuorumEvent::Fatal(why)] if why.contains("must be node 2")));
 
     // A wiped disk comes back with another directory id, and without a vote.
     checkpoint.voters.as_mut().expect("voters").voters[0].voter_directory_id = Uuid([6; 16]);

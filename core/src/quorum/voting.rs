@@ -1,16 +1,22 @@
 //! Who leads: votes, and the epoch that they are given in. KIP-595, with the pre-vote of KIP-996.
 //!
-//! Owns `quorum-state`: nothing that says something of an epoch leaves this node before that is on disk. A voter whose disk was replaced
+//! Owns `quorum-state`: nothing that says something of an epoch leaves this node before that is on disk. A static voter whose disk was replaced
 //! must not elect a leader that lacks committed records: without `quorum-state` it votes only for a candidate whose log is as empty as its
 //! own, and a candidate with an empty log needs every vote. So the first leader of a new cluster is elected by all its voters together, and
 //! each of them knows from then on that it has taken part.
+//!
+//! In a dynamic quorum a request names the directory of its voter instead, and a node votes for and follows nodes that its own log
+//! does not list yet (KIP-853).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Asked, MetadataLog, Phase, Quorum, Role, state_file};
+use super::membership::{LeaderAddress, address_in};
+use super::{
+    Address, Asked, MetadataLog, Phase, Quorum, ReplicaKey, Role, endpoints_of, state_file,
+};
 use crate::event::{ClusterEvent, Event, Level};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
@@ -41,15 +47,6 @@ pub(super) struct Campaign {
 impl Quorum {
     /// An observer, or one of several voters, begins to take part.
     pub(super) fn take_part<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let me = self.config.node_id;
-        if self.kraft_version > 0 && !self.is_observer() {
-            return self.fail("controller.quorum.voters names several voters, and the directory was formatted for a dynamic quorum: format it without --standalone".to_owned());
-        }
-        for (id, (host, port)) in &self.config.static_voters {
-            if *id != me {
-                self.peers.place(cx, *id, host, *port);
-            }
-        }
         self.phase = Phase::Voting;
         if let Some(log) = self.log {
             // A log opens when all that is in it is synced.
@@ -61,7 +58,8 @@ impl Quorum {
             // Only a disk that lost `quorum-state` has records of a later epoch. What it voted there is not known: it votes no more in it.
             self.state.epoch = epoch;
             self.state.leader = NodeId::NONE;
-            self.state.voted = me;
+            let vote = self.config.is_controller.then(|| self.replica_key());
+            self.state.set_vote(vote);
         }
         // After a snapshot a follower fetches at once. If it waited, a busy leader could trim its log past that snapshot again and again.
         match &self.role {
@@ -78,17 +76,12 @@ impl Quorum {
         }
     }
 
-    /// How many votes make a leader.
-    pub(super) fn majority(&self) -> usize {
-        self.config.static_voters.len() / 2 + 1
-    }
-
     /// Waits for a leader, and stands if none shows.
     pub(super) fn unattached(&mut self, cx: &mut Cx) {
         let wait = self.config.election_timeout;
-        let stands_at = match self.is_observer() {
-            true => cx.now.mono,
-            false => cx.now.mono + wait + self.chance(cx, wait),
+        let stands_at = match self.may_stand() {
+            false => cx.now.mono,
+            true => cx.now.mono + wait + self.chance(cx, wait),
         };
         self.become_role(Role::Unattached { stands_at });
     }
@@ -119,6 +112,7 @@ impl Quorum {
             Role::Unattached { stands_at } => Some(*stands_at),
             Role::Candidate(campaign) => Some(campaign.ends_at),
             Role::Follower(following) => Some(self.follower_due(following)),
+            Role::Leader(_) if self.is_alone() => None,
             Role::Leader(leading) => Some(leading.looks_at),
         }
     }
@@ -129,7 +123,7 @@ impl Quorum {
             return;
         }
         match &self.role {
-            Role::Unattached { .. } if self.is_observer() => self.seek_leader(cx, store),
+            Role::Unattached { .. } if !self.may_stand() => self.seek_leader(cx, store),
             Role::Unattached { .. } => self.stand(cx, store, true),
             Role::Candidate(_) => self.defeated(cx, store),
             Role::Follower(_) => self.follower_wakes(cx, store),
@@ -140,7 +134,7 @@ impl Quorum {
     /// Asks for votes: in a new epoch, or only whether there would be enough.
     pub(super) fn stand<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
-        if self.is_storing_copy() || self.blank && self.next > Offset(0) {
+        if self.is_storing_copy() || self.truncating || self.blank && self.next > Offset(0) {
             // It waits until a leader finds it.
             return self.unattached(cx);
         }
@@ -151,7 +145,8 @@ impl Quorum {
             self.state.epoch = cx
                 .mutants
                 .instead(rule, next, || self.state.epoch.max(LeaderEpoch(1)));
-            (self.state.leader, self.state.voted) = (NodeId::NONE, me);
+            self.state.leader = NodeId::NONE;
+            self.state.set_vote(Some(self.replica_key()));
             let epoch = self.state.epoch;
             cx.out
                 .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
@@ -161,7 +156,7 @@ impl Quorum {
         let wait = self.config.election_timeout;
         let campaign = Campaign {
             pre,
-            granted: BTreeSet::from([me]),
+            granted: BTreeSet::new(),
             refused: BTreeSet::new(),
             ends_at: cx.now.mono + wait + self.chance(cx, wait),
         };
@@ -176,26 +171,26 @@ impl Quorum {
             pre_vote: pre,
             ..Default::default()
         };
-        for voter in self.others() {
+        for voter in self.other_voters() {
+            let partition = vote_request::PartitionData {
+                voter_directory_id: voter.directory,
+                ..partition.clone()
+            };
             let request = VoteRequest {
                 cluster_id: store.cluster_id(),
-                voter_id: voter.0,
+                voter_id: voter.id.0,
                 topics: vec![vote_request::TopicData {
                     topic_name: Str::from_static(TOPIC),
-                    partitions: vec![partition.clone()],
+                    partitions: vec![partition],
                     ..Default::default()
                 }],
                 ..Default::default()
             };
-            self.tell(cx, voter, request, Asked::Vote { epoch, pre });
+            self.tell(cx, voter.id, request, Asked::Vote { epoch, pre });
         }
-    }
-
-    /// The voters but this one.
-    pub(super) fn others(&self) -> Vec<NodeId> {
-        let me = self.config.node_id;
-        let voters = self.config.static_voters.keys().copied();
-        voters.filter(|voter| *voter != me).collect()
+        if self.is_voter() {
+            self.count_vote(cx, store, me, (epoch, pre), true);
+        }
     }
 
     /// The epoch of the last record, of the snapshot where the log has none: it may have been cut back to where it begins.
@@ -209,11 +204,15 @@ impl Quorum {
     /// leader that it had, which others may still hear.
     fn defeated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let (epoch, leader) = (self.state.epoch, self.state.leader);
-        if self.others().contains(&leader) {
+        if self.kraft_version() > 0 {
+            // The voters in this log may all have been replaced.
+            self.request_leader(cx, store);
+        }
+        if leader != self.config.node_id && self.address(leader).is_some() {
             return self.follow(cx, store, epoch, leader);
         }
         if let Role::Candidate(campaign) = &self.role
-            && self.next == Offset(0)
+            && self.needs_every_vote()
             && !std::mem::replace(&mut self.warned, true)
         {
             let missing = self.config.static_voters.keys();
@@ -244,50 +243,89 @@ impl Quorum {
         let Some(told) = told.and_then(|topic| topic.partitions.first()) else {
             return;
         };
-        if self.hears(
-            cx,
-            store,
-            LeaderEpoch(told.leader_epoch),
-            NodeId(told.leader_id),
-        ) {
-            return;
+        let (current, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
+        if !self.hears(cx, store, current, leader, address_in!(answer, leader)) {
+            self.count_vote(cx, store, from, (epoch, pre), told.vote_granted);
         }
+    }
+
+    /// Counts a response to this node's campaign, and ends the campaign once it is decided.
+    pub(super) fn count_vote<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        voter: NodeId,
+        (epoch, pre): (LeaderEpoch, bool),
+        is_granted: bool,
+    ) {
+        let (all, is_voter) = (self.voters().len(), self.voters().contains_id(voter));
+        let needed = match self.needs_every_vote() {
+            true => all,
+            false => self.voters().majority(),
+        };
         let Role::Candidate(campaign) = &mut self.role else {
             return;
         };
-        if campaign.pre != pre || self.state.epoch != epoch {
+        if campaign.pre != pre || self.state.epoch != epoch || !is_voter {
             return;
         }
-        match told.vote_granted {
-            true => campaign.granted.insert(from),
-            false => campaign.refused.insert(from),
+        match is_granted {
+            true => campaign.granted.insert(voter),
+            false => campaign.refused.insert(voter),
         };
-        let (granted, refused) = (campaign.granted.clone(), campaign.refused.len());
-        let all = self.config.static_voters.len();
-        let needed = match self.next == Offset(0) {
-            true => all,
-            false => self.majority(),
-        };
-        if granted.len() >= needed {
+        if campaign.granted.len() >= needed {
+            let votes = campaign.granted.iter().copied().collect();
             match pre {
                 true => self.stand(cx, store, false),
-                false => self.lead(cx, store, granted.into_iter().collect()),
+                false => self.lead(cx, store, votes),
             }
-        } else if refused > all - needed {
+        } else if campaign.refused.len() > all - needed {
             self.defeated(cx, store);
         }
     }
 
-    /// Another voter told of an epoch and its leader. True if that changed what this one is.
+    fn needs_every_vote(&self) -> bool {
+        self.next == Offset(0) && self.kraft_version() == 0
+    }
+
+    /// Does this node take part in an election or epoch of `sender`? A sender that addresses it by `directory` belongs to a dynamic
+    /// quorum, and may have joined after the end of the local log.
+    fn accepts(&self, cx: &mut Cx, sender: NodeId, directory: Uuid) -> bool {
+        let is_dynamic = self.kraft_version() > 0 || directory != Uuid::ZERO;
+        self.voters().contains_id(sender)
+            || (is_dynamic && sender.0 >= 0 && !cx.mutants.has(Mutant::RejectUnknownLeader))
+    }
+
+    /// Is a request for this voter meant for another replica, such as this node's previous disk? Version 0 names no voter.
+    fn is_misdirected(&self, cx: &mut Cx, voter: ReplicaKey) -> bool {
+        let me = self.replica_key();
+        voter.id.0 >= 0
+            && !voter.matches(me)
+            && (voter.id != me.id || !cx.mutants.has(Mutant::IgnoreVoterDirectory))
+    }
+
+    /// Another node reported an epoch, its leader and perhaps that leader's address. True if this node's role changed.
     pub(super) fn hears<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         epoch: LeaderEpoch,
         leader: NodeId,
+        address: Option<Address>,
     ) -> bool {
-        let is_voter = self.config.static_voters.contains_key(&leader);
-        let leads = is_voter && leader != self.config.node_id;
+        let is_other = leader.0 >= 0 && leader != self.config.node_id;
+        if let Some(address) = address.filter(|_| is_other && epoch >= self.state.epoch) {
+            self.leader_address = Some(LeaderAddress {
+                epoch,
+                leader,
+                address,
+            });
+        }
+        let leads = is_other
+            && self.address(leader).is_some()
+            && (self.voters().contains_id(leader)
+                || !self.is_voter()
+                || !cx.mutants.has(Mutant::RejectUnknownLeader));
         if epoch > self.state.epoch {
             match leads {
                 true => self.follow(cx, store, epoch, leader),
@@ -311,7 +349,8 @@ impl Quorum {
     /// A later epoch has begun, and nobody is known to lead it.
     fn enter<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
         self.state.epoch = epoch;
-        (self.state.leader, self.state.voted) = (NodeId::NONE, NodeId::NONE);
+        self.state.leader = NodeId::NONE;
+        self.state.set_vote(None);
         self.save(cx, store);
         self.unattached(cx);
     }
@@ -330,14 +369,18 @@ impl Quorum {
                 ..Default::default()
             };
         };
-        let (epoch, candidate) = (LeaderEpoch(asked.replica_epoch), NodeId(asked.replica_id));
-        let is_voter = self.config.static_voters.contains_key(&candidate);
-        let mut error_code = match () {
+        let epoch = LeaderEpoch(asked.replica_epoch);
+        let candidate = ReplicaKey::new(asked.replica_id, asked.replica_directory_id);
+        let voter = ReplicaKey::new(request.voter_id, asked.voter_directory_id);
+        let error_code = match () {
             () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
             () if epoch < self.state.epoch => ErrorCode::FENCED_LEADER_EPOCH,
-            () if !is_voter || candidate == self.config.node_id => {
+            () if candidate.id == self.config.node_id
+                || !self.accepts(cx, candidate.id, voter.directory) =>
+            {
                 ErrorCode::INCONSISTENT_VOTER_SET
             }
+            () if self.is_misdirected(cx, voter) => ErrorCode::INVALID_VOTER_KEY,
             () => ErrorCode::NONE,
         };
         let mut vote_granted = false;
@@ -351,13 +394,11 @@ impl Quorum {
             );
             vote_granted = self.is_electable(cx, store, candidate, end, asked.pre_vote);
             if vote_granted && !asked.pre_vote {
-                self.state.voted = candidate;
+                self.state.set_vote(Some(candidate));
                 self.blank = false;
                 self.save(cx, store);
                 self.unattached(cx);
             }
-        } else if self.phase != Phase::Voting {
-            error_code = ErrorCode::BROKER_NOT_AVAILABLE;
         }
         let partition = vote_response::PartitionData {
             error_code,
@@ -381,7 +422,7 @@ impl Quorum {
         &mut self,
         cx: &mut Cx,
         store: &L,
-        candidate: NodeId,
+        candidate: ReplicaKey,
         end: (LeaderEpoch, Offset),
         pre: bool,
     ) -> bool {
@@ -395,9 +436,8 @@ impl Quorum {
                     || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
             }
             Role::Unattached { .. } | Role::Candidate(_) => {
-                let voted = self.state.voted;
                 let has_led = self.state.leader != NodeId::NONE;
-                let is_open = !has_led && (voted == NodeId::NONE || voted == candidate);
+                let is_open = !has_led && self.state.may_vote_for(candidate);
                 pre || is_open || cx.mutants.has(Mutant::VoteTwice)
             }
         };
@@ -407,6 +447,7 @@ impl Quorum {
         }
         if self.blank && end.1 > Offset(0) {
             if !std::mem::replace(&mut self.warned, true) {
+                let candidate = candidate.id;
                 let message = format!(
                     "cannot vote for controller {candidate}: this node's metadata log is empty and the candidate's is not. Start a majority of the controllers that have metadata. To grow from one controller to three, stop it and copy __cluster_metadata-0 to the others before their first start"
                 );
@@ -434,18 +475,19 @@ impl Quorum {
                 ErrorCode::FENCED_LEADER_EPOCH
             }
             // Another cluster's, or one that is configured otherwise: it must not take the leader away from this one.
-            Some(told)
-                if !self
-                    .config
-                    .static_voters
-                    .contains_key(&NodeId(told.leader_id)) =>
-            {
+            Some(told) if !self.accepts(cx, NodeId(told.leader_id), told.voter_directory_id) => {
                 ErrorCode::INCONSISTENT_VOTER_SET
             }
             Some(told) => {
                 let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
-                self.hears(cx, store, epoch, leader);
-                ErrorCode::NONE
+                let endpoints = endpoints_of!(request.leader_endpoints);
+                let address = endpoints.get(&self.config.listener).cloned();
+                self.hears(cx, store, epoch, leader, address);
+                let voter = ReplicaKey::new(request.voter_id, told.voter_directory_id);
+                match self.is_misdirected(cx, voter) {
+                    true => ErrorCode::INVALID_VOTER_KEY,
+                    false => ErrorCode::NONE,
+                }
             }
         };
         begin_quorum_epoch_response::PartitionData {
@@ -488,13 +530,9 @@ impl Quorum {
             self.unsaved = true;
             return;
         }
-        let voters = self.config.static_voters.keys().copied();
-        let voters: Vec<NodeId> = match self.is_alone() {
-            true => vec![self.config.node_id],
-            false => voters.collect(),
-        };
-        self.state.voted_directory = Uuid::ZERO;
-        let text = self.state.to_text(self.kraft_version, voters);
+        let text = self
+            .state
+            .to_text(self.kraft_version(), self.voters().ids());
         let name = state_file::FILE_NAME;
         self.saving = Some(store.replace_file(cx, log, name, Bytes::from(text)));
     }
@@ -505,7 +543,7 @@ impl Quorum {
             return self.save(cx, store);
         }
         for (to, ask, patience, waiter) in std::mem::take(&mut self.held) {
-            self.peers.ask(cx, to, ask, patience, waiter);
+            self.send(cx, to, ask, patience, waiter);
         }
         self.open_epoch(cx, store);
         self.fetch_if_due(cx, store);
@@ -523,7 +561,23 @@ impl Quorum {
         let patience = self.config.request_timeout;
         match self.saving {
             Some(_) => self.held.push((to, ask.into(), patience, waiter)),
-            None => self.peers.ask(cx, to, ask, patience, waiter),
+            None => self.send(cx, to, ask.into(), patience, waiter),
         }
+    }
+
+    /// Sends a request to the node's current address.
+    pub(super) fn send(
+        &mut self,
+        cx: &mut Cx,
+        to: NodeId,
+        request: Ask,
+        timeout: Duration,
+        waiter: Asked,
+    ) {
+        if let Some((host, port)) = self.address(to) {
+            let host = host.to_owned();
+            self.peers.place(cx, to, &host, port);
+        }
+        self.peers.ask(cx, to, request, timeout, waiter);
     }
 }

@@ -107,6 +107,16 @@ impl ClusterLog {
                 log!(limiter, CHANGES, leader; Level::Info, "controller_elected", leader = leader.0, epoch = epoch.0,
                     "Node {leader} is the active controller.");
             }
+            ClusterEvent::VotersChanged { voters, offset } => {
+                let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
+                let voters = voters.join(",");
+                log!(
+                    info,
+                    "voters_changed",
+                    offset = offset.0,
+                    "The voters of the metadata quorum are {voters}."
+                );
+            }
             ClusterEvent::QuorumUnavailable { seconds } => {
                 log!(
                     warn,

@@ -77,4 +77,36 @@ bank! {
 
     /// The quorum leader does not count fetches that bring no progress, and resigns whenever the metadata log is idle.
     ResignDespiteFetches: on 3 [Election],
+
+    /// A new leader changes the voters before a record of its epoch is committed. (Ongaro, 2015.) Two sets without a common voter can commit.
+    ChangeVotersBeforeEpochCommit: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A leader changes the voters again before the previous change is committed. (Redpanda b1e1e0298b.)
+    OverlapVoterChanges: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A leader counts a new voter set only once it is committed.
+    CountVotersFromCommit: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A follower keeps a voter set whose record it has truncated.
+    KeepTruncatedVoters: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A snapshot holds the latest voter set instead of the one at its offset.
+    SnapshotLatestVoters: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A leader that has removed itself counts its own log towards the majority.
+    CountRemovedLeader: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A voter rejects candidates and leaders that its log does not list, so it never learns of them.
+    RejectUnknownLeader: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
+
+    /// A node with a new disk votes and counts as the voter that had its old disk.
+    IgnoreVoterDirectory: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
+        missed "it needs a plan that changes the voters",
 }

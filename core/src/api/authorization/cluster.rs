@@ -43,12 +43,14 @@ macro_rules! top_level {
 
 top_level! {
     AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
+    AddRaftVoterRequest => AddRaftVoterResponse, error_message;
     AllocateProducerIdsRequest => AllocateProducerIdsResponse;
     AlterPartitionRequest => AlterPartitionResponse;
     AssignReplicasToDirsRequest => AssignReplicasToDirsResponse;
     BeginQuorumEpochRequest => BeginQuorumEpochResponse;
     BrokerHeartbeatRequest => BrokerHeartbeatResponse;
     BrokerRegistrationRequest => BrokerRegistrationResponse;
+    ControllerRegistrationRequest => ControllerRegistrationResponse, error_message;
     DescribeAclsRequest => DescribeAclsResponse, error_message;
     DescribeClusterRequest => DescribeClusterResponse, error_message;
     DescribeLogDirsRequest => DescribeLogDirsResponse;
@@ -57,8 +59,11 @@ top_level! {
     EnvelopeRequest => EnvelopeResponse;
     FetchSnapshotRequest => FetchSnapshotResponse;
     ListConfigResourcesRequest => ListConfigResourcesResponse;
+    RemoveRaftVoterRequest => RemoveRaftVoterResponse, error_message;
     UnregisterBrokerRequest => UnregisterBrokerResponse, error_message;
+    UnregisterControllerRequest => UnregisterControllerResponse, error_message;
     UpdateFeaturesRequest => UpdateFeaturesResponse, error_message;
+    UpdateRaftVoterRequest => UpdateRaftVoterResponse;
     VoteRequest => VoteResponse;
 }
 

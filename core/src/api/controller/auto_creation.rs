@@ -25,6 +25,8 @@ const PENDING_MAX: usize = 200;
 
 #[derive(Clone, Debug, Default)]
 pub struct AutoCreation {
+    /// This node is not the only voter, so more brokers are expected.
+    pub has_other_voters: bool,
     /// Each with the client whose rights and quota apply, if any.
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
@@ -55,7 +57,7 @@ impl AutoCreation {
         if missing.is_empty() {
             return;
         }
-        let alone = config.is_standalone() && image.brokers.len() <= 1;
+        let alone = !self.has_other_voters && image.brokers.len() <= 1;
         let create = create_request(config, &missing, alone);
         let brokers = image.brokers.len();
         for topic in &create.topics {

@@ -17,6 +17,8 @@ pub enum Purpose {
     Forward(RequestId),
     /// To get a block of producer ids.
     ProducerIds,
+    /// To register this standby controller.
+    Registration,
     /// To create these topics automatically.
     Topics(Vec<Str>),
 }

@@ -42,7 +42,7 @@ impl ClusterIdCheck {
             cx.out.event(Event::Note {
                 level: Level::Warn,
                 message: format!(
-                    "Cluster id mismatch: rejected a request from node {sender}, which has cluster id {remote}; this node has {local}. Check controller.quorum.voters on both. If one was formatted with the wrong id, empty its log directories and run `trialog format -t ID` on it."
+                    "Cluster id mismatch: rejected a request from node {sender}, which has cluster id {remote}; this node has {local}. Check controller.quorum.voters or controller.quorum.bootstrap.servers on both. If one was formatted with the wrong id, empty its log directories and run `trialog format -t ID` on it."
                 ),
             });
         }

@@ -2,7 +2,7 @@
 
 use super::TOPIC;
 use crate::quorum::Quorum;
-use crate::time::WallMs;
+use crate::time::Now;
 use crate::wire::describe_quorum_response::{PartitionData, TopicData};
 use crate::wire::{DescribeQuorumRequest, DescribeQuorumResponse, ErrorCode};
 
@@ -10,9 +10,9 @@ pub fn handle(
     request: &DescribeQuorumRequest,
     version: i16,
     quorum: &Quorum,
-    now: WallMs,
+    now: Now,
 ) -> DescribeQuorumResponse {
-    let (mut known, nodes) = quorum.describe(now.0);
+    let (mut known, nodes) = quorum.describe(now);
     if version < 2 {
         let all = known.current_voters.iter_mut().chain(&mut known.observers);
         all.for_each(|replica| replica.replica_directory_id = Default::default());

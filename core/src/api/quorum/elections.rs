@@ -11,7 +11,7 @@ use crate::quorum::Quorum;
 use crate::wire::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, EndQuorumEpochRequest,
     EndQuorumEpochResponse, ErrorCode, Message, Str, VoteRequest, VoteResponse,
-    begin_quorum_epoch_response, end_quorum_epoch_response,
+    begin_quorum_epoch_response, end_quorum_epoch_response, vote_response,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,12 @@ impl Elections {
                 error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
                 ..Default::default()
             },
-            false => quorum.on_vote(cx, store, request),
+            false => {
+                let mut response = quorum.on_vote(cx, store, request);
+                response.node_endpoints =
+                    leader_endpoints!(vote_response::NodeEndpoint, 1, quorum, ctx);
+                response
+            }
         };
         self.respond_when_saved(cx, conns, quorum, ctx, &response);
     }
@@ -71,6 +76,12 @@ impl Elections {
             false => {
                 let partition = quorum.on_begin_epoch(cx, store, request);
                 BeginQuorumEpochResponse {
+                    node_endpoints: leader_endpoints!(
+                        begin_quorum_epoch_response::NodeEndpoint,
+                        1,
+                        quorum,
+                        ctx
+                    ),
                     topics: vec![TopicData {
                         topic_name: Str::from_static(TOPIC),
                         partitions: vec![partition],
@@ -113,6 +124,12 @@ impl Elections {
             ..Default::default()
         };
         let response = EndQuorumEpochResponse {
+            node_endpoints: leader_endpoints!(
+                end_quorum_epoch_response::NodeEndpoint,
+                1,
+                quorum,
+                ctx
+            ),
             topics: vec![TopicData {
                 topic_name: Str::from_static(TOPIC),
                 partitions: vec![partition],

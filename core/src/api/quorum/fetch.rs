@@ -13,9 +13,10 @@ use crate::io::Cx;
 use crate::log::{LogStore, ReadError, ReadId, Records};
 use crate::quorum::{Fetched, Quorum};
 use crate::time::Instant;
-use crate::wire::fetch_response::{FetchableTopicResponse, PartitionData};
+use crate::wire::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use crate::wire::{
     ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    fetch_snapshot_response,
 };
 
 /// The first version that can carry the leader, a divergence or a snapshot id. The listener also advertises older ones.
@@ -38,6 +39,8 @@ struct PendingFetch {
     ctx: RequestContext,
     request: FetchRequest,
     deadline: Instant,
+    /// The leader as of the last attempt to read.
+    leader: Vec<NodeEndpoint>,
 }
 
 impl MetadataFetches {
@@ -70,6 +73,7 @@ impl MetadataFetches {
             ctx,
             request,
             deadline,
+            leader: Vec::new(),
         });
         self.read(cx, conns, quorum, store, fetch);
     }
@@ -80,8 +84,9 @@ impl MetadataFetches {
         conns: &mut Connections,
         quorum: &mut Quorum,
         store: &mut LogStore,
-        fetch: Box<PendingFetch>,
+        mut fetch: Box<PendingFetch>,
     ) {
+        fetch.leader = leader_endpoints!(NodeEndpoint, 17, quorum, fetch.ctx);
         let (id, deadline) = (fetch.ctx.id, fetch.deadline);
         match quorum.on_fetch(cx, store, &fetch.request) {
             Fetched::Nothing(_) if cx.now.mono < deadline => {
@@ -168,10 +173,11 @@ impl MetadataFetches {
             Ok(read) => {
                 self.snapshot_reads.insert(read, (ctx, request));
             }
-            Err(code) => {
-                let response = quorum.snapshot_piece(&request, Err(code));
-                conns.respond(cx, &ctx, &response);
-            }
+            Err(code) => conns.respond(
+                cx,
+                &ctx,
+                &snapshot_response(quorum, &ctx, &request, Err(code)),
+            ),
         }
     }
 
@@ -186,13 +192,25 @@ impl MetadataFetches {
         if let Some((ctx, request)) = self.snapshot_reads.remove(&read) {
             // A newer snapshot may have replaced this one meanwhile.
             let content = content.ok().flatten().ok_or(ErrorCode::SNAPSHOT_NOT_FOUND);
-            let response = quorum.snapshot_piece(&request, content);
+            let response = snapshot_response(quorum, &ctx, &request, content);
             conns.respond(cx, &ctx, &response);
         }
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
         self.waiting.next_deadline()
+    }
+}
+
+fn snapshot_response(
+    quorum: &Quorum,
+    ctx: &RequestContext,
+    request: &FetchSnapshotRequest,
+    file: Result<Bytes, ErrorCode>,
+) -> FetchSnapshotResponse {
+    FetchSnapshotResponse {
+        node_endpoints: leader_endpoints!(fetch_snapshot_response::NodeEndpoint, 1, quorum, ctx),
+        ..quorum.snapshot_piece(request, file)
     }
 }
 
@@ -205,6 +223,7 @@ impl PendingFetch {
         }
         let topic = self.request.topics.first();
         let response = FetchResponse {
+            node_endpoints: self.leader.clone(),
             responses: vec![FetchableTopicResponse {
                 topic: topic.map(|topic| topic.topic.clone()).unwrap_or_default(),
                 topic_id: topic.map(|topic| topic.topic_id).unwrap_or_default(),

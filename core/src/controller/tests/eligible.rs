@@ -27,7 +27,9 @@ impl World {
             feature_updates: vec![update],
             ..Default::default()
         };
-        let outcome = self.controller.update_features(&request, 2, 0);
+        let outcome = self
+            .controller
+            .update_features(&request, 2, &Default::default());
         assert_eq!(outcome.response.error_code, ErrorCode::NONE);
         self.append(outcome.records);
         self.check();

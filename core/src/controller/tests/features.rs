@@ -24,7 +24,9 @@ fn request(updates: &[(&'static str, i16, i8)]) -> UpdateFeaturesRequest {
 
 impl World {
     fn update(&mut self, updates: &[(&'static str, i16, i8)]) -> UpdateFeaturesResponse {
-        let outcome = self.controller.update_features(&request(updates), 1, 0);
+        let outcome = self
+            .controller
+            .update_features(&request(updates), 1, &Default::default());
         self.append(outcome.records);
         self.check();
         outcome.response
@@ -85,7 +87,9 @@ fn levels_rise_and_fall_together_or_not_at_all() {
 
     let mut only_tried = request(&up);
     only_tried.validate_only = true;
-    let outcome = world.controller.update_features(&only_tried, 2, 0);
+    let outcome = world
+        .controller
+        .update_features(&only_tried, 2, &Default::default());
     assert!(outcome.records.is_empty() && outcome.response.results.is_empty());
     assert_eq!(outcome.response.error_code, ErrorCode::NONE);
 }
@@ -123,10 +127,6 @@ fn what_may_not_be_is_refused_as_by_kafka() {
         (
             ("kraft.version", 1, SAFE_DOWNGRADE),
             "Can't downgrade to a newer version.",
-        ),
-        (
-            ("kraft.version", 1, UPGRADE),
-            "This release sets it when the log directories are formatted: with --standalone it is 1.",
         ),
     ];
     let before = "The update failed for all features since the following feature had an error:";
