@@ -448,8 +448,8 @@ mod tests {
         let flag = format!("log.dirs={ours}");
         let config = load(&text, &[], &[&flag])
             .check()
-            .expect_err("it is taken as it is");
-        assert!(config.message.contains("metadata.log.dir"), "{config:?}");
+            .expect("it is taken as it is");
+        assert_eq!(config.data_dirs(), [ours.as_str()]);
         std::fs::create_dir(&ours).expect("made");
         let told = load(&text, &[], &[]).check().expect_err("refused").message;
         assert!(

@@ -25,7 +25,7 @@ impl Broker {
 /// The ids of the cordoned directories that work; `None` if the metadata version cannot record them.
 pub(super) fn cordoned_directories(logs: &LocalLogs) -> Option<Vec<Uuid>> {
     let LocalLogs { store, config, .. } = logs;
-    let cordoned = (0..config.log_dirs().len())
+    let cordoned = (0..config.data_dirs().len())
         .filter(|dir| config.is_cordoned(*dir) && store.directory_online(*dir))
         .filter_map(|dir| store.directory_id(dir));
     (logs.image.metadata_version() >= CORDONED_DIRECTORIES_FROM).then(|| cordoned.collect())

@@ -160,7 +160,7 @@ impl Incarnation {
 
     /// The ids of the log directories that work.
     pub fn online_directories(&self, store: &LogStore) -> Vec<Uuid> {
-        let online = (0..self.boot.log_dirs.len()).filter(|at| store.directory_online(*at));
+        let online = (0..self.boot.log_dirs.len()).filter(|at| store.holds_partitions(*at));
         online.filter_map(|at| store.directory_id(at)).collect()
     }
 

@@ -47,6 +47,7 @@ pub struct Config {
     /// `controller.listener.names`: each request asks for them.
     controller_listeners: Vec<String>,
     advertised_controller: Vec<Listener>,
+    log_dirs: Vec<String>,
     voters: Vec<Voter>,
     authorizer: Option<authorizer::Authorizer>,
     /// By address.
@@ -114,6 +115,7 @@ impl Config {
             advertised: Vec::new(),
             controller_listeners: Vec::new(),
             advertised_controller: Vec::new(),
+            log_dirs: Vec::new(),
             voters: Vec::new(),
             authorizer: None,
             max_connections_overrides: BTreeMap::new(),
@@ -269,9 +271,15 @@ impl Config {
         &self.voters
     }
 
-    /// `log.dirs`, or `log.dir`.
+    /// Every directory of the node: [`Config::data_dirs`], then `metadata.log.dir` if it is none of them.
     #[must_use]
     pub fn log_dirs(&self) -> &[String] {
+        &self.log_dirs
+    }
+
+    /// The directories that hold partitions: `log.dirs`, or `log.dir`.
+    #[must_use]
+    pub fn data_dirs(&self) -> &[String] {
         match self.value("log.dirs") {
             Value::List(dirs) => dirs,
             _ => self.list("log.dir"),
@@ -332,6 +340,11 @@ impl Config {
         self.cache_bytes = cache::parse(&self.set)?;
         self.roles = Roles::of(self.list("process.roles"));
         self.controller_listeners = self.list("controller.listener.names").to_vec();
+        self.log_dirs = self.data_dirs().to_vec();
+        let metadata = self.text("metadata.log.dir").to_owned();
+        if !metadata.is_empty() && !self.log_dirs.contains(&metadata) {
+            self.log_dirs.push(metadata);
+        }
         let protocols = self.protocols()?;
         self.listeners = listeners::listeners(self.list("listeners"), &protocols, true)
             .map_err(at("listeners"))?;
@@ -630,16 +643,6 @@ impl Config {
             "remote.log.storage.system.enable",
             &|| {
                 "remote.log.storage.system.enable=true: this release has no tiered storage; remove the property".to_owned()
-            },
-        );
-        let metadata = self.text("metadata.log.dir");
-        require(
-            metadata.is_empty() || self.log_dirs().iter().any(|dir| dir == metadata),
-            "metadata.log.dir",
-            &|| {
-                format!(
-                    "metadata.log.dir={metadata} is not one of log.dirs: this release keeps the metadata log in one of them; add it there"
-                )
             },
         );
     }

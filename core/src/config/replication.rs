@@ -13,7 +13,7 @@ impl Config {
     #[must_use]
     pub fn is_cordoned(&self, dir: usize) -> bool {
         let mut cordoned = self.list(CORDONED).iter();
-        let path = self.log_dirs().get(dir);
+        let path = self.data_dirs().get(dir);
         path.is_some_and(|path| cordoned.any(|entry| entry == path || entry == ALL_DIRECTORIES))
     }
 
@@ -43,7 +43,9 @@ impl Config {
                 format!("When {CORDONED} is set to *, it must not contain other values")
             });
         }
-        let unknown = cordoned.iter().filter(|dir| !self.log_dirs().contains(dir));
+        let unknown = cordoned
+            .iter()
+            .filter(|dir| !self.data_dirs().contains(dir));
         let unknown: Vec<&str> = unknown.map(String::as_str).collect();
         require(unknown.is_empty(), CORDONED, &|| {
             format!(

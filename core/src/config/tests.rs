@@ -10,6 +10,14 @@ fn refused(overrides: &[(&str, &str)]) -> String {
 }
 
 #[test]
+fn a_separate_metadata_directory_holds_no_partitions() {
+    let config = Config::single(1, &["/a", "/b"], &[("metadata.log.dir", "/m")]).expect("valid");
+    assert_eq!(config.log_dirs(), ["/a", "/b", "/m"]);
+    assert_eq!(config.data_dirs(), ["/a", "/b"]);
+    assert_eq!(config.metadata_log_dir(), 2);
+}
+
+#[test]
 fn a_plain_server_properties_is_accepted() {
     let text = "process.roles=broker,controller\nnode.id=7\nlisteners=PLAINTEXT://:9092,CONTROLLER://127.0.0.1:9093\n\
                 advertised.listeners=PLAINTEXT://kafka.example:9092\ncontroller.listener.names=CONTROLLER\n\
@@ -132,7 +140,6 @@ fn what_may_not_be_is_named() {
             &[("log.retention.ms", "0")],
             "log.retention.ms must be unlimited (-1)",
         ),
-        (&[("metadata.log.dir", "/else")], "is not one of log.dirs"),
     ];
     for (overrides, expected) in cases {
         let message = refused(overrides);

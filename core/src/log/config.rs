@@ -191,8 +191,10 @@ pub struct StoreConfig {
     pub node_id: NodeId,
     /// The cluster that the directories must belong to, if the caller knows; else the first directory decides.
     pub cluster_id: Option<String>,
-    /// Which of `log.dirs` holds `__cluster_metadata-0`.
+    /// Which directory holds `__cluster_metadata-0`.
     pub metadata_dir: usize,
+    /// That directory is not one of `log.dirs`, and so holds no partitions.
+    pub is_metadata_dir_separate: bool,
     /// The configuration of `__cluster_metadata-0`.
     pub metadata_config: LogConfig,
     /// The configuration of a log until [`LogStore::configure`](super::LogStore::configure) sets that of its topic.
@@ -231,6 +233,7 @@ impl Default for StoreConfig {
             node_id: NodeId(1),
             cluster_id: None,
             metadata_dir: 0,
+            is_metadata_dir_separate: false,
             metadata_config: LogConfig::default(),
             default_config: LogConfig::default(),
             hot_bytes: crate::config::cache::DEFAULT_BYTES / 2,

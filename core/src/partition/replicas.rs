@@ -406,6 +406,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
     StoreConfig {
         node_id: NodeId(config.node_id()),
         metadata_dir: config.metadata_log_dir(),
+        is_metadata_dir_separate: config.metadata_log_dir() >= config.data_dirs().len(),
         metadata_config,
         default_config,
         hot_bytes: config.cache_bytes() / 2,

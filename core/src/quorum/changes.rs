@@ -207,7 +207,7 @@ impl Quorum {
             return false;
         };
         let caught_up_at = leading.replicas.get(key).caught_up_at;
-        caught_up_at.is_some_and(|at| cx.now.mono.since(at.mono) < self.config.fetch_timeout * 2)
+        caught_up_at.is_some_and(|at| cx.now.mono.since(at.mono) < self.config.fetch_timeout)
     }
 
     fn check_leader(&self) -> Result<(), Rejection> {

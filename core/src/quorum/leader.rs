@@ -221,7 +221,8 @@ impl Quorum {
 
     /// The node stops: another voter should lead, the one first that has most.
     pub fn stop(&mut self, cx: &mut Cx) {
-        if self.phase != Phase::Voting || self.is_alone() {
+        if self.phase != Phase::Voting || (self.is_alone() && matches!(self.role, Role::Leader(_)))
+        {
             return;
         }
         self.resign(cx);

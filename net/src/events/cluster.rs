@@ -111,8 +111,9 @@ impl ClusterLog {
                 let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
                 let voters = voters.join(",");
                 log!(
-                    info,
+                    Level::Info,
                     "voters_changed",
+                    voters,
                     offset = offset.0,
                     "The voters of the metadata quorum are {voters}."
                 );

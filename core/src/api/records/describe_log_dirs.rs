@@ -44,7 +44,7 @@ pub fn handle(
         topics.entry(log.topic).or_default().push(partition);
     }
     let has_cordons = image.metadata_version() >= CORDONED_DIRECTORIES_FROM;
-    let paths = config.log_dirs().iter().enumerate();
+    let paths = config.data_dirs().iter().enumerate();
     let results = paths.map(|(at, path)| {
         let topics = found.remove(&at).unwrap_or_default().into_iter();
         let topics = topics.map(|(name, partitions)| DescribeLogDirsTopic {

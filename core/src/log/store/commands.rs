@@ -96,7 +96,7 @@ impl LogStore {
 
     /// Creates a log. [`LogEvent::Opened`] or [`LogEvent::Offline`] follows.
     pub fn create(&mut self, cx: &mut Cx<'_>, new: NewLog) -> LogId {
-        let online = (0..self.dirs.len()).filter(|dir| !self.io.has_failed(*dir));
+        let online = (0..self.dirs.len()).filter(|dir| self.holds_partitions(*dir));
         let dir = new
             .dir
             .or_else(|| online.min_by_key(|dir| self.logs.in_directory(*dir).len()))

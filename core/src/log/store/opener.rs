@@ -49,6 +49,14 @@ impl Opener {
             }
             exists |= is_here;
         }
+        let startup = dirs[expected].startup.as_ref();
+        let partition = startup.and_then(|startup| startup.unopened.first());
+        if let Some(partition) = partition.filter(|_| io.config.is_metadata_dir_separate) {
+            let path = io.path(expected);
+            return io.notify(LogEvent::Fatal(format!(
+                "metadata.log.dir={path} holds the partition {partition}, but is not one of log.dirs: add it to log.dirs and restart"
+            )));
+        }
         if exists {
             return dirs[expected].open_log(cx, io, logs, METADATA_LOG);
         }

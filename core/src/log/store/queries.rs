@@ -138,6 +138,14 @@ impl LogStore {
         dir < self.dirs.len() && !self.io.has_failed(dir)
     }
 
+    /// Whether the directory is in service and is one of `log.dirs`, unlike a separate `metadata.log.dir`.
+    #[must_use]
+    pub fn holds_partitions(&self, dir: usize) -> bool {
+        let config = &self.io.config;
+        self.directory_online(dir)
+            && !(config.is_metadata_dir_separate && dir == config.metadata_dir)
+    }
+
     /// Whether a directory failed before its id was read. Its logs are then unknown too.
     #[must_use]
     pub fn has_unidentified_directory(&self) -> bool {

@@ -392,7 +392,9 @@ impl LogStore {
                 io.path(dir)
             );
             io.notify(LogEvent::Fatal(message));
-        } else if dirs.iter().all(|directory| directory.has_failed(io)) {
+        } else if (0..dirs.len()).filter(|dir| !io.has_failed(*dir)).count()
+            <= usize::from(io.config.is_metadata_dir_separate)
+        {
             io.notify(LogEvent::Fatal(
                 "every log directory failed. Check the disks and restart".to_owned(),
             ));
