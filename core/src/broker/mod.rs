@@ -27,6 +27,7 @@ use crate::event::{Event, Level};
 use crate::ids::LogId;
 use crate::io::{Boot, Cx, Room, Wake};
 use crate::metadata::Image;
+use crate::mutant::Mutant;
 use crate::partition::{IsrChanges, LocalLogs, Partitions};
 use crate::quorum::Quorum;
 use crate::time::Instant;
@@ -97,7 +98,8 @@ impl Broker {
             previous: self.incarnation.previous_epoch(cx, logs, quorum)?,
             online: &self.incarnation.online_directories(logs.store),
             offline: &self.incarnation.offline_directories(logs.store),
-            cordoned: &cordons::cordoned_directories(logs),
+            cordoned: &cordons::cordoned_directories(logs)
+                .filter(|ids| ids.is_empty() || !cx.mutants.has(Mutant::HideCordons)),
             image,
             settled,
         };

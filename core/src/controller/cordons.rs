@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::Controller;
 use super::startup::Job;
+use super::{Controller, VersionedRecord};
 use crate::ids::Uuid;
 use crate::metadata::features;
+use crate::mutant::{Mutant, Mutants};
 use crate::wire::{BrokerHeartbeatRequest, BrokerRegistrationChangeRecord, MetadataRecord};
 
 /// The cordoned directories that one incarnation of a broker has reported.
@@ -40,8 +41,26 @@ impl Controller {
         }
     }
 
+    /// Runs a [`Job::Cordon`]. `None` if the registration needs no change.
+    pub(super) fn write_cordon(
+        &mut self,
+        cordon: &Cordon,
+        mutants: &mut Mutants,
+    ) -> Option<Vec<VersionedRecord>> {
+        let record = self
+            .cordoning(cordon)
+            .filter(|_| !mutants.has(Mutant::DropCordonReport))?;
+        let records = self.write(vec![record]);
+        if let Some(broker) = self.image.brokers.get_mut(&cordon.broker_id)
+            && mutants.has(Mutant::PlaceInCordonedDirectory)
+        {
+            broker.cordoned_log_dirs = Some(Vec::new());
+        }
+        Some(records)
+    }
+
     /// The record that changes the registration to `cordon`, if one is needed and the metadata version has it.
-    pub(super) fn cordoning(&self, cordon: &Cordon) -> Option<MetadataRecord> {
+    fn cordoning(&self, cordon: &Cordon) -> Option<MetadataRecord> {
         let broker = self.image.brokers.get(&cordon.broker_id)?;
         let before = broker.cordoned_log_dirs.iter().flatten().copied();
         let is_needed = broker.broker_epoch == cordon.broker_epoch

@@ -220,7 +220,10 @@ impl Controller {
                     (self.unfencing(broker), None)
                 }
                 Job::Fence(brokers) => (self.fencing(&brokers), None),
-                Job::Cordon(cordon) => (Vec::from_iter(self.cordoning(&cordon)), None),
+                Job::Cordon(cordon) => match self.write_cordon(&cordon, mutants) {
+                    Some(records) => return Ok(Some(records)),
+                    None => continue,
+                },
                 Job::ShutDown(broker) => (self.shutting_down(broker), None),
                 Job::Balance(from) => {
                     let (records, last) = self.partition_changes(from, |topic, partition| {

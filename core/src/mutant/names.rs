@@ -257,6 +257,23 @@ define! {
     ServeFirstDuplicate,
     KeepUnreadableLog,
 
+    // moves
+    IgnoreLeaderThrottle,
+    IgnoreFollowerThrottle,
+    OvershootLeaderThrottle,
+    ThrottleInSyncOnLeader,
+    ThrottleInSyncOnFollower,
+    ThrottleUnlistedPartition,
+    ExemptInSyncBytes,
+    ForgetHeldPartition,
+    HoldAfterThrottleEnds,
+    RedirectOutsideIsr,
+    IgnoreClientRack,
+    DelayFollowerHighWatermark,
+    HideCordons,
+    DropCordonReport,
+    PlaceInCordonedDirectory,
+
     // authorization
     ForwardWithBrokerRights,
     TrustAnyEnvelope,

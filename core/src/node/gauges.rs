@@ -184,10 +184,7 @@ impl Scan {
             fenced_brokers,
             connections: node.connections_by_listener().to_vec(),
             directories: directories.collect(),
-            throttles: [
-                node.api.fetch.throttle_status(),
-                node.followers.throttle_status(),
-            ],
+            throttles: node.throttles(),
             totals: Totals {
                 topics: node.image().topics.len(),
                 ..Totals::default()

@@ -10,9 +10,19 @@ use crate::log::LogStore;
 use crate::metadata::Image;
 use crate::mutant::Mutants;
 use crate::partition::Partitions;
+use crate::partition::throttle::ThrottleStatus;
 use crate::quorum::Quorum;
 
 impl Node {
+    /// The replication throttles of the leader and of the follower.
+    #[must_use]
+    pub fn throttles(&self) -> [ThrottleStatus; 2] {
+        [
+            self.api.fetch.throttle_status(),
+            self.followers.throttle_status(),
+        ]
+    }
+
     /// The controller, active or not.
     #[must_use]
     pub fn controller(&self) -> &Controller {

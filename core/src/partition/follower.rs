@@ -548,8 +548,14 @@ impl Followers {
         match reply.waiter {
             Asked::Fetch => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
+                let topics = answer.iter().flat_map(|answer| &answer.responses);
+                let has_records = topics.flat_map(|topic| &topic.partitions).any(|data| {
+                    data.records
+                        .as_ref()
+                        .is_some_and(|records| !records.is_empty())
+                });
                 self.fetched(cx, store, partitions, reply.from, answer, moved);
-                self.settle_grants(cx, reply.from);
+                self.settle_grants(reply.from, has_records);
             }
             Asked::Place(log, epoch, bound) => {
                 let answer = answer.and_then(|answer| answer.read::<ListOffsetsRequest>());

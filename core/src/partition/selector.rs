@@ -3,6 +3,7 @@
 use super::Partition;
 use crate::ids::{NodeId, Offset};
 use crate::metadata::Image;
+use crate::mutant::{Mutant, Mutants};
 
 /// Where a consumer is.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +20,7 @@ pub(crate) fn preferred_read_replica(
     partition: &Partition,
     consumer: Location<'_>,
     offset: Offset,
+    mutants: &mut Mutants,
 ) -> Option<NodeId> {
     let is_near = |id: NodeId| {
         image.brokers.get(&id.0).is_some_and(|broker| {
@@ -32,7 +34,12 @@ pub(crate) fn preferred_read_replica(
     if !partition.leads() || is_near(assignment.leader) {
         return None;
     }
-    let near = assignment.isr.iter().copied().filter(|id| is_near(*id));
-    let ranked = near.filter_map(|id| Some((partition.followers().rank(id, offset)?, id)));
-    ranked.max().map(|(_, id)| id)
+    let best = |replicas: &[NodeId]| {
+        let near = replicas.iter().copied().filter(|id| is_near(*id));
+        let ranked = near.filter_map(|id| Some((partition.followers().rank(id, offset)?, id)));
+        ranked.max().map(|(_, id)| id)
+    };
+    mutants.instead(Mutant::RedirectOutsideIsr, best(&assignment.isr), || {
+        best(&assignment.replicas)
+    })
 }

@@ -11,6 +11,7 @@ use crate::ids::LogId;
 use crate::io::Cx;
 use crate::log::LogStore;
 use crate::metadata::{Delta, Image};
+use crate::mutant::Mutant;
 use crate::partition::throttle::{RESUME_INTERVAL, Side, Throttle, ThrottleStatus, WaitQueue};
 use crate::partition::{Partition, Partitions};
 use crate::time::Instant;
@@ -44,7 +45,9 @@ impl FollowerThrottle {
 
     pub fn forget(&mut self, log: LogId) {
         self.held.remove(log);
-        self.grants.remove(&log);
+        if let Some(grant) = self.grants.remove(&log) {
+            self.throttle.refund(grant.bytes);
+        }
     }
 
     /// The limit for `log` in the request that fetcher `id` is about to send, if it has a grant.
@@ -70,7 +73,9 @@ impl Followers {
     /// Applies changed metadata to the throttle. After a change, each held replica is checked again.
     pub fn update_throttle(&mut self, cx: &mut Cx, config: &Config, image: &Image, delta: &Delta) {
         let throttle = &mut self.throttling.throttle;
-        if throttle.update(cx.now.mono, config, image, delta) {
+        if throttle.update(cx.now.mono, config, image, delta)
+            && (self.throttling.held.is_empty() || !cx.mutants.has(Mutant::HoldAfterThrottleEnds))
+        {
             while let Some(log) = self.throttling.held.pop() {
                 self.set(cx, log, Phase::Ready);
             }
@@ -114,7 +119,11 @@ impl Followers {
             replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
                 && !grants.contains_key(log)
                 && partitions.of(*log).is_some_and(|partition| {
-                    throttle.applies_to(partition) && !self.is_in_sync(store, partition)
+                    throttle.applies_to(partition)
+                        && match self.is_in_sync(store, partition) {
+                            true => cx.mutants.has(Mutant::ThrottleInSyncOnFollower),
+                            false => !cx.mutants.has(Mutant::IgnoreFollowerThrottle),
+                        }
                 })
         };
         let logs = fetcher.changed.iter().copied().filter(needs_grant);
@@ -137,7 +146,7 @@ impl Followers {
                 .max(allowance.min(SHARE_BYTES_MIN))
                 .max(least)
                 .min(most);
-            self.throttling.throttle.charge(now, bytes);
+            self.throttling.throttle.reserve(now, bytes);
             let sent_by = None;
             self.throttling.grants.insert(log, Grant { bytes, sent_by });
             self.set(cx, log, Phase::Ready);
@@ -172,18 +181,20 @@ impl Followers {
     }
 
     /// The request of fetcher `id` has ended and its records are charged, so its grants are refunded.
-    pub(super) fn settle_grants(&mut self, cx: &Cx, id: FetcherId) {
+    pub(super) fn settle_grants(&mut self, id: FetcherId, has_records: bool) {
         let FollowerThrottle {
             throttle, grants, ..
         } = &mut self.throttling;
         for (log, grant) in grants.extract_if(.., |_, grant| grant.sent_by == Some(id)) {
-            throttle.refund(cx.now.mono, grant.bytes);
+            throttle.refund(grant.bytes);
             if let Some(replica) = self.copies.get_mut(&log)
                 && replica.phase == Phase::Ready
                 && let Some(fetcher) = self.fetchers.get_mut(&id)
             {
-                // It got no records. Its next batch may exceed the grant, and only the first partition of a response may do that.
-                replica.grant_min = grant.bytes * 2;
+                // It got no records. Its next batch may exceed the grant, and only the first records of a response may do that.
+                if has_records {
+                    replica.grant_min = grant.bytes * 2;
+                }
                 fetcher.changed.insert(log);
             }
         }

@@ -85,6 +85,8 @@ pub(crate) struct Throttle {
     /// In [`BYTE`]s, at the time `at`. Negative after a transfer that exceeded it.
     credit: i128,
     at: Instant,
+    /// The bytes that are charged in advance, and not refunded yet.
+    reserved: u64,
     /// By topic name.
     listed: BTreeMap<Str, Listed>,
 }
@@ -100,6 +102,7 @@ impl Throttle {
             memory: Duration::from_secs(window.saturating_mul(windows).unsigned_abs()),
             credit: 0,
             at: Instant(0),
+            reserved: 0,
             listed: BTreeMap::new(),
         }
     }
@@ -177,15 +180,23 @@ impl Throttle {
 
     /// Charges a transfer to an in-sync replica. Its debt is bounded, because nothing slows such a replica down.
     pub fn charge_in_sync(&mut self, now: Instant, bytes: u64) {
-        let least = self.credit(now).min(-self.accrued(self.memory));
+        let debt_max = self
+            .accrued(self.memory)
+            .saturating_add(i128::from(self.reserved) * BYTE);
+        let least = self.credit(now).min(-debt_max);
         self.charge(now, bytes);
         self.credit = self.credit.max(least);
     }
 
-    /// Returns bytes that were charged in advance.
-    pub fn refund(&mut self, now: Instant, bytes: u64) {
-        self.credit = self.credit(now).saturating_add(i128::from(bytes) * BYTE);
-        self.at = now;
+    /// Charges bytes in advance. The caller must refund them, after it has charged what was transferred.
+    pub fn reserve(&mut self, now: Instant, bytes: u64) {
+        self.reserved += bytes;
+        self.charge(now, bytes);
+    }
+
+    pub fn refund(&mut self, bytes: u64) {
+        self.reserved -= bytes;
+        self.credit = self.credit.saturating_add(i128::from(bytes) * BYTE);
     }
 
     fn credit(&self, now: Instant) -> i128 {

@@ -112,7 +112,11 @@ impl Fetches {
         };
         let max_bytes = quota_bytes.min(logs.config.int("fetch.max.bytes"));
         let mut fetch = PendingFetch::new(cx.now.mono, max_bytes, ctx, session, reader, request);
-        if self.selects_by_rack && reader.takes_any_replica() && !request.rack_id.is_empty() {
+        if self.selects_by_rack
+            && reader.takes_any_replica()
+            && !request.rack_id.is_empty()
+            && !cx.mutants.has(Mutant::IgnoreClientRack)
+        {
             fetch.rack = Some(request.rack_id.detached());
         }
         // A follower that replaces its session may have missed a high watermark meanwhile.
@@ -182,7 +186,7 @@ impl Fetches {
             && !conns.is_gone(&fetch.ctx)
             && fetch.waiting_bytes() <= conns.free_request_bytes()
         {
-            self.await_data(cx, conns, logs, fetch);
+            self.await_data(conns, logs, fetch);
         } else {
             self.respond_after_reads(cx, conns, logs, fetch);
         }
@@ -221,7 +225,13 @@ impl Fetches {
             };
             let preferred = location.and_then(|location| {
                 let partition = logs.partitions.of(log)?;
-                preferred_read_replica(logs.image, partition, location, slot.result.ask.offset)
+                preferred_read_replica(
+                    logs.image,
+                    partition,
+                    location,
+                    slot.result.ask.offset,
+                    cx.mutants,
+                )
             });
             match self.throttling.limit(cx, logs, reader, slot) {
                 _ if preferred.is_some() => {
@@ -230,7 +240,7 @@ impl Fetches {
                 }
                 Some(0) => {
                     slot.read_offsets(cx, logs, log, reader);
-                    self.throttling.hold(slot, reader, fetcher);
+                    self.throttling.hold(cx, slot, reader, fetcher);
                 }
                 Some(limit) => {
                     let limit = left.min(i64::try_from(limit).unwrap_or(i64::MAX));

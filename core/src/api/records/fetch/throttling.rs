@@ -12,6 +12,7 @@ use crate::fetch::session::LOOKED_AT;
 use crate::ids::{LogId, NodeId, RequestId};
 use crate::io::Cx;
 use crate::metadata::{Delta, Image};
+use crate::mutant::Mutant;
 use crate::partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
 use crate::partition::{LocalLogs, Partitions};
 use crate::time::Instant;
@@ -51,16 +52,25 @@ impl LeaderThrottle {
         };
         self.throttle.rate()?;
         let partition = logs.partitions.of(slot.log?)?;
-        let is_limited = self.throttle.applies_to(partition)
-            && !partition.is_in_sync(follower, slot.result.ask.offset);
-        is_limited.then(|| self.throttle.allowance(cx.now.mono))
+        let is_in_sync = partition.is_in_sync(follower, slot.result.ask.offset);
+        let is_limited = match (self.throttle.applies_to(partition), is_in_sync) {
+            (true, false) => !cx.mutants.has(Mutant::IgnoreLeaderThrottle),
+            (true, true) => cx.mutants.has(Mutant::ThrottleInSyncOnLeader),
+            (false, false) => cx.mutants.has(Mutant::ThrottleUnlistedPartition),
+            (false, true) => false,
+        };
+        is_limited.then(|| match self.throttle.allowance(cx.now.mono) {
+            1.. if cx.mutants.has(Mutant::OvershootLeaderThrottle) => u64::MAX,
+            allowance => allowance,
+        })
     }
 
     /// Queues a slot that has read nothing because its limit is 0.
-    pub fn hold(&mut self, slot: &mut Slot, reader: Reader, fetcher: Fetcher) {
+    pub fn hold(&mut self, cx: &mut Cx, slot: &mut Slot, reader: Reader, fetcher: Fetcher) {
         slot.is_held = std::mem::take(&mut slot.result.more);
         if let Some(log) = slot.log.filter(|_| slot.is_held)
             && let Reader::Follower(follower, _) = reader
+            && !cx.mutants.has(Mutant::ForgetHeldPartition)
         {
             self.held.push((log, fetcher, follower));
         }
@@ -69,33 +79,32 @@ impl LeaderThrottle {
     /// Charges a limited read in advance, so that concurrent disk reads do not share one allowance.
     pub fn reserve(&mut self, now: Instant, slot: &mut Slot) {
         slot.reserved = slot.bytes;
-        self.throttle.charge(now, slot.reserved);
+        self.throttle.reserve(now, slot.reserved);
         // More will not fit, so there is no reason to wait for `min_bytes`.
         if slot.result.more {
             slot.readable = slot.readable.max(u64::from(u32::MAX));
         }
     }
 
-    pub fn refund(&mut self, now: Instant, slot: &mut Slot) {
-        if slot.reserved > 0 {
-            self.throttle
-                .refund(now, std::mem::take(&mut slot.reserved));
-        }
+    pub fn refund(&mut self, slot: &mut Slot) {
+        self.throttle.refund(std::mem::take(&mut slot.reserved));
     }
 
     /// Charges the records of a response.
     pub fn settle(&mut self, cx: &mut Cx, logs: &LocalLogs, fetch: &mut PendingFetch) {
-        if !fetch.reader.is_follower() || self.throttle.rate().is_none() {
+        if !fetch.reader.is_follower() {
             return;
         }
         let now = cx.now.mono;
         for slot in &mut fetch.slots {
             let bytes = slot.result.records.len() as u64;
             if bytes > 0
+                && self.throttle.rate().is_some()
                 && let Some(partition) = slot.log.and_then(|log| logs.partitions.of(log))
                 && self.throttle.applies_to(partition)
             {
                 match slot.reserved {
+                    0 if cx.mutants.has(Mutant::ExemptInSyncBytes) => {}
                     0 => self.throttle.charge_in_sync(now, bytes),
                     _ => self.throttle.charge(now, bytes),
                 }
@@ -106,7 +115,7 @@ impl LeaderThrottle {
                     records: 0,
                 });
             }
-            self.refund(now, slot);
+            self.refund(slot);
         }
     }
 

@@ -18,7 +18,6 @@ use crate::wire::Parts;
 impl Fetches {
     pub(super) fn await_data(
         &mut self,
-        cx: &Cx,
         conns: &mut Connections,
         logs: &mut LocalLogs,
         mut fetch: PendingFetch,
@@ -37,7 +36,7 @@ impl Fetches {
         for (index, slot) in fetch.slots.iter_mut().enumerate() {
             // A waiting fetch holds no records. It reads them again when it completes.
             slot.result.records = Parts::new();
-            self.throttling.refund(cx.now.mono, slot);
+            self.throttling.refund(slot);
             watch.readable += slot.readable;
             watch.by_log.extend(slot.log.map(|log| (log, index)));
             if session.is_some() {
@@ -76,7 +75,7 @@ impl Fetches {
             let high_watermark = slot.result.high_watermark;
             if self.throttling.limit(cx, logs, fetch.reader, slot) == Some(0) {
                 slot.read_offsets(cx, logs, log, fetch.reader);
-                self.throttling.hold(slot, fetch.reader, fetcher);
+                self.throttling.hold(cx, slot, fetch.reader, fetcher);
             } else {
                 slot.count(cx, logs, log, fetch.reader, fetch.max_bytes);
             }
@@ -139,7 +138,7 @@ impl Fetches {
         logs: &mut LocalLogs,
         log: LogId,
     ) {
-        if !self.selects_by_rack {
+        if !self.selects_by_rack || cx.mutants.has(Mutant::DelayFollowerHighWatermark) {
             self.mark_sessions(logs, log, true);
             return;
         }
@@ -320,6 +319,9 @@ impl Fetches {
         };
         self.stop_watching(logs, &mut fetch);
         self.throttling.forget_request(&fetch);
+        for slot in &mut fetch.slots {
+            self.throttling.refund(slot);
+        }
         for read in fetch.slots.iter().filter_map(|slot| slot.reading) {
             self.reads.remove(&read);
             logs.store.cancel_read(cx, read);
