@@ -31,6 +31,7 @@ pub enum Invariant {
     Isr,
     Election,
     Assignment,
+    Throttle,
     GroupOwner,
     CommittedOffset,
     GroupSkip,
@@ -79,6 +80,7 @@ impl Invariant {
             Invariant::Isr => "isr",
             Invariant::Election => "election",
             Invariant::Assignment => "assignment",
+            Invariant::Throttle => "throttle",
             Invariant::GroupOwner => "group-owner",
             Invariant::CommittedOffset => "committed-offset",
             Invariant::GroupSkip => "group-skip",
@@ -158,6 +160,9 @@ impl Invariant {
             }
             Invariant::Assignment => {
                 "Replicas are placed, spread over racks, moved and removed as requested."
+            }
+            Invariant::Throttle => {
+                "Throttled replicas keep to their rate. In-sync replicas count towards it, but are not held back."
             }
             Invariant::GroupOwner => "A partition has one owner per group and generation.",
             Invariant::CommittedOffset => "Committed offsets do not go back.",

@@ -22,6 +22,7 @@ mod last;
 mod leaders;
 mod leadership;
 mod medium;
+pub(crate) mod moves;
 pub mod offsets_log;
 mod partition;
 pub mod quorum;

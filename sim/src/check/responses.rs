@@ -10,6 +10,7 @@ mod followers;
 mod offsets;
 mod produce;
 mod quotas;
+mod selection;
 mod timeline;
 mod topics;
 
@@ -122,6 +123,7 @@ pub(super) struct Door {
     terms: BTreeMap<(MachineId, Log), Term>,
     peers: followers::Peers,
     quotas: quotas::Quotas,
+    selection: selection::Selection,
     acks: produce::LeaderAcks,
     /// The greatest log start offset that each follower has reported in a fetch.
     follower_starts: BTreeMap<(Log, i32), i64>,
@@ -155,6 +157,7 @@ impl Door {
     fn sees(&mut self, machine: MachineId, image: &Image, now: u64) {
         if self.seen.insert(machine, image.offset) != Some(image.offset) {
             self.peers.image_changed(machine, image, now);
+            self.selection.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.born.entry((machine, topic.id)).or_insert(now);
                 if topic.partitions.values().any(|own| own.replicas.len() > 1) {

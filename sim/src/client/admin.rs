@@ -123,6 +123,12 @@ fn wrong(cx: &mut Cx<'_>, existing: TopicNo) -> Task {
     })
 }
 
+/// The topic properties that list throttled replicas.
+const THROTTLED_REPLICAS: [&str; 2] = [
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+];
+
 /// No topic of a run has this number.
 const NOBODYS: TopicNo = 999;
 
@@ -160,6 +166,8 @@ pub struct Admin {
     trims: Vec<Tp>,
     /// It has yet to give the coordinators' topics small segments.
     shrinks_offsets: bool,
+    /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
+    throttles: bool,
     session: Session<Asked>,
     tasks: VecDeque<Task>,
     /// How often the first task was sent: an earlier attempt may have done it already.
@@ -178,7 +186,15 @@ pub struct Admin {
 impl Admin {
     /// An admin that starts at once.
     #[must_use]
-    pub fn new(settings: Settings, topics: Vec<NewTopic>) -> Admin {
+    pub fn new(settings: Settings, mut topics: Vec<NewTopic>, throttles: bool) -> Admin {
+        // Every third topic stays unthrottled.
+        for topic in topics
+            .iter_mut()
+            .filter(|topic| throttles && topic.id % 3 != 2)
+        {
+            let lists = THROTTLED_REPLICAS.map(|name| (name.to_owned(), "*".to_owned()));
+            topic.configs.extend(lists);
+        }
         let is_trimmed = |topic: &&NewTopic| {
             settings.does(TaskKind::DeleteRecords) && settings.trimmed_topics.contains(&topic.id)
         };
@@ -190,6 +206,7 @@ impl Admin {
                 .flat_map(NewTopic::all_partitions)
                 .collect(),
             shrinks_offsets: settings.does(TaskKind::RollOffsets),
+            throttles,
             session: Session::new(settings.connection),
             settings,
             topics,
@@ -351,7 +368,7 @@ impl Admin {
             return Task::ShrinkOffsets;
         }
         if cx.nodes > 1
-            && cx.below(4, 16) == 0
+            && cx.below(if self.throttles { 2 } else { 4 }, 16) == 0
             && let Some(task) = move_one(cx, &self.partitions)
         {
             return task;
@@ -433,6 +450,11 @@ impl Admin {
             return Task::List;
         }
         let topic = lasting[cx.below(lasting.len() as u64, 10) as usize];
+        if self.throttles && cx.below(2, 25) == 0 {
+            let name = THROTTLED_REPLICAS[cx.below(2, 26) as usize];
+            let list = [None, Some("*"), Some("0:1,0:2,1:2,1:3")][cx.below(3, 27) as usize];
+            return Task::Configure(topic, name, list);
+        }
         if cx.nodes > 1 && cx.below(2, 21) == 0 {
             let least = ["1", "2", "3"][cx.below(3, 22) as usize];
             return Task::Configure(topic, "min.insync.replicas", Some(least));
@@ -807,7 +829,7 @@ impl Admin {
         // The leader of a new partition may not have heard of it yet.
         let lags = cx.nodes > 1 && matches!(task, Task::DeleteRecords(..));
         let is_known = error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION || lags;
-        // While the first brokers start, all may be fenced.
+        // While the first brokers start, all may be fenced. Later one may be cordoned.
         let starts = cx.nodes > 1 && error == ErrorCode::INVALID_REPLICATION_FACTOR;
         if starts || (error.is_retriable() && is_known) {
             self.next = cx.now + 100 * MILLISECOND;

@@ -97,6 +97,8 @@ pub enum Call {
     Describe(String),
     /// Give a topic properties, or, without a value, their defaults.
     Configure(String, Vec<(String, Option<String>)>),
+    /// The same for a broker by its id, or for all brokers by an empty name.
+    ConfigureBroker(String, Vec<(String, Option<String>)>),
     /// Let the preferred leader lead, or any replica that can.
     Elect {
         /// Which partition.
@@ -152,6 +154,7 @@ impl Call {
             | Call::Init
             | Call::Describe(_)
             | Call::Configure(..)
+            | Call::ConfigureBroker(..)
             | Call::Elect { .. }
             | Call::Move { .. }
             | Call::Feature(..)

@@ -262,6 +262,7 @@ impl Consumer {
         self.positions = positions(&kept);
         self.fetch = FetchSession::default();
         self.topics.clear();
+        self.leaders.expire_preferred(u64::MAX);
         self.busy = false;
         self.ask_metadata_at = Some(0);
     }
@@ -298,6 +299,7 @@ impl Consumer {
                 Happened::Lost(_) => {
                     self.busy = false;
                     self.fetch = FetchSession::default();
+                    self.leaders.expire_preferred(u64::MAX);
                 }
             }
         }
@@ -333,6 +335,7 @@ impl Consumer {
         if self.not_before > cx.now {
             return;
         }
+        self.leaders.expire_preferred(cx.now);
         let unread = self.positions.iter().filter(|(_, own)| !own.done);
         let unread = unread.map(|(tp, _)| *tp);
         if self.leaders.go_round(cx, &mut self.session, unread) {
@@ -411,7 +414,7 @@ impl Consumer {
         let partitions: Vec<Tp> = self
             .positions
             .keys()
-            .filter(|tp| self.is_served(cx, **tp))
+            .filter(|tp| self.is_served(cx, **tp) && !self.leaders.has_preferred(**tp))
             .copied()
             .collect();
         if partitions.is_empty() {
@@ -576,6 +579,11 @@ impl Consumer {
             max_wait_ms: match self.stopped && cx.nodes > 1 {
                 true => 0,
                 false => self.settings.max_wait_ms,
+            },
+            // The final consumer needs the leader's log end.
+            rack_id: match version >= 11 && !self.settings.verifies {
+                true => format!("rack-{}", self.number % 3).into(),
+                false => "".into(),
             },
             min_bytes: self.settings.min_bytes,
             max_bytes: self.settings.max_bytes,

@@ -15,6 +15,9 @@ use crate::check::{TopicNo, Tp};
 /// A client stays with a node for so many nanoseconds while others wait for their turn.
 const STAY: u64 = 400 * MILLISECOND;
 
+/// A consumer reads its preferred replica for so many nanoseconds, and then asks the leader again (`metadata.max.age.ms`).
+const PREFERENCE: u64 = 4000 * MILLISECOND;
+
 /// What a client knows of leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
@@ -23,6 +26,8 @@ pub struct Leaders {
     /// The newest leader epoch of each partition that it was told, and of which topic: a node that was cut off tells older ones, and may
     /// still take itself for the leader. Empty for versions of Metadata that do not tell both.
     newest: BTreeMap<Tp, (Uuid, i32)>,
+    /// The follower that the leader has told it to read, and until when. It takes the leader's place.
+    preferred: BTreeMap<Tp, (i32, u64)>,
     /// The node that it went to last, whether it came there or not.
     last: i32,
     /// The next one may have its turn from then on.
@@ -59,10 +64,32 @@ impl Leaders {
         cx.nodes == 1 || self.newest.contains_key(&tp)
     }
 
-    /// The node that leads a partition.
+    /// The node that leads a partition, or its preferred replica.
     #[must_use]
     pub fn of(&self, tp: Tp) -> Option<i32> {
-        self.known.get(&tp).map(|(leader, _)| *leader)
+        let leader = self.known.get(&tp)?.0;
+        Some(self.preferred.get(&tp).map_or(leader, |(node, _)| *node))
+    }
+
+    /// The leader has sent the consumer to the replica on `node` (KIP-392).
+    pub fn prefer(&mut self, cx: &Cx<'_>, tp: Tp, node: i32) {
+        self.preferred.insert(tp, (node, cx.now + PREFERENCE));
+    }
+
+    /// Does it read a follower of the partition?
+    #[must_use]
+    pub fn has_preferred(&self, tp: Tp) -> bool {
+        self.preferred.contains_key(&tp)
+    }
+
+    /// Returns to the leader of a partition. False if it was reading the leader.
+    pub fn drop_preferred(&mut self, tp: Tp) -> bool {
+        self.preferred.remove(&tp).is_some()
+    }
+
+    /// Returns to the leaders of the partitions whose preference ends by `time`.
+    pub fn expire_preferred(&mut self, time: u64) {
+        self.preferred.retain(|_, (_, until)| *until > time);
     }
 
     /// What a consumer says of the leader's epoch: a node that does not lead in it refuses, and one that follows in it would have fewer records.

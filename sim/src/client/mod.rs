@@ -25,6 +25,7 @@ pub mod probe;
 pub mod producer;
 pub mod quota_admin;
 pub mod records;
+pub mod replication_admin;
 pub mod session;
 pub mod stranger;
 
@@ -151,6 +152,8 @@ pub enum Client {
     Admin(admin::Admin),
     /// Sets quotas.
     QuotaAdmin(quota_admin::QuotaAdmin),
+    /// Sets replication throttles and cordons.
+    ReplicationAdmin(replication_admin::ReplicationAdmin),
     /// Makes the calls of a script.
     Caller(caller::Caller),
     /// Tests one broker in the liveness phases.
@@ -171,6 +174,7 @@ impl Client {
             Client::GroupFuzzer(fuzzer) => fuzzer.happens(cx, event),
             Client::Admin(admin) => admin.happens(cx, event),
             Client::QuotaAdmin(admin) => admin.happens(cx, event),
+            Client::ReplicationAdmin(admin) => admin.happens(cx, event),
             Client::Caller(caller) => caller.happens(cx, event),
             Client::Probe(probe) => probe.happens(cx, event),
             Client::Stranger(stranger) => stranger.happens(cx, event),
@@ -189,6 +193,7 @@ impl Client {
             Client::GroupFuzzer(fuzzer) => fuzzer.next_wake(),
             Client::Admin(admin) => admin.next_wake(),
             Client::QuotaAdmin(admin) => admin.next_wake(),
+            Client::ReplicationAdmin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
             Client::Probe(probe) => probe.next_wake(),
             Client::Stranger(stranger) => stranger.next_wake(),
@@ -206,6 +211,7 @@ impl Client {
             Client::GroupFuzzer(fuzzer) => fuzzer.wind_down(),
             Client::Admin(admin) => admin.wind_down(now),
             Client::QuotaAdmin(admin) => admin.wind_down(now),
+            Client::ReplicationAdmin(admin) => admin.wind_down(now),
             Client::Stranger(stranger) => stranger.wind_down(),
             Client::Caller(_) | Client::Probe(_) => {}
         }
@@ -222,6 +228,7 @@ impl Client {
             Client::TxnReader(reader) => reader.rests(checker),
             Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => true,
             Client::Admin(admin) => admin.rests(),
+            Client::ReplicationAdmin(_) => true,
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
         }
     }
@@ -237,6 +244,7 @@ impl Client {
             | Client::GroupFuzzer(_)
             | Client::Admin(_)
             | Client::QuotaAdmin(_)
+            | Client::ReplicationAdmin(_)
             | Client::Caller(_)
             | Client::Probe(_)
             | Client::Stranger(_) => {}
@@ -255,6 +263,7 @@ impl Client {
             Client::GroupFuzzer(_) => "a group fuzzer".to_owned(),
             Client::Admin(admin) => admin.name(),
             Client::QuotaAdmin(_) => "the quota admin".to_owned(),
+            Client::ReplicationAdmin(_) => "the replication admin".to_owned(),
             Client::Caller(caller) => caller.name(),
             Client::Probe(probe) => probe.name(),
             Client::Stranger(_) => "a misbehaving client".to_owned(),
@@ -272,6 +281,7 @@ impl Client {
             Client::GroupFuzzer(fuzzer) => fuzzer.restart(cx),
             Client::Admin(admin) => admin.restart(cx),
             Client::QuotaAdmin(admin) => admin.restart(cx),
+            Client::ReplicationAdmin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
             Client::Probe(probe) => probe.restart(cx),
             Client::Stranger(stranger) => stranger.restart(cx),
@@ -289,6 +299,7 @@ impl Client {
             Client::TxnReader(reader) => reader.waits_for(),
             Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
             Client::Admin(admin) => admin.waits_for(),
+            Client::ReplicationAdmin(_) => String::new(),
             Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),
         }
     }

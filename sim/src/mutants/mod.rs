@@ -50,6 +50,7 @@ mod controller;
 mod failover;
 mod groups;
 mod log;
+mod moves;
 mod quorum;
 mod registration;
 mod replication;
@@ -65,6 +66,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         failover::ENTRIES,
         groups::ENTRIES,
         log::ENTRIES,
+        moves::ENTRIES,
         quorum::ENTRIES,
         registration::ENTRIES,
         replication::ENTRIES,

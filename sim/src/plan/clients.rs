@@ -14,6 +14,7 @@ use crate::client::pipeline::writer::Writer;
 use crate::client::pipeline::{Pipeline, Role};
 use crate::client::producer::{self, Producer};
 use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
+use crate::client::replication_admin::{self, ReplicationAdmin};
 use crate::client::stranger::Stranger;
 use crate::client::{Client, Profile};
 use crate::net::ClientId;
@@ -41,6 +42,8 @@ pub struct Clients {
     pub malformed: Vec<Malformed>,
     /// Clients that set quotas for the others.
     pub quota_admins: Vec<quota_admin::Settings>,
+    /// Clients that set replication throttles and cordon log directories.
+    pub replication_admins: Vec<replication_admin::Settings>,
     /// The mean time between API probes; 0 for none.
     pub probe_interval: Nanos,
     /// The client that creates the topics. Its id is 0.
@@ -111,6 +114,10 @@ impl Clients {
             self.malformed.iter().map(|client| client.id).collect(),
             self.fuzzers.iter().map(|fuzzer| fuzzer.id).collect(),
             self.quota_admins.iter().map(|admin| admin.id).collect(),
+            self.replication_admins
+                .iter()
+                .map(|admin| admin.id)
+                .collect(),
             self.consumers.iter().map(|consumer| consumer.id).collect(),
             self.member_ids(),
             (self.pipelines.iter().flat_map(|pipeline| &pipeline.members))
@@ -138,6 +145,8 @@ impl Clients {
             any_left(&mut pipeline.members, |member| !ids.contains(&member.id))
         });
         self.quota_admins.retain(|admin| !ids.contains(&admin.id));
+        self.replication_admins
+            .retain(|admin| !ids.contains(&admin.id));
         self.malformed.retain(|client| !ids.contains(&client.id));
         self.groups
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
@@ -166,10 +175,9 @@ impl Clients {
         config: &Config,
         checker: &mut Checker,
     ) -> Vec<(ClientId, Client)> {
-        let mut clients = vec![(
-            ADMIN,
-            Client::Admin(Admin::new(self.admin.clone(), topics.to_vec())),
-        )];
+        let throttles = !self.replication_admins.is_empty();
+        let admin = Admin::new(self.admin.clone(), topics.to_vec(), throttles);
+        let mut clients = vec![(ADMIN, Client::Admin(admin))];
         // A producer's number in the checker is its client id, until it restarts.
         for id in 0..CLIENT_IDS {
             let Some(producer) = self.producers.iter().find(|producer| producer.id == id) else {
@@ -229,6 +237,10 @@ impl Clients {
             checker.expect_quotas();
             let admin = QuotaAdmin::new(settings, self.quota_targets());
             clients.push((settings.id, Client::QuotaAdmin(admin)));
+        }
+        for settings in &self.replication_admins {
+            let admin = ReplicationAdmin::new(settings);
+            clients.push((settings.id, Client::ReplicationAdmin(admin)));
         }
         for topic in topics.iter().filter(|topic| !self.observe(topic.id)) {
             checker.set_unobserved(topic.id);

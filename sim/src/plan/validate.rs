@@ -194,6 +194,17 @@ pub(super) fn clients(plan: &Plan, config: &Config) -> Checked {
         client(&field, admin.id, admin.connection, AGE_MAX)?;
         field.within("interval", admin.interval, millis(10, 60_000))?;
     }
+    for (index, admin) in clients.replication_admins.iter().enumerate() {
+        let field = field.get("replication_admins").at(index);
+        client(&field, admin.id, admin.connection, AGE_MAX)?;
+        field.within("interval", admin.interval, millis(10, 60_000))?;
+        let has_cordons = plan.cluster.metadata_version == super::cluster::MetadataVersion::Latest;
+        field.require(
+            "cordons",
+            has_cordons || !admin.cordons,
+            "cordons need the latest metadata_version",
+        )?;
+    }
     for (index, client) in clients.malformed.iter().enumerate() {
         let field = field.get("malformed").at(index);
         field.within("id", client.id, 1..=CLIENT_IDS - 1)?;

@@ -368,13 +368,14 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
     let call = |call| Some(Command::Call(call));
     match words {
         ["describe", topic] => call(Call::Describe((*topic).to_owned())),
-        ["configure", topic, configs @ ..] if !configs.is_empty() => {
-            let configs = configs.iter().map(|config| {
-                let (name, value) = pair(config)?;
-                Some((name, Some(value).filter(|value| !value.is_empty())))
-            });
-            let configs = configs.collect::<Option<_>>()?;
-            call(Call::Configure((*topic).to_owned(), configs))
+        ["configure", "broker", "default", configs @ ..] => {
+            call(Call::ConfigureBroker(String::new(), changes(configs)?))
+        }
+        ["configure", "broker", node, configs @ ..] if machine(node, nodes).is_some() => {
+            call(Call::ConfigureBroker((*node).to_owned(), changes(configs)?))
+        }
+        ["configure", topic, configs @ ..] => {
+            call(Call::Configure((*topic).to_owned(), changes(configs)?))
         }
         ["elect", tp, kind @ ("preferred" | "unclean")] => call(Call::Elect {
             tp: partition(tp)?,
@@ -491,6 +492,15 @@ fn milliseconds(text: &str) -> Option<i64> {
 fn pair(text: &str) -> Option<(String, String)> {
     let (name, value) = text.split_once('=')?;
     Some((name.to_owned(), value.to_owned()))
+}
+
+/// One or more of `PROPERTY=VALUE`, or `PROPERTY=` to remove it.
+fn changes(words: &[&str]) -> Option<Vec<(String, Option<String>)>> {
+    let changes = words.iter().map(|word| {
+        let (name, value) = pair(word)?;
+        Some((name, Some(value).filter(|value| !value.is_empty())))
+    });
+    changes.collect::<Option<_>>().filter(|_| !words.is_empty())
 }
 
 /// `1,2,3`.

@@ -65,6 +65,7 @@ In a cluster only:
   settle                              wait until brokers and partitions no longer change
   describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds
   configure TOPIC PROPERTY=[VALUE]... | feature NAME LEVEL
+  configure broker NODE|default PROPERTY=[VALUE]...    a broker accepts only its own: write `on NODE` first
   elect TOPIC-N NODE|preferred|unclean | move TOPIC-N NODE,NODE...
   controller | coordinator GROUP      print its node id; the next two commands go to the coordinator
   commit GROUP TOPIC-N OFFSET | committed GROUP TOPIC-N

@@ -30,6 +30,11 @@ const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
 /// must then catch up when the load ends, still without a restart.
 const BACKLOG_TIME_MAX: u64 = 20 * SECOND;
 
+/// After this long behind a replication throttle in one phase, the throttles are removed: the load may exceed their rate.
+const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
+/// Their removal may take this long. After that, a throttle no longer extends a deadline.
+const THROTTLE_REMOVAL: u64 = 90 * SECOND;
+
 /// What the cluster must achieve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Goal {
@@ -52,6 +57,8 @@ pub(super) struct Liveness {
     since: u64,
     /// How long throttled followers have had a backlog in this phase.
     backlog_time: u64,
+    /// How long a replication throttle may have delayed this phase.
+    throttled_time: u64,
     /// The quorum epoch when the phase began.
     epoch: Option<LeaderEpoch>,
     /// The active controller's epoch, and the end of its log when it was first seen. The nodes must see that offset committed.
@@ -95,6 +102,7 @@ impl World {
             next_goal: Some(next_goal),
             since: self.now,
             backlog_time: 0,
+            throttled_time: 0,
             epoch,
             metadata_end: None,
             nodes_converged: false,
@@ -147,7 +155,9 @@ impl World {
         };
         let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
         let has_work = !state.pending.is_empty() || extra_time > 0;
-        if needs_replication && has_work && self.has_throttled_backlog(&state) {
+        if needs_replication && has_work && self.waits_for_throttle(&mut state) {
+            state.since += CHECK_INTERVAL;
+        } else if needs_replication && has_work && self.has_throttled_backlog(&state) {
             // No timeout bounds the time to catch up, so it does not count.
             state.since += CHECK_INTERVAL;
             state.backlog_time += CHECK_INTERVAL;
@@ -166,6 +176,24 @@ impl World {
         let (ms, situation) = (bound / MILLISECOND, state.situation());
         let message = format!("timed out after {ms} ms {situation}: {unmet}");
         self.checker.violate_of(about, Invariant::Progress, message);
+    }
+
+    /// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
+    fn waits_for_throttle(&mut self, state: &mut Liveness) -> bool {
+        if !self.monitors.is_throttling(&self.machines, self.now) {
+            return false;
+        }
+        state.throttled_time += CHECK_INTERVAL;
+        if state.throttled_time == THROTTLED_TIME_MAX {
+            let clients = self.clients.iter();
+            let admins =
+                clients.filter(|(_, client)| matches!(client, Client::ReplicationAdmin(_)));
+            for admin in Vec::from_iter(admins.map(|(id, _)| id)) {
+                self.clients[admin].wind_down(self.now);
+                self.wake_client(admin, 0);
+            }
+        }
+        state.throttled_time < THROTTLED_TIME_MAX + THROTTLE_REMOVAL
     }
 
     fn goal_reached(&mut self, mut state: Liveness) {

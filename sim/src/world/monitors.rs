@@ -59,6 +59,11 @@ impl Monitors {
         monitors
     }
 
+    /// Whether a replica outside the ISR may be waiting for a replication throttle.
+    pub fn is_throttling(&mut self, machines: &[Machine], now: u64) -> bool {
+        self.cluster.is_throttling(machines, now)
+    }
+
     pub fn coverage(&self) -> &Coverage {
         self.cluster.coverage()
     }

@@ -339,6 +339,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::TxnWriter(_)
         | Client::TxnReader(_)
         | Client::QuotaAdmin(_)
+        | Client::ReplicationAdmin(_)
         | Client::Stranger(_) => {
             unreachable!("the clients of a script are its callers")
         }

@@ -345,7 +345,7 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
 fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
     let mut world = started();
     let plan = crate::Options::default().plan(1);
-    world.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics));
+    world.clients[1] = Client::Admin(Admin::new(plan.clients.admin, plan.topics, false));
     world.restart_client(1, true);
     let back = world.now;
     while world.checker.topic(T.topic).is_none() {

@@ -11,6 +11,7 @@ use trialog_core::wire::{
 
 use super::metadata::{Metadata, describe, is_same_set, is_subset, minus};
 use super::{Checked, Context, PartitionId, ensure};
+use crate::check::moves::is_fully_cordoned;
 use crate::check::traffic::Call;
 
 /// The election types of ElectLeaders.
@@ -97,7 +98,7 @@ impl AdminRequests {
         let candidates = metadata
             .brokers
             .values()
-            .filter(|broker| !broker.in_controlled_shutdown);
+            .filter(|broker| !broker.in_controlled_shutdown && !is_fully_cordoned(broker));
         let chosen = candidates
             .clone()
             .filter(|broker| replicas.contains(&broker.broker_id));

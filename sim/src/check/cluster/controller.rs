@@ -14,6 +14,7 @@ use trialog_core::wire::{
 };
 
 use super::assignments::{AdminRequests, PREFERRED, UNCLEAN, check_reassignment};
+use super::cordons;
 use super::isr::Proposals;
 use super::metadata::{Metadata, changed, created, describe, min_isr, topic_config};
 use super::partitions::{self, Change};
@@ -91,6 +92,9 @@ impl ControllerModel {
         if term.idle_since.is_some() {
             if !response.is_fenced {
                 self.sessions.confirm_unfenced(&request);
+            }
+            if reply.call.at == cx.now {
+                cordons::check_recorded(&term.metadata, &request)?;
             }
             term.check_balance(cx)?;
         }
@@ -220,6 +224,7 @@ impl Term {
             MetadataRecord::Partition(record) => {
                 let (id, new) = ((record.topic_id, record.partition_id), created(record));
                 partitions::check_shape(&new)
+                    .and_then(|()| cordons::check_new_replicas(&self.metadata, &[], &new))
                     .and_then(|()| requests.check_placement(cx, &self.metadata, id, &new))
                     .map_err(self.metadata.locate(id))
             }
@@ -297,6 +302,7 @@ impl Term {
         self.imbalanced.remove(&id);
         let checked = change
             .check()
+            .and_then(|()| cordons::check_new_replicas(metadata, &before.replicas, after))
             .and_then(|()| check_reassignment(before, after, &requests.targets(&name, id.1)));
         checked.map_err(|mut alarm| {
             alarm.message += &format!(

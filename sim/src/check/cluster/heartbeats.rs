@@ -39,6 +39,9 @@ impl HeartbeatModel {
         // A heartbeat that had to wait for its connection describes an older image.
         let is_serving =
             reported == replayed && cx.node.is_ready() && cx.node.image().is_unfenced(id);
+        if is_serving {
+            super::cordons::check_report(cx, &request)?;
+        }
         let gives_up = request.want_shut_down
             || (request.want_fence && is_serving)
             || !request.offline_log_dirs.is_empty();

@@ -94,6 +94,11 @@ impl Metadata {
                 if !change.log_dirs.is_empty() {
                     broker.log_dirs.clone_from(&change.log_dirs);
                 }
+                if change.cordoned_log_dirs.is_some() {
+                    broker
+                        .cordoned_log_dirs
+                        .clone_from(&change.cordoned_log_dirs);
+                }
             }
             MetadataRecord::Topic(topic) => {
                 self.names.insert(topic.topic_id, topic.name.clone());

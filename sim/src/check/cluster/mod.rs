@@ -5,6 +5,7 @@
 
 mod assignments;
 mod controller;
+mod cordons;
 mod elections;
 mod heartbeats;
 mod isr;
@@ -13,6 +14,7 @@ mod metadata;
 mod partitions;
 mod retries;
 mod sessions;
+mod throttles;
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,7 @@ use trialog_core::ids::Uuid;
 use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
 
-use super::traffic::{Packet, Traffic};
+use super::traffic::{Packet, Reply, Traffic};
 use super::{About, Checker, Invariant};
 use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::coverage::Coverage;
@@ -55,6 +57,9 @@ struct Process {
     isr: isr::IsrModel,
     retries: retries::RetryModel,
     leftovers: leftovers::Leftovers,
+    throttles: throttles::ThrottleModel,
+    /// The response that the current step receives.
+    received: Option<Reply>,
 }
 
 /// The node that a model is checking.
@@ -141,6 +146,7 @@ impl ClusterChecker {
                 process.elections.response_received(cx, &reply);
                 process.heartbeats.response_received(cx, &reply);
                 process.retries.response_received(&reply);
+                process.received = Some(reply);
             }
             None => {}
         }
@@ -159,6 +165,13 @@ impl ClusterChecker {
         {
             alarm.report(checker);
         }
+    }
+
+    /// Whether a replica outside the ISR may be waiting for a replication throttle.
+    pub fn is_throttling(&mut self, machines: &[Machine], now: u64) -> bool {
+        self.processes.iter_mut().any(|(at, process)| {
+            Context::new(*at, machines, now).is_some_and(|cx| process.throttles.may_delay(cx))
+        })
     }
 
     /// Runs the checks that read the disks.
@@ -184,6 +197,10 @@ impl ClusterChecker {
             process.isr.stepped(cx, &mut self.proposals)?;
             process.controller.stepped(cx, &self.proposals)?;
             process.retries.stepped(cx)?;
+            if let Some(reply) = process.received.take() {
+                process.throttles.response_received(cx, &reply)?;
+            }
+            process.throttles.stepped(cx)?;
             process.elections.stepped(cx, &mut self.quorum_epoch)?;
         }
         for effect in effects {
@@ -197,6 +214,7 @@ impl ClusterChecker {
                         process.controller.broker_response_sent(cx, &reply)?;
                         process.elections.response_sent(cx, &reply)?;
                         process.isr.response_sent(cx, &reply)?;
+                        process.throttles.response_sent(cx, &reply)?;
                     }
                 }
                 None => {}

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, batch};
+use trialog_core::ids::NodeId;
+use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 
 use super::followers::Fetched;
 use super::{Checker, Log, Named, Sight, Waiting};
@@ -28,6 +29,7 @@ pub(super) struct Ask {
     follower: Option<(i32, i64)>,
     /// `read_committed`: an open transaction may hold back committed records.
     is_isolated: bool,
+    rack: Str,
     session: i32,
     epoch: i32,
     max_wait: i32,
@@ -73,6 +75,7 @@ impl Ask {
         Ask {
             follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
             is_isolated: body.isolation_level == 1,
+            rack: body.rack_id.clone(),
             session: body.session_id,
             epoch: body.session_epoch,
             max_wait: body.max_wait_ms,
@@ -146,8 +149,13 @@ impl Checker {
             let named = (topic.topic.clone(), topic.topic_id);
             for told in &topic.partitions {
                 let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                let has_failed =
-                    told.error_code != ErrorCode::NONE || told.diverging_epoch.epoch >= 0;
+                let preferred = NodeId(told.preferred_read_replica);
+                if let Some(log) = log.filter(|_| preferred.0 >= 0) {
+                    self.check_redirect(asked, log, (&ask.rack, preferred), sight);
+                }
+                let has_failed = told.error_code != ErrorCode::NONE
+                    || told.diverging_epoch.epoch >= 0
+                    || preferred.0 >= 0;
                 match log {
                     Some(log) if has_failed => {
                         rejected.insert(log);
@@ -179,6 +187,7 @@ impl Checker {
                 };
                 if let Some(records) = records {
                     self.is_due(asked, ask, log, want, sight);
+                    self.check_no_redirect(asked, log, (&ask.rack, want.offset), sight);
                     let (bytes, most) = (records.len() as i64, i64::from(want.max_bytes));
                     if bytes > most && bytes > first_batch(records) {
                         self.is_too_much("one partition", bytes, most);
@@ -221,6 +230,9 @@ impl Checker {
                     offset: want.offset,
                     is_named: want.is_named,
                 };
+                if ask.epoch > 0 && answered.bytes == 0 && sight.selects_by_rack() {
+                    self.check_high_watermark_is_prompt(asked, *log, node, sight);
+                }
                 self.follower_fetched(asked, *log, fetched, sight);
             }
         }
@@ -284,6 +296,7 @@ impl Checker {
     ) -> Option<u64> {
         if let Some(term) = self.term(request, log, sight) {
             return match ask.follower {
+                Some(_) if self.may_be_held(request, log, want.offset, sight) => None,
                 Some(_) => term.written.passed(want.offset),
                 None if ask.is_isolated => term.stable.passed(want.offset),
                 None => term.committed.passed(want.offset),

@@ -41,6 +41,13 @@ pub(super) struct Follower {
     awaited_until: u64,
 }
 
+impl Follower {
+    /// Whether the leader knew before `time`, in this partition epoch, that the follower's log reaches `offset`.
+    pub(super) fn had(&self, offset: i64, time: u64, partition_epoch: i32) -> bool {
+        self.responded_at < time && self.offset >= offset && self.partition_epoch == partition_epoch
+    }
+}
+
 /// The last fetch that a broker received from another one.
 #[derive(Clone, Copy, Debug)]
 struct Fetcher {
@@ -181,6 +188,31 @@ impl Checker {
             term.followers.insert(fetch.node, follower);
         }
         self.check_commit_is_not_overdue(request, log, sight);
+    }
+
+    /// A follower that serves consumers gets a response as soon as the high watermark passes the one in its previous response.
+    pub(super) fn check_high_watermark_is_prompt(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        node: i32,
+        sight: &Sight<'_>,
+    ) {
+        let fetcher = self.door.peers.fetchers.get(&(sight.machine, node));
+        let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
+        if let Some((fetcher, term)) = fetcher.zip(self.term(request, log, sight))
+            && let Some(last) = term.followers.get(&node)
+            && last.serial + 1 == fetcher.serial
+            && let Some(moved) = term.committed.passed(last.high_watermark)
+            && let since = moved.max(self.unblocked_since(request, sight))
+            && self.now.saturating_sub(since) > sight.local_prompt()
+        {
+            let (from, waited) = (last.high_watermark, (self.now - since) / MILLISECOND);
+            let message = format!(
+                "node {node} serves consumers, but learned only after {waited} ms that the high watermark has passed {from}"
+            );
+            self.violate_at(log, from, Invariant::Late, &message, sight);
+        }
     }
 
     /// Checks that the leader has committed what all replicas that count have synced.

@@ -5,6 +5,7 @@ use trialog_core::wire::{AlterPartitionReassignmentsRequest, ErrorCode};
 
 use super::quorum::METADATA_TOPIC;
 use super::{Builder, Probe, TIMEOUT_MS, Target, UNKNOWN_NODE, UNKNOWN_PARTITION, UNKNOWN_TOPIC};
+use crate::check::moves::is_fully_cordoned;
 
 pub(super) const BUILDERS: &[Builder] = &[
     create_topic,
@@ -80,7 +81,11 @@ fn create_topic(target: &mut Target<'_>) -> Option<Probe> {
                 ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             )
         }
-        2 if metadata.brokers.keys().any(|id| metadata.is_active(*id)) => {
+        2 if metadata
+            .brokers
+            .iter()
+            .any(|(id, broker)| metadata.is_active(*id) && !is_fully_cordoned(broker)) =>
+        {
             ("validate_only", ErrorCode::NONE)
         }
         _ => {
@@ -334,7 +339,9 @@ fn invalid_reassignment(target: &mut Target<'_>) -> Option<Probe> {
             "an unknown partition",
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ),
-        2 if state.replicas.len() > 1 => {
+        2 if state.replicas.len() > 1
+            && !target.metadata().brokers.values().any(is_fully_cordoned) =>
+        {
             let mut request = reassignment(topic, index, Some(state.replicas[1..].to_vec()));
             request.allow_replication_factor_change = false;
             Probe::new(
@@ -363,6 +370,17 @@ fn reassign(target: &mut Target<'_>) -> Option<Probe> {
     let replicas: Vec<i32> = (0..count)
         .map(|_| brokers.remove(target.below(brokers.len())))
         .collect();
+    if replicas
+        .iter()
+        .any(|id| is_fully_cordoned(&metadata.brokers[id]))
+    {
+        let request = reassignment(topic, index, Some(replicas));
+        return Some(Probe::new(
+            &request,
+            "a cordoned broker",
+            ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+        ));
+    }
     let probe = Probe::new(
         &reassignment(topic, index, Some(replicas.clone())),
         "a valid assignment",

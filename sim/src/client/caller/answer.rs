@@ -127,7 +127,7 @@ impl Caller {
                 let lines = told.partitions.iter().map(|told| described(name, told));
                 or(told.error_code, lines.collect::<Vec<_>>().join("\n"))
             }
-            Call::Configure(..) => {
+            Call::Configure(..) | Call::ConfigureBroker(..) => {
                 let answer = S::decode::<IncrementalAlterConfigsRequest>(cx, version, frame)?;
                 let told = answer.responses.first()?;
                 or(told.error_code, "configured".to_owned())

@@ -251,7 +251,7 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
-            Call::Configure(topic, configs) => {
+            Call::Configure(name, configs) | Call::ConfigureBroker(name, configs) => {
                 let configs = configs.into_iter().map(|(name, value)| AlterableConfig {
                     name: name.into(),
                     config_operation: if value.is_some() { SET } else { DELETE },
@@ -260,8 +260,11 @@ impl Caller {
                 });
                 let body = IncrementalAlterConfigsRequest {
                     resources: vec![AlterConfigsResource {
-                        resource_type: Resource::TOPIC,
-                        resource_name: topic.into(),
+                        resource_type: match call {
+                            Call::ConfigureBroker(..) => Resource::BROKER,
+                            _ => Resource::TOPIC,
+                        },
+                        resource_name: name.into(),
                         configs: configs.collect(),
                         ..Default::default()
                     }],

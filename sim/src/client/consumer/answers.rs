@@ -175,6 +175,7 @@ impl Consumer {
                 format!("a request of {} for {tp} returned {error}", self.name()),
             );
         }
+        self.leaders.drop_preferred(tp);
         self.drop_deleted(cx.checker);
         self.not_before = cx.now + 100 * MILLISECOND;
         self.ask_metadata_at = Some(cx.now + 100 * MILLISECOND);
@@ -286,7 +287,15 @@ impl Consumer {
         let Some(position) = self.positions.get_mut(&tp) else {
             return false;
         };
+        if told.preferred_read_replica >= 0 {
+            self.leaders.prefer(cx, tp, told.preferred_read_replica);
+            return false;
+        }
         if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+            // Only the leader's log decides that a position must be reset, as for Java's consumer.
+            if self.leaders.drop_preferred(tp) {
+                return false;
+            }
             let kept = cx.checker.kept_from(tp);
             let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             let floor = bounds.promised;

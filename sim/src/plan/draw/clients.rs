@@ -11,7 +11,7 @@ use super::{Context, Ids, connection, groups, pipelines};
 use crate::check::{TopicNo, Tp};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
-use crate::client::{MILLISECOND, SECOND, consumer, producer, quota_admin};
+use crate::client::{MILLISECOND, SECOND, consumer, producer, quota_admin, replication_admin};
 use crate::plan::clients::{Clients, Malformed, offsets_expire};
 use crate::plan::cluster::MetadataVersion;
 use crate::plan::document::Field;
@@ -41,6 +41,7 @@ pub(in crate::plan) fn clients(
         "fuzzers",
         "malformed",
         "quota_admins",
+        "replication_admins",
         "probe_interval",
     ])?;
     let list = |name: &str, counts: &[usize]| {
@@ -73,6 +74,11 @@ pub(in crate::plan) fn clients(
         "quota_admins",
         if cx.is_custom() { &[0] } else { &[0, 0, 0, 1] },
     )?;
+    let can_throttle = !cx.is_custom() && cluster.brokers > 1;
+    let replication_admins = list(
+        "replication_admins",
+        if can_throttle { &[0, 0, 1] } else { &[0] },
+    )?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
     let pipelines = list("pipelines", if has_pipeline { &[0, 1] } else { &[0] })?;
@@ -86,6 +92,7 @@ pub(in crate::plan) fn clients(
             &fuzzers,
             &malformed,
             &quota_admins,
+            &replication_admins,
         ]
         .into_iter()
         .flatten(),
@@ -163,6 +170,17 @@ pub(in crate::plan) fn clients(
             let drawn = quota_admin::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[200, 500, 1500]) * MILLISECOND),
+                connection: connection(&mut draws, AGE_MAX),
+            };
+            item.over(drawn, &[])
+        })?,
+        replication_admins: each(&replication_admins, |item| {
+            let id = ids.of(item, 78);
+            let mut draws = cx.draws("client", id);
+            let drawn = replication_admin::Settings {
+                id: id as usize,
+                interval: Nanos(draws.pick(&[700, 2000, 5000]) * MILLISECOND),
+                cordons: draws.one_in(2) && cluster.metadata_version == MetadataVersion::Latest,
                 connection: connection(&mut draws, AGE_MAX),
             };
             item.over(drawn, &[])

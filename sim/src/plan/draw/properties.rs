@@ -144,6 +144,12 @@ impl Drawn<'_> {
         if self.one_in(4, "short lag") && !self.cx.fixes_any("replica.") {
             self.set("replica.lag.time.max.ms", &[2000]);
         }
+        if self.one_in(3, "replica selector") {
+            self.set(
+                "replica.selector.class",
+                &["org.apache.kafka.common.replica.RackAwareReplicaSelector"],
+            );
+        }
         if self.one_in(2, "rebalance") {
             self.set("auto.leader.rebalance.enable", &[true, false]);
             self.set("leader.imbalance.check.interval.seconds", &[7]);

@@ -1,0 +1,249 @@
+//! Replication throttles (KIP-73), checked against the records in the Fetch responses that a broker sends and receives.
+//!
+//! A response does not show when the broker decided on it, so the model keeps a lower and an upper bound of the throttle's credit. The upper
+//! one must have been positive between any two transfers to a replica that is not in sync, which bounds the rate. The lower one tells the
+//! liveness phases when a throttle may be the reason for a wait.
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::{NodeId, Offset, PartitionIndex};
+use trialog_core::partition::Partition;
+use trialog_core::wire::fetch_response::PartitionData;
+use trialog_core::wire::{FetchRequest, batch};
+
+use super::{Checked, Context, PartitionId, ensure};
+use crate::check::moves::{FOLLOWER, LEADER, ThrottleConfig};
+use crate::check::traffic::Reply;
+use crate::client::{MILLISECOND, SECOND};
+
+/// The credit of one byte. A rate times nanoseconds has this scale.
+const BYTE: i128 = SECOND as i128;
+
+/// The throttles of one broker.
+#[derive(Debug, Default)]
+pub(super) struct ThrottleModel {
+    leader: Meter,
+    follower: Meter,
+    /// The offset of the image that the meters follow.
+    applied: Option<Offset>,
+}
+
+#[derive(Debug, Default)]
+struct Meter {
+    config: ThrottleConfig,
+    configured_at: u64,
+    /// The time of the fields below.
+    at: u64,
+    /// In [`BYTE`]s.
+    credit_min: i128,
+    credit_max: i128,
+    /// The sum of what the limit of one window has taken from `credit_max`.
+    overflow: i128,
+    /// When `credit_max` was last positive.
+    had_credit_at: u64,
+    /// The last transfer of each partition to each follower.
+    transfers: BTreeMap<(PartitionId, i32), Transfer>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    at: u64,
+    overflow: i128,
+    partition_epoch: i32,
+    /// The high watermark in the response, unless the follower was in the ISR or joining it.
+    committed: Option<i64>,
+}
+
+impl ThrottleModel {
+    pub fn stepped(&mut self, cx: Context<'_>) -> Checked {
+        let image = cx.node.image();
+        if self.applied.replace(image.offset) != Some(image.offset) {
+            self.leader
+                .configure(cx, ThrottleConfig::of(image, cx.id, LEADER));
+            self.follower
+                .configure(cx, ThrottleConfig::of(image, cx.id, FOLLOWER));
+        }
+        // A follower holds a replica by sending nothing, so only its gauge shows that. The checker of responses covers the leader.
+        let held = cx.node.throttles()[1].held;
+        if held > 0 && !cx.node.is_applying_metadata() {
+            let throttled = self.follower.config.replicas.iter();
+            let lagging = throttled
+                .filter_map(|id| replica(cx, *id))
+                .filter(|replica| !replica.assignment().isr.contains(&NodeId(cx.id)))
+                .count();
+            ensure!(
+                held <= lagging,
+                Throttle,
+                "broker {} holds back {held} replicas, but only {lagging} are throttled and outside the ISR",
+                cx.id
+            );
+        }
+        Ok(())
+    }
+
+    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+        if self.leader.config.replicas.is_empty() || reply.call.is_from_client() {
+            return Ok(());
+        }
+        match reply.call.decode::<FetchRequest>() {
+            Some(request) => self
+                .leader
+                .count(cx, reply, request.replica_state.replica_id),
+            None => Ok(()),
+        }
+    }
+
+    pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+        match self.follower.config.replicas.is_empty() {
+            true => Ok(()),
+            false => self.follower.count(cx, reply, cx.id),
+        }
+    }
+
+    /// Whether a replica outside the ISR may be waiting for credit on this broker.
+    pub fn may_delay(&mut self, cx: Context<'_>) -> bool {
+        let lags_here = |replica: &Partition| {
+            replica.follows().is_some() && !replica.assignment().isr.contains(&NodeId(cx.id))
+        };
+        let lags_elsewhere = |replica: &Partition| {
+            let assignment = replica.assignment();
+            replica.leads() && assignment.isr.len() < assignment.replicas.len()
+        };
+        self.leader.may_delay(cx, &lags_elsewhere) || self.follower.may_delay(cx, &lags_here)
+    }
+}
+
+impl Meter {
+    fn configure(&mut self, cx: Context<'_>, config: ThrottleConfig) {
+        if config == self.config {
+            return;
+        }
+        self.advance(cx);
+        if config.rate != self.config.rate {
+            self.credit_min = 0;
+        }
+        self.config = config;
+        (self.configured_at, self.had_credit_at) = (cx.now, cx.now);
+        self.credit_max = self.window(cx);
+        self.transfers.clear();
+    }
+
+    /// The credit of one quota window.
+    fn window(&self, cx: Context<'_>) -> i128 {
+        let seconds = cx.machine.property("replication.quota.window.size.seconds");
+        i128::from(self.config.rate.unwrap_or(0)) * i128::from(seconds) * BYTE
+    }
+
+    fn advance(&mut self, cx: Context<'_>) {
+        let accrued = i128::from(self.config.rate.unwrap_or(0)) * i128::from(cx.now - self.at);
+        // Clocks drift by less than a thousandth.
+        let (drift, window) = (accrued / 1000, self.window(cx));
+        self.credit_min = window.min(self.credit_min + accrued - drift);
+        self.credit_max += accrued + drift;
+        self.overflow += (self.credit_max - window).max(0);
+        self.credit_max = self.credit_max.min(window);
+        self.at = cx.now;
+        if self.credit_max > 0 {
+            self.had_credit_at = cx.now;
+        }
+    }
+
+    fn may_delay(&mut self, cx: Context<'_>, lags: &dyn Fn(&Partition) -> bool) -> bool {
+        self.advance(cx);
+        let throttled = self.config.replicas.iter();
+        (self.config.rate == Some(0) || self.credit_min < self.window(cx))
+            && throttled.filter_map(|id| replica(cx, *id)).any(lags)
+    }
+
+    fn count(&mut self, cx: Context<'_>, reply: &Reply, follower: i32) -> Checked {
+        let Some(response) = reply.decode::<FetchRequest>() else {
+            return Ok(());
+        };
+        self.advance(cx);
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let id = (topic.topic_id, data.partition_index);
+                if self.config.replicas.contains(&id)
+                    && let Some(replica) = replica(cx, id)
+                {
+                    self.count_partition(cx, replica, follower, data)
+                        .map_err(|alarm| alarm.in_partition(&replica.topic, id.1))?;
+                }
+            }
+        }
+        // A request from before a change settles what the previous rate granted.
+        if reply.call.at <= self.configured_at {
+            self.credit_max = self.window(cx);
+            self.transfers.clear();
+        }
+        Ok(())
+    }
+
+    fn count_partition(
+        &mut self,
+        cx: Context<'_>,
+        replica: &Partition,
+        follower: i32,
+        data: &PartitionData,
+    ) -> Checked {
+        let records = data.records.clone().unwrap_or_default().to_bytes();
+        let Some(Ok(first)) = batch::batches(&records).next() else {
+            return Ok(());
+        };
+        let assignment = replica.assignment();
+        let is_member = assignment.isr.contains(&NodeId(follower));
+        let is_exempt = is_member || replica.is_joining(NodeId(follower));
+        let transfer = Transfer {
+            at: cx.now,
+            overflow: self.overflow,
+            partition_epoch: assignment.partition_epoch,
+            committed: (!is_exempt).then_some(data.high_watermark),
+        };
+        let key = ((replica.topic_id, replica.index.0), follower);
+        let (bytes, window) = (records.len() as i128 * BYTE, self.window(cx));
+        // Kafka forgets traffic after its windows. That bounds the debt that in-sync replicas cause.
+        let debt_max = window * i128::from(cx.machine.property("replication.quota.window.num"));
+        let charged = |credit: i128, bytes: i128| (credit - bytes).max(credit.min(-debt_max));
+        self.credit_min = match is_member {
+            true => charged(self.credit_min, bytes),
+            false => self.credit_min - bytes,
+        };
+        let Some(previous) = self.transfers.insert(key, transfer) else {
+            return Ok(());
+        };
+        let is_limited = !is_exempt
+            && previous.partition_epoch == transfer.partition_epoch
+            && Some(first.header.last_offset().0) < previous.committed;
+        // The broker may have charged these bytes right after the previous transfer, and regained credit since.
+        let unpaid = (bytes - (self.overflow - previous.overflow)).max(0);
+        if !is_limited {
+            self.credit_max = charged(self.credit_max, unpaid);
+            return Ok(());
+        }
+        let rate = self.config.rate.unwrap_or(0);
+        ensure!(
+            self.had_credit_at > previous.at
+                || self.credit_max > 0
+                || previous.at == self.configured_at,
+            Throttle,
+            "broker {} let broker {follower} fetch {} more bytes after {} ms, although its throttle of {rate} B/s was exceeded by {} bytes",
+            cx.id,
+            records.len(),
+            (cx.now - previous.at) / MILLISECOND,
+            -self.credit_max / BYTE
+        );
+        ensure!(
+            follower == cx.id || records.len() == first.bytes.len() || bytes <= window,
+            Throttle,
+            "broker {} sent {} bytes in several batches, more than one window of its throttle of {rate} B/s",
+            cx.id,
+            records.len()
+        );
+        self.credit_max -= unpaid;
+        Ok(())
+    }
+}
+
+fn replica<'a>(cx: Context<'a>, (topic, index): PartitionId) -> Option<&'a Partition> {
+    cx.node.partitions().find(topic, PartitionIndex(index))
+}

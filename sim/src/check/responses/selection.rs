@@ -1,0 +1,149 @@
+//! Which replicas a leader may hold back (KIP-73), and which follower it may and must send a consumer to (KIP-392).
+
+use std::collections::BTreeMap;
+
+use trialog_core::ids::NodeId;
+use trialog_core::metadata::Image;
+use trialog_core::partition::Partition;
+
+use super::{Checker, Log, Sight, Waiting};
+use crate::check::Invariant;
+use crate::check::moves::{LEADER, ThrottleConfig};
+use crate::net::MachineId;
+
+/// What the image of each broker has said.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Selection {
+    /// Until when the leader's throttle applied to a partition; `u64::MAX` while it does.
+    throttled_until: BTreeMap<MachineId, BTreeMap<Log, u64>>,
+    /// When the image last changed.
+    changed_at: BTreeMap<MachineId, u64>,
+}
+
+impl Selection {
+    pub(super) fn image_changed(&mut self, machine: MachineId, image: &Image, now: u64) {
+        self.changed_at.insert(machine, now);
+        let known = self.throttled_until.entry(machine).or_default();
+        for until in known.values_mut() {
+            *until = now.min(*until);
+        }
+        let throttled = ThrottleConfig::of(image, machine as i32 + 1, LEADER).replicas;
+        let logs = throttled
+            .into_iter()
+            .map(|(topic, index)| Log { topic, index });
+        known.extend(logs.map(|log| (log, u64::MAX)));
+    }
+}
+
+impl Sight<'_> {
+    pub(super) fn selects_by_rack(&self) -> bool {
+        let machine = self.machines.get(self.machine);
+        machine.is_some_and(|machine| machine.properties().contains_key("replica.selector.class"))
+    }
+
+    fn is_in_rack(&self, node: NodeId, rack: &str) -> bool {
+        let broker = self.image.brokers.get(&node.0);
+        broker.is_some_and(|broker| !broker.fenced && broker.rack.as_deref() == Some(rack))
+    }
+}
+
+impl Checker {
+    /// Whether the throttle may have kept records from a follower that fetched from `offset`. One that has all committed records, as
+    /// every member of the ISR does, is never held back (Kafka's `ReplicaManager.shouldLeaderThrottle`).
+    pub(super) fn may_be_held(
+        &self,
+        request: &Waiting,
+        log: Log,
+        offset: i64,
+        sight: &Sight<'_>,
+    ) -> bool {
+        let throttled = self.door.selection.throttled_until.get(&sight.machine);
+        let until = throttled.and_then(|throttled| throttled.get(&log));
+        // The leader wakes what it has held in the step after the change.
+        let released = |until: &u64| {
+            until
+                .max(&sight.local_calm_since)
+                .saturating_add(sight.local_prompt())
+        };
+        until.is_some_and(|until| released(until) >= request.arrived)
+            && sight
+                .replica(log)
+                .is_none_or(|leader| offset < leader.high_watermark().0)
+    }
+
+    /// The leader of `log`, if nothing in its metadata has changed while it had `request`.
+    fn steady_leader<'a>(
+        &self,
+        request: &Waiting,
+        log: Log,
+        sight: &Sight<'a>,
+    ) -> Option<&'a Partition> {
+        let changed_at = *self.door.selection.changed_at.get(&sight.machine)?;
+        let leader = sight.replica(log).filter(|replica| replica.leads())?;
+        let is_steady =
+            changed_at.max(sight.local_calm_since) + sight.local_prompt() < request.arrived;
+        (is_steady && !sight.node()?.is_applying_metadata()).then_some(leader)
+    }
+
+    /// A response sends a consumer in `rack` to the replica on `node`.
+    pub(super) fn check_redirect(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        (rack, node): (&str, NodeId),
+        sight: &Sight<'_>,
+    ) {
+        let problem = match self
+            .steady_leader(request, log, sight)
+            .map(Partition::assignment)
+        {
+            _ if !sight.selects_by_rack() => "no replica selector is set",
+            Some(state) if sight.is_in_rack(state.leader, rack) => "the leader is in that rack",
+            Some(state) if !state.isr.contains(&node) => "that replica is not in the ISR",
+            Some(_) if !sight.is_in_rack(node, rack) => "that broker is fenced or in another rack",
+            Some(_) | None => return,
+        };
+        let message = format!("a consumer in {rack:?} is sent to broker {node}, but {problem}");
+        self.violate_at(log, 0, Invariant::Protocol, &message, sight);
+    }
+
+    /// A response has records from `offset` for a consumer in `rack`.
+    pub(super) fn check_no_redirect(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        (rack, offset): (&str, i64),
+        sight: &Sight<'_>,
+    ) {
+        if rack.is_empty() || !sight.selects_by_rack() {
+            return;
+        }
+        let (Some(leader), Some(term)) = (
+            self.steady_leader(request, log, sight),
+            self.term(request, log, sight),
+        ) else {
+            return;
+        };
+        let state = leader.assignment();
+        let has_offset = |node: &NodeId| {
+            let start = self.door.follower_starts.get(&(log, node.0));
+            let follower = term.followers.get(&node.0);
+            start.is_some_and(|start| *start <= offset)
+                && follower.is_some_and(|follower| {
+                    follower.had(offset, request.arrived, state.partition_epoch)
+                })
+        };
+        let mut near = state
+            .isr
+            .iter()
+            .filter(|node| sight.is_in_rack(**node, rack));
+        if !sight.is_in_rack(state.leader, rack)
+            && let Some(node) = near.find(|node| has_offset(node))
+        {
+            let message = format!(
+                "the leader serves a consumer in {rack:?}, although the in-sync replica on broker {node} is in that rack"
+            );
+            self.violate_at(log, offset, Invariant::Protocol, &message, sight);
+        }
+    }
+}
