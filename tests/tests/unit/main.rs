@@ -15,6 +15,7 @@ mod joining;
 mod logs;
 mod many_partitions;
 mod metrics;
+mod moving_data;
 mod readme;
 mod record;
 mod record_cluster;
