@@ -145,7 +145,11 @@ api_table! {
         // Connection setup and cluster metadata
         ApiVersions(Both, Local, Open): {
             let (controller, kraft_version) = (ctx.on_controller_listener, node.quorum.kraft_version());
-            api_versions::handle(&request, ctx.version, controller, view!(node, ctx), kraft_version, &apis(controller))
+            let mut response = api_versions::handle(&request, ctx.version, controller, view!(node, ctx), kraft_version, &apis(controller));
+            if !controller && let Some(versions) = node.broker.controller_versions() {
+                api_versions::limit_to_controller(&mut response, versions, is_forwarded);
+            }
+            response
         } => respond;
         SaslHandshake(Both, Local, Open): node.api.logins.handshake(cx, &mut node.conns, ctx, &request);
         SaslAuthenticate(Both, Local, Open): node.api.logins.authenticate(cx, &mut node.conns, ctx, request);
@@ -251,6 +255,11 @@ pub fn is_served(controller: bool, api: ApiKey, version: i16) -> bool {
         Listeners::Both => true,
     });
     on_listener && served_versions(api).contains(&version)
+}
+
+fn is_forwarded(key: i16) -> bool {
+    let row = ApiKey::from_code(key).and_then(row);
+    row.is_some_and(|row| row.route.forwards())
 }
 
 impl Route {

@@ -6,10 +6,11 @@
 
 mod ask;
 mod denial;
+mod downgrade;
 mod login;
 mod setup_timeout;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -106,6 +107,8 @@ struct Peer<W> {
     is_failing: bool,
     /// No attempt before this.
     rests_until: Instant,
+    /// The API keys of requests that could not be sent to this node, so that each is logged once.
+    unsupported: BTreeSet<i16>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +139,7 @@ enum Link {
 }
 
 /// The oldest and newest version of each API key.
-type Versions = BTreeMap<i16, (i16, i16)>;
+pub(crate) type Versions = BTreeMap<i16, (i16, i16)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Waiting<W> {
@@ -199,6 +202,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             handshake_timeouts: 0,
             is_failing: false,
             rests_until: cx.now.mono,
+            unsupported: BTreeSet::new(),
         };
         self.peers.insert(node, peer);
         self.go_on(cx, node);
@@ -208,6 +212,14 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
     #[must_use]
     pub fn knows(&self, node: K) -> bool {
         self.peers.contains_key(&node)
+    }
+
+    /// The API versions of a node, while there is a connection to it.
+    pub(crate) fn versions(&self, node: K) -> Option<&Versions> {
+        match &self.peers.get(&node)?.link {
+            Link::LoggingIn { versions, .. } | Link::Up { versions, .. } => Some(versions),
+            Link::Down | Link::Connecting(_) | Link::Greeting { .. } => None,
+        }
     }
 
     /// Asks a node, as soon as there is a connection to it. One reply follows, within `patience`.
@@ -588,17 +600,22 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             Link::Up { conn, versions, .. } => {
                 let conn = *conn;
                 let mut refused = Vec::new();
-                while let Some(waiting) = peer.waiting.pop_front() {
+                while let Some(mut waiting) = peer.waiting.pop_front() {
                     self.correlation_id = self.correlation_id.wrapping_add(1);
                     let correlation_id = self.correlation_id;
                     let api = waiting.ask.api();
                     let version = common(api, versions);
                     let frame = version.and_then(|version| {
+                        waiting.ask.downgrade(version);
                         let client_id = self.client_id.clone();
                         let frame = waiting.ask.frame(version, correlation_id, client_id);
                         Some((version, frame.ok()?))
                     });
                     let Some((version, parts)) = frame else {
+                        // The quorum does without a pre-vote that it cannot send.
+                        if api != ApiKey::Vote && peer.unsupported.insert(api.code()) {
+                            log_unsupported(cx, node.into(), api);
+                        }
                         refused.push(waiting.waiter);
                         continue;
                     };
@@ -676,6 +693,16 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         }
         waiting
     }
+}
+
+fn log_unsupported(cx: &mut Cx, node: NodeId, api: ApiKey) {
+    cx.out.event(Event::Note {
+        level: Level::Warn,
+        message: format!(
+            "Node {node} supports no version of {} that fits this node's request, so the request fails until node {node} is upgraded.",
+            api.name()
+        ),
+    });
 }
 
 /// What a node says that it speaks; `None` if that is no such answer.

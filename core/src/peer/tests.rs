@@ -202,6 +202,17 @@ fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
 }
 
 #[test]
+fn a_request_that_the_node_does_not_support_fails_at_once() {
+    let mut world = World::new();
+    let (request, timeout) = (crate::wire::FetchRequest::default(), Duration::from_secs(1));
+    world.with(|peers, cx| peers.ask(cx, OTHER, request, timeout, 1));
+    assert_eq!(world.peers.versions(OTHER), None);
+    world.connect();
+    assert_eq!(world.outcomes(), [(1, Err(Failure::Refused))]);
+    assert_eq!(world.peers.versions(OTHER).map(Versions::len), Some(1));
+}
+
+#[test]
 fn an_answer_to_nobody_ends_the_connection() {
     let mut world = World::new();
     world.ask(1);

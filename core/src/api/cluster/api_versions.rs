@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::metadata::View;
 use crate::metadata::features;
+use crate::peer::Versions;
 use crate::wire::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use crate::wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Str};
 
@@ -71,6 +72,25 @@ pub fn handle(
             .collect(),
         ..Default::default()
     }
+}
+
+/// Narrows the forwarded APIs to the versions of the active `controller`, which decodes their requests (KIP-590).
+pub(crate) fn limit_to_controller(
+    response: &mut ApiVersionsResponse,
+    controller: &Versions,
+    is_forwarded: fn(i16) -> bool,
+) {
+    response.api_keys.retain_mut(|api| {
+        if !is_forwarded(api.api_key) {
+            return true;
+        }
+        let Some((min, max)) = controller.get(&api.api_key) else {
+            return false;
+        };
+        api.min_version = api.min_version.max(*min);
+        api.max_version = api.max_version.min(*max);
+        api.min_version <= api.max_version
+    });
 }
 
 /// The error for an invalid or misdirected request.
@@ -211,6 +231,32 @@ mod tests {
             5,
             "level 0 can be read from version 4 on"
         );
+    }
+
+    #[test]
+    fn forwarded_apis_have_the_versions_of_the_controller() {
+        let apis = [
+            ApiKey::Produce,
+            ApiKey::CreateTopics,
+            ApiKey::DeleteTopics,
+            ApiKey::CreateAcls,
+        ];
+        let mut response = ApiVersionsResponse {
+            api_keys: apis.map(advertised).to_vec(),
+            ..Default::default()
+        };
+        let controller = Versions::from([
+            (ApiKey::CreateTopics.code(), (0, 5)),
+            (ApiKey::DeleteTopics.code(), (0, 0)),
+        ]);
+        limit_to_controller(&mut response, &controller, |key| {
+            key != ApiKey::Produce.code()
+        });
+        let ranges = response
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, api.min_version, api.max_version));
+        assert_eq!(Vec::from_iter(ranges), [(0, 0, 13), (19, 2, 5)]);
     }
 
     #[test]
