@@ -578,6 +578,12 @@ impl Node {
 
     /// Lets the broker register or send its heartbeat, and starts serving once the node is ready.
     fn update_status(&mut self, cx: &mut Cx) {
+        if self.phase == Phase::Starting
+            && self.quorum.is_caught_up()
+            && let Err(message) = broker::check_features(&self.image)
+        {
+            return self.halt(cx, Halt::Fatal(message));
+        }
         // A broker that sees its registration has current metadata, and leads nothing yet.
         let is_current = |node: &Node| match node.is_broker() {
             true => node.broker.lifecycle.entry(&node.image).is_some(),
@@ -617,6 +623,7 @@ impl Node {
             self.changes = ChangeReporter::start(cx, &self.image);
             if self.is_broker() {
                 broker::warn_of_overridden_settings(cx, &self.file, &self.config, &self.image);
+                broker::report_unsupported(cx, &self.config, &self.image);
             }
         }
     }

@@ -12,6 +12,7 @@ mod lifecycle;
 mod previous_epoch;
 mod readiness;
 mod shutdown;
+mod unsupported;
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
 pub use readiness::{can_serve, check_stored_security, warn_of_overridden_settings};
 pub use shutdown::{Shutdown, ShutdownStep};
+pub use unsupported::{check_features, report_tiered_topics, report_unsupported};
 
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
@@ -29,6 +31,7 @@ use crate::io::{Boot, Cx, Room, Wake};
 use crate::metadata::Image;
 use crate::mutant::Mutant;
 use crate::partition::{IsrChanges, LocalLogs, Partitions};
+use crate::peer::Versions;
 use crate::quorum::Quorum;
 use crate::time::Instant;
 use crate::wire::{
@@ -67,6 +70,11 @@ impl Broker {
             directories: DirectoryReports::new(boot.log_dirs.len()),
             incarnation: Incarnation::new(boot),
         }
+    }
+
+    /// The API versions of the active controller, if it is another node and connected.
+    pub fn controller_versions(&self) -> Option<&Versions> {
+        self.client.peers.versions(self.client.active()?)
     }
 
     /// Sends the registration or heartbeat that is due. `settled`: every local partition is open or offline. `alone`: this node is the
@@ -226,9 +234,18 @@ impl Broker {
 }
 
 fn log_rejection(cx: &mut Cx, request: &str, code: ErrorCode) {
-    let message = format!("the controller rejected this broker's {request}: {code:?}");
-    cx.out.event(Event::Note {
-        level: Level::Error,
-        message,
-    });
+    let (level, advice) = match code {
+        // Apache Kafka's controller keeps the session even after a clean stop.
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => (
+            Level::Info,
+            ". The broker retries until the session of the previous process has expired (broker.session.timeout.ms)",
+        ),
+        ErrorCode::INVALID_REGISTRATION => (
+            Level::Error,
+            ". Another broker may be registered with one of its log directories; the controller's log has the reason",
+        ),
+        _ => (Level::Error, ""),
+    };
+    let message = format!("the controller rejected this broker's {request}: {code:?}{advice}");
+    cx.out.event(Event::Note { level, message });
 }

@@ -6,6 +6,7 @@
 mod admin;
 pub mod classic;
 pub mod consumer;
+mod foreign;
 mod gauges;
 pub mod offsets;
 mod reads;
@@ -154,6 +155,12 @@ pub struct Groups {
 impl Groups {
     /// Answers a request, at once or later.
     pub fn handle(&mut self, turn: &mut Turn, asked: Asked, request: Request) {
+        if let Request::JoinGroup(JoinGroupRequest { group_id, .. })
+        | Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest { group_id, .. }) =
+            &request
+        {
+            self.replace_foreign_group(turn, group_id);
+        }
         match request {
             Request::JoinGroup(request) => self.join_group(turn, asked, request),
             Request::SyncGroup(request) => self.sync_group(turn, asked, request),
@@ -328,6 +335,7 @@ impl Groups {
                 None => {}
             }
         }
+        self.report_foreign_groups(turn);
         self.expire_offsets(turn);
     }
 

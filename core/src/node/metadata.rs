@@ -165,6 +165,14 @@ impl Node {
         self.conns.update_quotas(cx.now.mono, &self.image, &delta);
         if self.phase == Phase::Ready {
             self.changes.report(cx, &self.image, &delta);
+            if delta.features
+                && let Err(message) = crate::broker::check_features(&self.image)
+            {
+                return self.halt(cx, Halt::Fatal(message));
+            }
+            if self.is_broker() {
+                crate::broker::report_tiered_topics(cx, &self.image, delta.configs.iter());
+            }
         }
         if !self.is_broker() {
             return;

@@ -1,20 +1,27 @@
 //! Holds the active controller's responses until the records behind them are committed and in the image.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::new_logs::{HeldResponse, NewLogs};
+use super::rejection::explain_features;
 use crate::api::connection::{Connections, Response};
 use crate::api::context::RequestContext;
 use crate::controller::{Outcome, VersionedRecord};
 use crate::controller_client::MetadataWriter;
+use crate::event::{Event, Level};
 use crate::ids::{NodeId, Offset, RequestId};
 use crate::io::{CloseWhy, Cx};
 use crate::mutant::Mutant;
 use crate::situation::Situation;
+use crate::time::Instant;
 use crate::wire::{
     BrokerHeartbeatResponse, BrokerRegistrationRequest, CreatePartitionsResponse,
     CreateTopicsResponse, ErrorCode, Message, Str,
 };
+
+/// A rejected broker retries several times a second, so the reason is logged only this often.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A result of the controller, and what its response has to wait for.
 pub struct Decision<M> {
@@ -105,6 +112,8 @@ pub struct Commits {
     creation: Option<HeldResponse>,
     /// Broker registrations whose records the controller is still writing.
     registrations: Vec<(RequestContext, NodeId)>,
+    /// No rejected registration is logged before this time.
+    log_rejection_at: Instant,
     /// Committed creations that wait for their logs.
     pub new_logs: NewLogs,
 }
@@ -179,6 +188,16 @@ impl Commits {
         request: &BrokerRegistrationRequest,
     ) {
         if let Some(rejection) = writer.start_registration(cx, request) {
+            if rejection.error_code == ErrorCode::UNSUPPORTED_VERSION
+                && self.log_rejection_at <= cx.now.mono
+            {
+                self.log_rejection_at = cx.now.mono + REJECTION_LOG_INTERVAL;
+                let message = explain_features(request, writer.controller.image());
+                cx.out.event(Event::Note {
+                    level: Level::Error,
+                    message,
+                });
+            }
             return conns.respond(cx, &ctx, &rejection);
         }
         self.registrations.push((ctx, NodeId(request.broker_id)));

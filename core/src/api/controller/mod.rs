@@ -6,6 +6,7 @@ pub mod envelope;
 pub mod forward;
 pub mod heartbeat;
 mod new_logs;
+mod rejection;
 
 use crate::ids::RequestId;
 use crate::wire::Str;

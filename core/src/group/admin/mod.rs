@@ -107,7 +107,9 @@ impl Groups {
     }
 
     pub(super) fn delete_group(&mut self, turn: &mut Turn, asked: Asked, name: Str) {
+        let was_foreign = self.delete_foreign_group(turn, &name);
         let error_code = match self.groups.get(&name) {
+            None if was_foreign => ErrorCode::NONE,
             None => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
             Some(_) => {

@@ -24,6 +24,8 @@ mod target;
 mod timers;
 mod topics;
 
+pub use target::unknown_assignors;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Asked, Group, Groups, Timer as GroupTimer, Turn};

@@ -99,11 +99,21 @@ impl ConsumerGroup {
 /// `group.consumer.assignors` as far as they are Kafka's own, by their name or class.
 pub(super) fn offered(config: &Config) -> impl Iterator<Item = Assignor> {
     let names = config.list("group.consumer.assignors").iter();
-    names.filter_map(|name| match name.as_str() {
+    names.filter_map(|name| built_in(name))
+}
+
+/// The entries of `group.consumer.assignors` that name a custom Java class.
+pub fn unknown_assignors(config: &Config) -> impl Iterator<Item = &String> {
+    let names = config.list("group.consumer.assignors").iter();
+    names.filter(|name| built_in(name).is_none())
+}
+
+fn built_in(name: &str) -> Option<Assignor> {
+    match name {
         "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some(Assignor::Uniform),
         "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some(Assignor::Range),
         name => Assignor::named(name),
-    })
+    }
 }
 
 /// The ids of the topics of each different subscription: members with the same share them.

@@ -1,0 +1,81 @@
+//! Reports what a cluster uses and this release lacks. Apache Kafka's controllers can put both into the metadata.
+
+use crate::config::Config;
+use crate::event::{Event, Level};
+use crate::group::consumer::unknown_assignors;
+use crate::io::Cx;
+use crate::metadata::{Image, Resource, features};
+
+/// Fails if the cluster has finalized a feature level that this release lacks. A controller would reject the broker, and a voter could be
+/// elected without being able to serve.
+pub fn check_features(image: &Image) -> Result<(), String> {
+    let missing = features::missing(image.features.iter());
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let levels = features::served_instead(image.features.iter());
+    let flags = levels.map(|(name, level)| format!(" --feature {name}={level}"));
+    Err(format!(
+        "the cluster has finalized features that this release does not implement: {}. `trialog cluster check` lists what uses them. To clear them, run: kafka-features.sh --bootstrap-server HOST:PORT downgrade{}",
+        missing.join(", "),
+        String::from_iter(flags)
+    ))
+}
+
+/// Logs an error for each of `resources` that is a topic with tiered storage.
+pub fn report_tiered_topics<'a>(
+    cx: &mut Cx,
+    image: &Image,
+    resources: impl Iterator<Item = &'a Resource>,
+) {
+    for topic in resources.filter(|resource| resource.kind == Resource::TOPIC) {
+        let value = image.config(topic).get("remote.storage.enable");
+        if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            let message = format!(
+                "Topic {} has remote.storage.enable=true, but this release has no tiered storage: this broker cannot read, replicate or upload its remote segments. Keep the topic's replicas on Apache Kafka brokers.",
+                topic.name
+            );
+            cx.out.event(Event::Note {
+                level: Level::Error,
+                message,
+            });
+        }
+    }
+}
+
+/// Logs what a broker that has just become ready does not serve.
+pub fn report_unsupported(cx: &mut Cx, config: &Config, image: &Image) {
+    report_tiered_topics(cx, image, image.configs.keys());
+    for name in unknown_assignors(config) {
+        let message = format!(
+            "{name} in group.consumer.assignors has no effect: this release has only uniform and range"
+        );
+        cx.out.event(Event::Note {
+            level: Level::Warn,
+            message,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_names_each_missing_feature_and_the_command() {
+        let mut image = Image::default();
+        image.features.insert(features::METADATA_VERSION.into(), 33);
+        assert_eq!(check_features(&image), Ok(()));
+        image.features.insert("share.version".into(), 2);
+        image.features.insert("streams.version".into(), 1);
+        let error = check_features(&image).expect_err("two features");
+        assert!(
+            error.contains(": share.version=2, streams.version=1."),
+            "{error}"
+        );
+        assert!(
+            error.ends_with("downgrade --feature share.version=0 --feature streams.version=0"),
+            "{error}"
+        );
+    }
+}

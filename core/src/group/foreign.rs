@@ -1,0 +1,148 @@
+//! Share and streams groups that Apache Kafka left in this partition. They are not served, and their records are kept for a way back.
+
+use bytes::{BufMut, Bytes};
+
+use super::{Groups, Turn};
+use crate::coordinator::Record;
+use crate::event::{Event, Level};
+
+/// The record types that exist once for each share group and each streams group.
+const GROUP_RECORDS: [(i16, &str); 2] = [(11, "share"), (17, "streams")];
+/// All record types of share groups, then of streams groups. Kafka replays their tombstones only in this order: current assignments, target
+/// assignments, members, the group.
+const TOMBSTONE_ORDER: [i16; 12] = [14, 13, 12, 10, 15, 11, 22, 21, 20, 19, 17, 23];
+/// A key begins with its record type and the length of the group id.
+const GROUP_ID_AT: usize = 4;
+const NAMED_MAX: usize = 5;
+
+impl Groups {
+    /// Logs an error if the partition has share or streams groups.
+    pub(super) fn report_foreign_groups(&self, turn: &mut Turn) {
+        for (record_type, kind) in GROUP_RECORDS {
+            let keys = self.foreign_keys(record_type.to_be_bytes().to_vec());
+            let names = keys.iter().take(NAMED_MAX);
+            let names = names
+                .map(|key| String::from_utf8_lossy(key.get(GROUP_ID_AT..).unwrap_or_default()));
+            if !keys.is_empty() {
+                let message = format!(
+                    "This broker is the coordinator of {} {kind} group(s), such as {:?}, but this release does not serve {kind} groups. Their records are kept.",
+                    keys.len(),
+                    Vec::from_iter(names)
+                );
+                turn.out.event(Event::Note {
+                    level: Level::Error,
+                    message,
+                });
+            }
+        }
+    }
+
+    /// Frees `id` for a member that joins. Kafka cannot load a partition in which a consumer group has the id of such a group.
+    pub(super) fn replace_foreign_group(&mut self, turn: &mut Turn, id: &str) {
+        if self.delete_foreign_group(turn, id) {
+            let message = format!(
+                "A consumer has taken over the id of the share or streams group {id:?}. That group is deleted, and its committed offsets are kept."
+            );
+            turn.out.event(Event::Note {
+                level: Level::Warn,
+                message,
+            });
+        }
+    }
+
+    /// Deletes the share or streams group `id`, but not its committed offsets. True if there was one.
+    pub(super) fn delete_foreign_group(&mut self, turn: &mut Turn, id: &str) -> bool {
+        let Ok(length) = i16::try_from(id.len()) else {
+            return false;
+        };
+        let known = self.foreign.len();
+        for record_type in TOMBSTONE_ORDER.into_iter().take_while(|_| known > 0) {
+            let mut prefix = record_type.to_be_bytes().to_vec();
+            prefix.put_i16(length);
+            prefix.put_slice(id.as_bytes());
+            for key in self.foreign_keys(prefix) {
+                self.foreign.remove(&key);
+                turn.records.push(Record { key, value: None });
+            }
+        }
+        self.foreign.len() < known
+    }
+
+    fn foreign_keys(&self, prefix: Vec<u8>) -> Vec<Bytes> {
+        let prefix = Bytes::from(prefix);
+        let keys = self.foreign.range(prefix.clone()..).map(|(key, _)| key);
+        keys.take_while(|key| key.starts_with(&prefix))
+            .cloned()
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::group::offsets::tests::{beat, bench, commit, join};
+    use crate::group::{Request, Response};
+    use crate::wire::{
+        ErrorCode, GroupRecordKey, StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey,
+    };
+
+    /// The keys of a streams group with one member, in the order of their tombstones.
+    fn streams_group(id: &'static str) -> [Bytes; 2] {
+        let member = StreamsGroupMemberMetadataKey {
+            group_id: id.into(),
+            member_id: "m".into(),
+            ..Default::default()
+        };
+        let group = StreamsGroupMetadataKey {
+            group_id: id.into(),
+            ..Default::default()
+        };
+        [GroupRecordKey::from(member), group.into()].map(|key| key.encode().expect("a key"))
+    }
+
+    #[test]
+    fn a_group_that_takes_the_id_of_a_streams_group_deletes_its_records_first() {
+        let mut bench = bench(&[]);
+        for key in ["app", "app2", "other"].into_iter().flat_map(streams_group) {
+            let key = GroupRecordKey::decode(key).expect("a key");
+            let value = match key {
+                GroupRecordKey::StreamsGroupMetadata(_) => {
+                    crate::wire::StreamsGroupMetadataValue::default().into()
+                }
+                _ => crate::wire::StreamsGroupMemberMetadataValue::default().into(),
+            };
+            bench
+                .log
+                .push(crate::group::encode(&key, Some(&(value, 0))));
+        }
+        bench.restart();
+        commit(&mut bench, "app", &[("orders", 0, 5)]);
+        let tombstones = |id| streams_group(id).map(|key| Record { key, value: None });
+
+        let end = bench.log.len();
+        beat(&mut bench, "app", "member", 0, "orders");
+        assert_eq!(bench.log[end..end + 2], tombstones("app"));
+        assert!(bench.groups.offsets.has_group("app"));
+
+        let end = bench.log.len();
+        join(
+            &mut bench,
+            "other",
+            "consumer",
+            "orders",
+            Duration::from_secs(10),
+        );
+        assert_eq!(bench.log[end..end + 2], tombstones("other"));
+        assert_eq!(bench.groups.foreign.len(), 2, "app2 stays");
+
+        let Response::DeleteGroup(result) =
+            bench.answer("admin", 2, Request::DeleteGroup("app2".into()))
+        else {
+            panic!("a response of another type");
+        };
+        assert_eq!(result.error_code, ErrorCode::NONE);
+        assert!(bench.replayed().foreign.is_empty());
+    }
+}
