@@ -152,6 +152,14 @@ impl Lifecycle {
             (Some(entry), _) if alone && entry.fenced && !status.settled => return None,
             (Some(entry), _) if alone && !entry.fenced && !self.wants_heartbeat => return None,
             (Some(entry), _) => LifecycleRequest::Heartbeat(self.heartbeat(now, entry, status)),
+            // Without its previous epoch this broker looks like a clone, which has to wait for the session to expire.
+            (None, PreviousEpoch::Known(-1))
+                if self.controller != Some(self.node)
+                    && let Some(previous) = self.unfenced_predecessor(status) =>
+            {
+                self.next_at = now + RETRY_BACKOFF;
+                LifecycleRequest::Heartbeat(fence_request(previous, status.image))
+            }
             (None, PreviousEpoch::Known(previous_broker_epoch)) => {
                 // In a cluster the response may arrive before the record does.
                 if !alone {
@@ -205,14 +213,17 @@ impl Lifecycle {
     ) -> Option<BrokerHeartbeatRequest> {
         self.next_at = now + RETRY_BACKOFF;
         let since = *self.waits_since.get_or_insert(now);
-        let previous = status.image.brokers.get(&self.node.0)?;
-        let is_ours = previous
-            .log_dirs
-            .iter()
-            .any(|dir| status.online.contains(dir));
+        let previous = self.unfenced_predecessor(status)?;
         let is_due =
             status.previous == PreviousEpoch::Reading && now.since(since) >= FENCE_PREVIOUS_AFTER;
-        (is_due && is_ours && !previous.fenced).then(|| fence_request(previous, status.image))
+        is_due.then(|| fence_request(previous, status.image))
+    }
+
+    /// The registration of the previous incarnation on these log directories, while the controller takes it for alive.
+    fn unfenced_predecessor<'a>(&self, status: Status<'a>) -> Option<&'a RegisterBrokerRecord> {
+        let previous = status.image.brokers.get(&self.node.0)?;
+        let mut dirs = previous.log_dirs.iter();
+        (!previous.fenced && dirs.any(|dir| status.online.contains(dir))).then_some(previous)
     }
 
     /// The heartbeat of a broker that is closing its logs.
@@ -404,5 +415,10 @@ mod tests {
             panic!("it does not register at once");
         };
         assert_eq!(registration.previous_broker_epoch, 7);
+        let Some(LifecycleRequest::Heartbeat(heartbeat)) = at(2400, PreviousEpoch::Known(-1))
+        else {
+            panic!("a broker without its previous epoch must fence first");
+        };
+        assert!(heartbeat.want_fence && heartbeat.broker_epoch == 7);
     }
 }

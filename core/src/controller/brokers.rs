@@ -101,7 +101,7 @@ impl Controller {
                 self.sessions.insert(id, Session::new(now));
                 return Ok(());
             }
-            if !known.fenced && !self.is_restart(known, &registration, mutants) {
+            if !known.fenced && !self.is_restart(known, &registration, is_clean, mutants) {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
             let ended = self.end_life(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
@@ -115,11 +115,13 @@ impl Controller {
     }
 
     /// Is the process that registered as `known` gone, so that `new` need not wait for its session to expire? Two processes cannot hold the same
-    /// log directory and the same address. A clone has the same directory ids, but another address.
+    /// log directory and the same address. A clone has the same directory ids, but another address. If it advertises the same address, it
+    /// still cannot claim the previous epoch (`is_clean`).
     fn is_restart(
         &self,
         known: &RegisterBrokerRecord,
         new: &Registration,
+        is_clean: bool,
         mutants: &mut Mutants,
     ) -> bool {
         if self.own_broker() == Some(known.broker_id) {
@@ -130,6 +132,7 @@ impl Controller {
         }
         known.log_dirs.iter().any(|dir| new.log_dirs.contains(dir))
             && (new.has_addresses_of(known) || mutants.has(Mutant::AdmitClone))
+            && (is_clean || mutants.has(Mutant::AdmitCloneAtSameAddress))
     }
 
     /// The registered life of broker `id` is over. Returns the brokers to fence now; `None` while it is too soon.

@@ -254,6 +254,7 @@ define! {
     TruncateCommitted,
     KeepWipedReplicaOffline,
     AdmitClone,
+    AdmitCloneAtSameAddress,
     ServeFirstDuplicate,
     KeepUnreadableLog,
 

@@ -26,6 +26,10 @@ bank! {
     /// The controller takes any broker with known directory ids for a restart, so a clone replaces the running original.
     AdmitClone: on 3 [Assignment, Fencing],
 
+    /// The controller takes a broker with known directory ids and addresses for a restart, even without its previous epoch. A clone of an
+    /// Apache Kafka broker registers like that, and replaces the running original.
+    AdmitCloneAtSameAddress: on 3 [Assignment, Fencing],
+
     /// Of two logs of one partition the broker serves the one in the first log directory, whichever the metadata names. (KIP-858.)
     ServeFirstDuplicate: on 1 [Lost, Damaged, InconsistentOffset, HighWatermarkRegressed],
 

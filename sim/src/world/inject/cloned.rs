@@ -1,4 +1,5 @@
 //! A clone of a running broker tries to register: it has the same node id, directory ids and broker epoch, but another address.
+//! Or it acts as a clone of an Apache Kafka broker, which advertises the same address and claims no epoch.
 //!
 //! Only its request is simulated. The controller must not replace a broker whose session is alive (Kafka's
 //! `ClusterControlManager.registerBroker`).
@@ -21,10 +22,11 @@ const CLONE: Uuid = Uuid([0xc1; 16]);
 
 impl World {
     /// Sends the registration of a clone of this machine's broker to the active controller.
-    pub(super) fn register_clone(&mut self, machine: MachineId) {
+    pub(super) fn register_clone(&mut self, machine: MachineId, as_kafka: bool) {
         let mut controllers = self.machines.iter().enumerate();
-        let found = controllers
-            .find_map(|(at, controller)| Some((at, self.clone_request(controller, machine)?)));
+        let found = controllers.find_map(|(at, controller)| {
+            Some((at, self.clone_request(controller, machine, as_kafka)?))
+        });
         let Some((controller, request)) = found.filter(|_| self.is_cluster) else {
             return;
         };
@@ -55,6 +57,7 @@ impl World {
         &self,
         controller: &Machine,
         original: MachineId,
+        as_kafka: bool,
     ) -> Option<BrokerRegistrationRequest> {
         let node = controller
             .node()
@@ -69,7 +72,7 @@ impl World {
         let mut brokers = node.image().brokers.values();
         let broker = brokers.find(|broker| machine_of(broker.broker_id) == Some(original))?;
         let cluster_id = node.store().cluster_id()?;
-        (is_idle && !broker.fenced).then(|| request_like(broker, cluster_id))
+        (is_idle && !broker.fenced).then(|| request_like(broker, cluster_id, as_kafka))
     }
 }
 
@@ -85,10 +88,18 @@ pub(in crate::world) fn check_no_clone(image: &Image, checker: &mut Checker) {
     }
 }
 
-fn request_like(broker: &RegisterBrokerRecord, cluster_id: &str) -> BrokerRegistrationRequest {
+fn request_like(
+    broker: &RegisterBrokerRecord,
+    cluster_id: &str,
+    as_kafka: bool,
+) -> BrokerRegistrationRequest {
     let listeners = broker.end_points.iter().map(|endpoint| Listener {
         name: endpoint.name.clone(),
-        host: "clone".into(),
+        host: if as_kafka {
+            endpoint.host.clone()
+        } else {
+            "clone".into()
+        },
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
         ..Default::default()
@@ -106,7 +117,7 @@ fn request_like(broker: &RegisterBrokerRecord, cluster_id: &str) -> BrokerRegist
         listeners: listeners.collect(),
         features: features.collect(),
         log_dirs: broker.log_dirs.clone(),
-        previous_broker_epoch: broker.broker_epoch,
+        previous_broker_epoch: if as_kafka { -1 } else { broker.broker_epoch },
         ..Default::default()
     }
 }

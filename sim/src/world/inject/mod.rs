@@ -222,7 +222,9 @@ fn apply(world: &mut World, fault: Active) {
         RotBeside | LatentErrorBeside => corruption::of_derived_file,
         RotOfNode | LatentErrorOfNode => corruption::of_node_file,
         RotOfNumber => corruption::of_number,
-        ClonedBroker => |world, fault| world.register_clone(fault.machine),
+        ClonedBroker => {
+            |world, mut fault| world.register_clone(fault.machine, fault.draws.one_in(2))
+        }
         DisksWiped | DisksRestored | DisksRolledBack => {
             |world, fault| world.plan_disaster(fault.machine, fault.planned.kind)
         }
