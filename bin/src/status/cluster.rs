@@ -29,6 +29,10 @@ pub struct Cluster {
     pub topics: Vec<Topic>,
     pub problems: Vec<Problem>,
     pub blocking_transactions: Vec<Blocking>,
+    /// The reachable brokers that run Apache Kafka.
+    pub kafka_brokers: Vec<i32>,
+    #[serde(skip)]
+    pub has_trialog_broker: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -125,6 +129,12 @@ impl Cluster {
             topics,
             problems,
             blocking_transactions: blocking,
+            kafka_brokers: probes
+                .iter()
+                .filter(|(_, probe)| probe.as_ref().is_ok_and(|probe| probe.is_kafka))
+                .map(|(id, _)| *id)
+                .collect(),
+            has_trialog_broker: probes.values().flatten().any(|probe| !probe.is_kafka),
         }
     }
 }
@@ -259,7 +269,11 @@ fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
         node.is_broker = true;
         let probe = probes.get(&broker.broker_id);
         let is_reached = probe.is_none_or(Result::is_ok);
-        for dir in probe.into_iter().flatten().flatten() {
+        for dir in probe
+            .into_iter()
+            .flatten()
+            .flat_map(|probe| &probe.log_dirs)
+        {
             if dir.error_code == ErrorCode::KAFKA_STORAGE_ERROR {
                 node.offline_log_dirs.push(dir.log_dir.to_string());
             } else if dir.usable_bytes == 0 {

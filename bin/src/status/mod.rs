@@ -3,6 +3,7 @@
 //! Uses only the client protocol, so it works with Apache Kafka, too. Changes nothing.
 
 mod cluster;
+mod mixed;
 mod show;
 mod transactions;
 
@@ -62,8 +63,14 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// By broker id: its log directories, or why it is unreachable.
-type Probes = BTreeMap<i32, Result<Vec<DescribeLogDirsResult>, String>>;
+/// By broker id: what it says of itself, or why it is unreachable.
+type Probes = BTreeMap<i32, Result<Probe, String>>;
+
+pub struct Probe {
+    /// Empty if the broker does not describe them.
+    log_dirs: Vec<DescribeLogDirsResult>,
+    is_kafka: bool,
+}
 
 /// One broker's description of its cluster.
 pub struct Responses {
@@ -114,7 +121,7 @@ fn probe_brokers(responses: &Responses) -> Probes {
             let address = cluster::address(broker);
             (
                 broker.broker_id,
-                scope.spawn(move || log_dirs(&address, &responses.connector)),
+                scope.spawn(move || probe(&address, &responses.connector)),
             )
         });
         let probes: Vec<_> = probes.collect();
@@ -125,21 +132,19 @@ fn probe_brokers(responses: &Responses) -> Probes {
     })
 }
 
-/// The log directories of a broker; none if it is reachable but does not describe them.
-fn log_dirs(
-    address: &str,
-    connector: &Arc<Connector>,
-) -> Result<Vec<DescribeLogDirsResult>, String> {
+fn probe(address: &str, connector: &Arc<Connector>) -> Result<Probe, String> {
     let opened = Connection::open(address, connector, PROBE_TIMEOUT);
-    let response = opened
-        .map_err(|error| error.message)?
-        .call(&DescribeLogDirsRequest {
-            topics: Some(Vec::new()),
-            ..Default::default()
-        });
-    Ok(response
-        .map(|response| response.results)
-        .unwrap_or_default())
+    let mut broker = opened.map_err(|error| error.message)?;
+    let response = broker.call(&DescribeLogDirsRequest {
+        topics: Some(Vec::new()),
+        ..Default::default()
+    });
+    Ok(Probe {
+        log_dirs: response
+            .map(|response| response.results)
+            .unwrap_or_default(),
+        is_kafka: mixed::is_kafka(&broker),
+    })
 }
 
 impl Responses {

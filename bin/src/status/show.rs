@@ -45,6 +45,7 @@ pub fn text(cluster: &Cluster) -> String {
     let long = long.filter(|open| open.transactional_id.is_some());
     let mut long: Vec<Problem> = long.map(Blocking::describe).collect();
     long.sort_by(|a, b| a.to_do.cmp(&b.to_do));
+    long.extend(super::mixed::note(cluster));
     let lists = [&cluster.problems, &long].into_iter();
     for same in lists.flat_map(|list| list.chunk_by(|a, b| a.to_do == b.to_do)) {
         text.push('\n');
@@ -102,6 +103,8 @@ mod tests {
             }],
             topics: Vec::new(),
             blocking_transactions: Vec::new(),
+            kafka_brokers: Vec::new(),
+            has_trialog_broker: true,
             problems: vec![Problem {
                 what: hostile.to_owned(),
                 to_do: hostile.to_owned(),

@@ -22,6 +22,8 @@ fn status_of(kind: Kind) -> Value {
     assert_eq!(said["nodes"][0]["address"], broker.bootstrap());
     said["nodes"][0]["address"].take();
     said["cluster_id"].take();
+    let kafka_brokers = said["kafka_brokers"].take();
+    assert_eq!(kafka_brokers == Value::from([1]), kind == Kind::Kafka);
     said
 }
 
