@@ -3,6 +3,7 @@
 //! `rebalance` and `drain` read a `snapshot`, let the `planner` place the replicas, show the `plan`, and `execute` it under a `throttle`.
 
 mod balance;
+mod check;
 mod config;
 mod execute;
 mod moves;
@@ -41,6 +42,8 @@ enum Command {
     Unregister(nodes::Node),
     /// Show or change the dynamic properties of all brokers, or of one.
     Config(config::Args),
+    /// List what blocks the migration of an Apache Kafka cluster to Trialog, and the commands that clear it.
+    Check(check::Args),
 }
 
 /// Runs a `cluster` subcommand.
@@ -53,5 +56,6 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         Command::UpgradeQuorum => nodes::upgrade_quorum(options),
         Command::Unregister(node) => nodes::unregister(node, options),
         Command::Config(args) => config::run(args, options),
+        Command::Check(args) => check::run(args, options),
     }
 }

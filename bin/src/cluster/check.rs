@@ -1,0 +1,121 @@
+//! `trialog cluster check`: lists what keeps Trialog from replacing the nodes of a Kafka cluster, and how to clear it. Changes nothing.
+
+mod inventory;
+mod rules;
+mod settings;
+
+use serde::Serialize;
+
+use crate::exit::Failure;
+use crate::output::{counted, plain};
+use crate::tools::options::Options;
+use inventory::Inventory;
+
+/// The flags of `trialog cluster check`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// All nodes will be stopped at once, so do not check that the cluster can do without each one.
+    #[arg(long)]
+    offline: bool,
+}
+
+/// Prints the findings. Fails if one of them is a blocker.
+pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
+    let inventory = Inventory::read(&mut options.connect()?)?;
+    let report = rules::check(&inventory, !args.offline);
+    options.print(&report, Report::text)?;
+    match report.blockers.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed("")),
+    }
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    /// In the order in which they should be cleared.
+    blockers: Vec<Finding>,
+    /// What changes with the migration, and what could not be checked.
+    warnings: Vec<Finding>,
+}
+
+#[derive(Serialize)]
+struct Finding {
+    kind: Kind,
+    what: String,
+    to_do: String,
+    /// Shell commands that clear it.
+    commands: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Kind {
+    Group,
+    Feature,
+    BrokerConfig,
+    TopicConfig,
+    Availability,
+}
+
+impl Finding {
+    fn new(kind: Kind, what: impl Into<String>, to_do: impl Into<String>) -> Finding {
+        Finding {
+            kind,
+            what: what.into(),
+            to_do: to_do.into(),
+            commands: Vec::new(),
+        }
+    }
+
+    fn with_command(mut self, command: String) -> Finding {
+        self.commands.push(command);
+        self
+    }
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let mut text = match self.blockers.len() {
+            0 => "Nothing blocks a migration to Trialog.".to_owned(),
+            count => format!("Found {}.", counted(count, "blocker")),
+        };
+        for (label, findings) in [("Blocker", &self.blockers), ("Warning", &self.warnings)] {
+            for finding in findings {
+                text += &format!(
+                    "\n\n{label}: {}\n  {}",
+                    plain(&finding.what),
+                    plain(&finding.to_do)
+                );
+                text.extend(
+                    finding
+                        .commands
+                        .iter()
+                        .map(|command| format!("\n    {}", plain(command))),
+                );
+            }
+        }
+        text
+    }
+}
+
+/// `word` as one argument of a shell command. Clients choose group ids, so they may contain anything.
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r#"'"'"'"#)),
+    }
+}
+
+/// The first few of `names`, and the number of the others.
+fn some_of(names: &[impl ToString]) -> String {
+    const NAMED_MAX: usize = 5;
+    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,177 @@
+//! Decides which groups, features and partitions block a migration. Pure.
+
+use trialog_core::metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
+
+use super::inventory::{Inventory, Topic};
+use super::{Finding, Kind, Report, quoted, settings, some_of};
+use crate::output::counted;
+
+/// The smallest quorum that keeps a majority while one voter is down.
+const VOTERS_MIN: usize = 3;
+
+/// `is_rolling`: the nodes will be replaced one at a time, while the cluster serves.
+pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
+    let mut report = Report::default();
+    check_groups(cluster, &mut report);
+    check_features(cluster, &mut report);
+    settings::check_topics(cluster, &mut report);
+    settings::check_brokers(cluster, &mut report);
+    if is_rolling {
+        check_availability(cluster, &mut report);
+    }
+    report
+}
+
+fn check_groups(cluster: &Inventory, report: &mut Report) {
+    let share = "Move their applications to consumer groups. Then delete the groups, before you turn share.version off:";
+    let streams = "Stop each application, and start it with group.protocol=classic: it keeps its offsets. Delete only the groups that are no longer used, before you turn streams.version off:";
+    for (kind, to_do) in [("share", share), ("streams", streams)] {
+        let groups = cluster
+            .groups
+            .iter()
+            .filter(|group| group.group_type.eq_ignore_ascii_case(kind));
+        let ids = Vec::from_iter(groups.map(|group| group.group_id.as_str()));
+        if ids.is_empty() {
+            continue;
+        }
+        let what = format!(
+            "Trialog has no {kind} groups, and the cluster has {}: {}.",
+            ids.len(),
+            some_of(&ids)
+        );
+        let delete = |id: &&str| {
+            format!(
+                "kafka-{kind}-groups.sh --bootstrap-server {} --delete --group {}",
+                quoted(&cluster.bootstrap),
+                quoted(id)
+            )
+        };
+        report.blockers.push(Finding {
+            commands: ids.iter().map(delete).collect(),
+            ..Finding::new(Kind::Group, what, to_do)
+        });
+    }
+}
+
+fn check_features(cluster: &Inventory, report: &mut Report) {
+    let tool = format!(
+        "kafka-features.sh --bootstrap-server {}",
+        quoted(&cluster.bootstrap)
+    );
+    let missing = features::missing(cluster.features.iter());
+    let finding = match cluster
+        .features
+        .iter()
+        .find(|(name, _)| *name == METADATA_VERSION)
+    {
+        None => Finding::new(
+            Kind::Feature,
+            "The cluster has no metadata.version, so it uses ZooKeeper.",
+            "Migrate it to KRaft with Apache Kafka 3.9.",
+        ),
+        Some((_, level)) if *level < METADATA_VERSION_MIN => {
+            let what = format!(
+                "metadata.version={level} is older than Trialog's oldest, {METADATA_VERSION_MIN}."
+            );
+            Finding::new(Kind::Feature, what, "Upgrade it:").with_command(format!(
+                "{tool} upgrade --feature {METADATA_VERSION}={METADATA_VERSION_MIN}"
+            ))
+        }
+        Some(_) if missing.is_empty() => return,
+        Some(_) => {
+            let what = format!("Trialog does not implement {}.", missing.join(", "));
+            let levels = features::served_instead(cluster.features.iter());
+            let flags = levels.map(|(name, level)| format!(" --feature {}={level}", quoted(name)));
+            Finding::new(
+                Kind::Feature,
+                what,
+                "Downgrade the features. This needs no restart:",
+            )
+            .with_command(format!("{tool} downgrade{}", String::from_iter(flags)))
+        }
+    };
+    report.blockers.push(finding);
+}
+
+fn check_availability(cluster: &Inventory, report: &mut Report) {
+    let bootstrap = quoted(&cluster.bootstrap);
+    // `matches` takes a partition's topic, its number of replicas and the size of its ISR.
+    let partitions = |matches: fn(&Topic, usize, usize) -> bool| {
+        let mut names = Vec::new();
+        for topic in &cluster.topics {
+            let found = topic.partitions.iter().filter(|partition| {
+                matches(
+                    topic,
+                    partition.replica_nodes.len(),
+                    partition.isr_nodes.len(),
+                )
+            });
+            names.extend(
+                found.map(|partition| format!("{}-{}", topic.name, partition.partition_index)),
+            );
+        }
+        (!names.is_empty()).then(|| (counted(names.len(), "partition"), some_of(&names)))
+    };
+    let add_replicas = |what: String, factor: usize| match cluster.brokers.len() >= factor {
+        true => Finding::new(
+            Kind::Availability,
+            what,
+            "Add replicas, or accept the downtime and pass --offline:",
+        )
+        .with_command(format!(
+            "trialog cluster rebalance --bootstrap-server {bootstrap} --replication-factor {factor}"
+        )),
+        false => Finding::new(
+            Kind::Availability,
+            what,
+            format!(
+                "Grow the cluster to {factor} brokers and add replicas, or accept the downtime and pass --offline."
+            ),
+        ),
+    };
+    let is_tight = |topic: &&Topic| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| partition.replica_nodes.len() <= topic.min_isr.max(1))
+    };
+    let factor = cluster
+        .topics
+        .iter()
+        .filter(is_tight)
+        .map(|topic| topic.min_isr.max(1) + 1)
+        .max()
+        .unwrap_or(2);
+    if let Some((count, names)) = partitions(|_, replicas, _| replicas == 1) {
+        let what = format!(
+            "Stopping a broker takes partitions with one replica offline ({count}): {names}."
+        );
+        report.blockers.push(add_replicas(what, factor));
+    }
+    if let Some((count, names)) =
+        partitions(|topic, replicas, _| replicas > 1 && replicas <= topic.min_isr)
+    {
+        let what = format!(
+            "Stopping a broker fails writes with acks=all where min.insync.replicas needs every replica ({count}): {names}."
+        );
+        report.blockers.push(add_replicas(what, factor));
+    }
+    if let Some((count, names)) = partitions(|_, replicas, in_sync| in_sync < replicas) {
+        let what = format!("Replicas are out of sync ({count}): {names}.");
+        let finding = Finding::new(
+            Kind::Availability,
+            what,
+            "Stop no node until they have caught up. This shows why they lag:",
+        );
+        report
+            .blockers
+            .push(finding.with_command(format!("trialog status --bootstrap-server {bootstrap}")));
+    }
+    if (1..VOTERS_MIN).contains(&cluster.voters.len()) {
+        report.warnings.push(Finding::new(
+            Kind::Availability,
+            format!("The quorum has {}, so no controller is active while one is replaced.", counted(cluster.voters.len(), "voter")),
+            "Partitions get no new leaders and topics cannot change meanwhile. Three voters avoid that.",
+        ));
+    }
+}

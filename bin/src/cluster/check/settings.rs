@@ -1,0 +1,268 @@
+//! Runs the properties of brokers and topics through the validation of a starting node. Pure, except that TLS reads the system's CAs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use trialog_core::config::log::{Source, check_topic};
+use trialog_core::config::table::{self, Kind as ValueKind};
+use trialog_core::config::{Config, ConfigError, LogConfig};
+use trialog_core::group::consumer::unknown_assignors;
+use trialog_core::sasl::{self, Mechanism};
+
+use super::inventory::{Broker, Inventory, Property};
+use super::{Finding, Kind, Report, quoted, some_of};
+use crate::listeners;
+
+type Properties = BTreeMap<String, String>;
+
+const TIERED: &str = "remote.storage.enable";
+
+pub fn check_topics(cluster: &Inventory, report: &mut Report) {
+    let defaults = Config::single(1, &["/"], &[]).expect("the defaults are valid");
+    let mut relaxed = Vec::new();
+    for topic in &cluster.topics {
+        let alter = format!(
+            "kafka-configs.sh --bootstrap-server {} --alter --topic {}",
+            quoted(&cluster.bootstrap),
+            quoted(&topic.name)
+        );
+        // Each property is checked alone: Kafka has checked their combination, with its brokers' defaults.
+        for (name, value) in &topic.overrides {
+            let Err(error) = check_topic(
+                &defaults,
+                &Properties::from([(name.clone(), value.clone())]),
+            ) else {
+                continue;
+            };
+            let finding = match name.as_str() {
+                TIERED => Finding::new(
+                    Kind::TopicConfig,
+                    format!("Topic {} uses tiered storage, which Trialog lacks.", topic.name),
+                    "Copy the records that you need to another topic. This command DELETES those that are only in remote storage:",
+                )
+                .with_command(format!("{alter} --add-config {TIERED}=false,remote.log.delete.on.disable=true")),
+                _ => Finding::new(Kind::TopicConfig, format!("Topic {}: {}.", topic.name, sentence(&error.message)), "Delete the property:")
+                    .with_command(format!("{alter} --delete-config {}", quoted(name))),
+            };
+            report.blockers.push(finding);
+        }
+        if relaxes_fsync(&defaults, &topic.overrides) {
+            relaxed.push(&topic.name);
+        }
+    }
+    if !relaxed.is_empty() {
+        let what = format!(
+            "Trialog does not sync before it acknowledges in topics with flush.ms or flush.messages: {}.",
+            some_of(&relaxed)
+        );
+        report.warnings.push(Finding::new(
+            Kind::TopicConfig,
+            what,
+            "Delete these properties after the migration.",
+        ));
+    }
+}
+
+/// Reports each finding once, with all the brokers that it applies to.
+pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
+    let mut blockers: BTreeMap<(String, String), Vec<i32>> = BTreeMap::new();
+    let mut warnings: BTreeMap<(String, &str), Vec<i32>> = BTreeMap::new();
+    for (id, broker) in &cluster.brokers {
+        let (config, errors) = validate(broker);
+        let unreachable = config
+            .iter()
+            .flat_map(|config| unreachable_listeners(config, broker));
+        for error in errors.into_iter().chain(unreachable) {
+            blockers
+                .entry((error.name, error.message))
+                .or_default()
+                .push(*id);
+        }
+        for warning in config.iter().flat_map(changes_in_behaviour) {
+            warnings.entry(warning).or_default().push(*id);
+        }
+    }
+    let describe = |ids: &[i32], message: &str| {
+        format!(
+            "Broker{} {}: {}.",
+            if ids.len() == 1 { "" } else { "s" },
+            some_of(ids),
+            sentence(message)
+        )
+    };
+    for ((name, message), ids) in blockers {
+        let mut commands = Vec::from_iter(
+            ids.iter()
+                .filter_map(|id| delete_dynamic(cluster, *id, &name)),
+        );
+        commands.dedup();
+        let to_do = match commands.is_empty() {
+            true => "Change server.properties, and restart Kafka with it.",
+            false => {
+                "Change server.properties if it has the property, and delete the dynamic value:"
+            }
+        };
+        report.blockers.push(Finding {
+            commands,
+            ..Finding::new(Kind::BrokerConfig, describe(&ids, &message), to_do)
+        });
+    }
+    for ((message, to_do), ids) in warnings {
+        report.warnings.push(Finding::new(
+            Kind::BrokerConfig,
+            describe(&ids, &message),
+            to_do,
+        ));
+    }
+    let controllers = Vec::from_iter(
+        cluster
+            .voters
+            .iter()
+            .filter(|id| !cluster.brokers.contains_key(id)),
+    );
+    if !controllers.is_empty() {
+        let what = format!(
+            "The properties of these controllers cannot be read through a broker: {}.",
+            some_of(&controllers)
+        );
+        report.warnings.push(Finding::new(
+            Kind::BrokerConfig,
+            what,
+            "Apply the findings for brokers to them too.",
+        ));
+    }
+}
+
+/// Every reason why a node would reject the broker's properties, and the configuration without those that can simply be removed.
+fn validate(broker: &Broker) -> (Option<Config>, Vec<ConfigError>) {
+    let visible = broker.properties.iter().filter_map(|(name, property)| {
+        let is_secret = table::broker_position(name)
+            .is_some_and(|at| table::BROKER[at].kind == ValueKind::Password);
+        // Kafka hides a secret's value, and that of any property whose type it does not know.
+        let value = property
+            .value
+            .clone()
+            .or_else(|| is_secret.then(|| "hidden".to_owned()))?;
+        Some((name.clone(), value))
+    });
+    let mut properties: Properties = visible.collect();
+    let mut errors = Vec::from_iter(
+        properties
+            .iter()
+            .filter_map(|(name, value)| check_java_class(name, value)),
+    );
+    // Validation runs in stages, and one error hides those of the later stages.
+    loop {
+        let found = match Config::parse(&properties) {
+            Ok(config) => return (Some(config), errors),
+            Err(found) => found.0,
+        };
+        let count = properties.len();
+        for error in found {
+            if errors.iter().all(|known| known.name != error.name) {
+                if is_optional(&error.name) {
+                    properties.remove(&error.name);
+                }
+                errors.push(error);
+            }
+        }
+        if properties.len() == count {
+            return (None, errors);
+        }
+    }
+}
+
+/// False for the properties whose removal would cause errors about others.
+fn is_optional(name: &str) -> bool {
+    !["listener", "controller.", "process.roles", ".id"]
+        .iter()
+        .any(|part| name.contains(part))
+}
+
+/// The SASL and TLS packages check these properties, not [`Config`]. They get one property at a time, because the key stores and JAAS
+/// entries are not available here; an error counts only if it is about that property.
+fn check_java_class(name: &str, value: &str) -> Option<ConfigError> {
+    let base = ["sasl.", "ssl."]
+        .iter()
+        .filter_map(|family| name.rfind(family))
+        .max()
+        .map(|at| &name[at..])?;
+    let lookup = |wanted: &str| (wanted == base).then(|| value.to_owned());
+    let message = match base.starts_with("ssl.") {
+        true if base.contains("store") => return None,
+        true => trialog_tls::Context::client(&lookup).err()?.to_string(),
+        false => sasl::Client::check_classes(&lookup)
+            .and_then(|()| {
+                sasl::Server::new(Mechanism::OAuthBearer, &lookup, &[], &Default::default())
+            })
+            .err()?,
+    };
+    let rest = message
+        .strip_prefix(base)
+        .filter(|rest| rest.starts_with('='))?;
+    Some(ConfigError {
+        name: name.to_owned(),
+        message: format!("{name}{rest}"),
+    })
+}
+
+/// Kafka binds a listener without a host to all interfaces, and Trialog to loopback unless it is secured.
+fn unreachable_listeners(config: &Config, broker: &Broker) -> Vec<ConfigError> {
+    let is_local =
+        broker.host == "localhost" || broker.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let on_loopback = listeners::to_bind(config, false)
+        .into_iter()
+        .filter(|listen| listen.host.is_empty() && !is_local);
+    let error = |name: &str, port| ConfigError {
+        name: "listeners".to_owned(),
+        message: format!(
+            "Trialog binds listener {name} to 127.0.0.1, because it has no host; write {name}://0.0.0.0:{port} in listeners and the host name in advertised.listeners, or start Trialog with --bind-all"
+        ),
+    };
+    on_loopback
+        .map(|listen| error(&listen.name, listen.port))
+        .collect()
+}
+
+/// Pairs of what changes and what to do.
+fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
+    const CHECK: &str = "Check that you can do without it.";
+    let mut changes = Vec::from_iter(config.notes().iter().map(|note| (note.clone(), CHECK)));
+    changes.extend(unknown_assignors(config).map(|name| {
+        (
+            format!("{name} in group.consumer.assignors has no effect"),
+            CHECK,
+        )
+    }));
+    if relaxes_fsync(config, &Properties::new()) {
+        let what = "with log.flush.* set, Trialog does not sync before it acknowledges".to_owned();
+        changes.push((
+            what,
+            "Remove these properties when you replace each broker.",
+        ));
+    }
+    changes
+}
+
+fn relaxes_fsync(config: &Config, topic: &Properties) -> bool {
+    trialog_core::log::LogConfig::from(&LogConfig::resolve(config, topic)).has_relaxed_flush()
+}
+
+/// The command that deletes a broker's property from the cluster's metadata, if it is stored there.
+fn delete_dynamic(cluster: &Inventory, id: i32, name: &str) -> Option<String> {
+    let Property { source, .. } = cluster.brokers.get(&id)?.properties.get(name)?;
+    let entity = match source {
+        Source::DynamicBroker => format!("--entity-name {id}"),
+        Source::DynamicDefaultBroker => "--entity-default".to_owned(),
+        Source::StaticBroker | Source::Topic | Source::Default => return None,
+    };
+    Some(format!(
+        "kafka-configs.sh --bootstrap-server {} --alter --entity-type brokers {entity} --delete-config {}",
+        quoted(&cluster.bootstrap),
+        quoted(name)
+    ))
+}
+
+fn sentence(message: &str) -> &str {
+    message.trim_end_matches('.')
+}

@@ -1,0 +1,224 @@
+use trialog_core::config::log::Source;
+use trialog_core::wire::list_groups_response::ListedGroup;
+use trialog_core::wire::metadata_response::MetadataResponsePartition;
+
+use super::inventory::{Broker, Inventory, Property, Topic};
+use super::{Kind, rules};
+
+/// Three combined nodes that are ready for a migration, with further broker properties. An empty value stands for a secret.
+fn cluster(properties: &[(&str, &str)]) -> Inventory {
+    let broker = |id: i32| {
+        let node_id = id.to_string();
+        let base = [
+            ("process.roles", "broker,controller"),
+            ("node.id", &node_id),
+            (
+                "listeners",
+                "PLAINTEXT://kafka:9092,CONTROLLER://kafka:9093",
+            ),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", "1@a:9093,2@b:9093,3@c:9093"),
+        ];
+        let properties = base.iter().chain(properties).map(|(name, value)| {
+            let value = (!value.is_empty()).then(|| (*value).to_owned());
+            (
+                (*name).to_owned(),
+                Property {
+                    value,
+                    source: Source::StaticBroker,
+                },
+            )
+        });
+        (
+            id,
+            Broker {
+                host: "kafka".to_owned(),
+                properties: properties.collect(),
+            },
+        )
+    };
+    Inventory {
+        bootstrap: "kafka:9092".to_owned(),
+        features: [
+            ("metadata.version".into(), 33),
+            ("transaction.version".into(), 2),
+        ]
+        .into(),
+        brokers: [1, 2, 3].map(broker).into(),
+        voters: vec![1, 2, 3],
+        topics: vec![topic("t", 3, 3, 2)],
+        groups: Vec::new(),
+    }
+}
+
+fn topic(name: &'static str, replicas: i32, in_sync: i32, min_isr: usize) -> Topic {
+    let partition = MetadataResponsePartition {
+        replica_nodes: (1..=replicas).collect(),
+        isr_nodes: (1..=in_sync).collect(),
+        ..Default::default()
+    };
+    Topic {
+        name: name.into(),
+        partitions: vec![partition],
+        min_isr,
+        ..Topic::default()
+    }
+}
+
+/// Asserts that there is one blocker for each of `expected`, in any order, and no other.
+fn assert_blockers(cluster: &Inventory, expected: &[&str]) {
+    let report = rules::check(cluster, true);
+    let text = report.text();
+    assert_eq!(report.blockers.len(), expected.len(), "{text}");
+    for part in expected {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn a_prepared_cluster_has_no_findings() {
+    assert_eq!(
+        rules::check(&cluster(&[]), true).text(),
+        "Nothing blocks a migration to Trialog."
+    );
+}
+
+#[test]
+fn groups_come_before_the_features_that_are_needed_to_delete_them() {
+    let mut cluster = cluster(&[]);
+    cluster
+        .features
+        .extend([("share.version".into(), 2), ("streams.version".into(), 1)]);
+    for (id, kind) in [("a", "Classic"), ("it's; $x", "Share"), ("app", "streams")] {
+        cluster.groups.push(ListedGroup {
+            group_id: id.into(),
+            group_type: kind.into(),
+            ..Default::default()
+        });
+    }
+    let blockers = rules::check(&cluster, true).blockers;
+    assert_eq!(
+        Vec::from_iter(blockers.iter().flat_map(|blocker| &blocker.commands)),
+        [
+            r#"kafka-share-groups.sh --bootstrap-server kafka:9092 --delete --group 'it'"'"'s; $x'"#,
+            "kafka-streams-groups.sh --bootstrap-server kafka:9092 --delete --group app",
+            "kafka-features.sh --bootstrap-server kafka:9092 downgrade --feature share.version=0 --feature streams.version=0",
+        ]
+    );
+}
+
+#[test]
+fn zookeeper_and_old_metadata_versions_block() {
+    let mut cluster = cluster(&[]);
+    cluster.features.insert("metadata.version".into(), 5);
+    assert_blockers(&cluster, &["upgrade --feature metadata.version=7"]);
+    cluster.features.clear();
+    assert_blockers(&cluster, &["ZooKeeper"]);
+}
+
+#[test]
+fn all_rejected_broker_properties_are_listed_at_once() {
+    let cluster = cluster(&[
+        ("listeners", "SASL_SSL://:9092,CONTROLLER://kafka:9093"),
+        (
+            "listener.security.protocol.map",
+            "SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT",
+        ),
+        ("inter.broker.listener.name", "SASL_SSL"),
+        ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+        ("sasl.enabled.mechanisms", "PLAIN,GSSAPI"),
+        ("authorizer.class.name", "com.example.Authorizer"),
+        ("remote.log.storage.system.enable", "true"),
+        ("delegation.token.secret.key", ""),
+        (
+            "listener.name.sasl_ssl.plain.sasl.server.callback.handler.class",
+            "com.example.Handler",
+        ),
+        ("ssl.engine.factory.class", "com.example.Factory"),
+        ("ssl.keystore.location", "/only/on/the/broker.jks"),
+        ("ssl.keystore.password", ""),
+    ]);
+    assert_blockers(
+        &cluster,
+        &[
+            "GSSAPI",
+            "Brokers 1, 2, 3: authorizer.class.name=",
+            "tiered storage",
+            "delegation tokens",
+            "com.example.Handler",
+            "com.example.Factory",
+        ],
+    );
+}
+
+#[test]
+fn a_dynamic_property_comes_with_the_command_that_deletes_it() {
+    let mut cluster = cluster(&[]);
+    let property = Property {
+        value: Some("com.example.Factory".to_owned()),
+        source: Source::DynamicBroker,
+    };
+    let broker = cluster.brokers.get_mut(&2).expect("broker 2");
+    broker.properties.insert(
+        "listener.name.a.ssl.engine.factory.class".to_owned(),
+        property,
+    );
+    assert_blockers(
+        &cluster,
+        &["--entity-name 2 --delete-config listener.name.a.ssl.engine.factory.class"],
+    );
+}
+
+#[test]
+fn a_listener_that_would_move_to_loopback_blocks_unless_clients_are_local() {
+    let mut cluster = cluster(&[("listeners", "PLAINTEXT://:9092,CONTROLLER://kafka:9093")]);
+    assert_blockers(&cluster, &["PLAINTEXT://0.0.0.0:9092"]);
+    cluster
+        .brokers
+        .values_mut()
+        .for_each(|broker| broker.host = "localhost".to_owned());
+    assert_blockers(&cluster, &[]);
+}
+
+#[test]
+fn tiered_topics_block_and_flush_settings_warn() {
+    let mut cluster = cluster(&[("log.flush.interval.ms", "1000")]);
+    let overrides = [
+        ("remote.storage.enable", "true"),
+        ("flush.ms", "5"),
+        ("message.format.version", "2.8"),
+    ];
+    cluster.topics[0].overrides = overrides
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
+    assert_blockers(
+        &cluster,
+        &[
+            "--topic t --add-config remote.storage.enable=false",
+            "--delete-config message.format.version",
+        ],
+    );
+    let warnings = rules::check(&cluster, true).warnings;
+    assert_eq!(
+        Vec::from_iter(warnings.iter().map(|warning| warning.kind)),
+        [Kind::TopicConfig, Kind::BrokerConfig]
+    );
+}
+
+#[test]
+fn partitions_that_need_every_broker_block_only_a_rolling_migration() {
+    let mut cluster = cluster(&[]);
+    cluster.topics = vec![
+        topic("single", 1, 1, 1),
+        topic("tight", 2, 2, 2),
+        topic("lagging", 3, 2, 2),
+        topic("fine", 2, 2, 1),
+    ];
+    assert_blockers(&cluster, &["): single-0.", "): tight-0.", "): lagging-0."]);
+    assert!(
+        rules::check(&cluster, true)
+            .text()
+            .contains("--replication-factor 3")
+    );
+    assert!(rules::check(&cluster, false).blockers.is_empty());
+}
