@@ -159,6 +159,8 @@ pub fn free_port() -> u16 {
 #[derive(Clone, Debug)]
 pub struct Setup {
     kind: Kind,
+    /// Another release of Trialog than the one under test.
+    binary: Option<PathBuf>,
     home: PathBuf,
     data: PathBuf,
     port: u16,
@@ -214,6 +216,7 @@ impl Setup {
         }
         Setup {
             kind,
+            binary: None,
             home: home.to_owned(),
             data: data.to_owned(),
             port,
@@ -249,6 +252,18 @@ impl Setup {
     /// Sets a property.
     pub fn with(mut self, name: &str, value: &str) -> Setup {
         self.properties.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// The same node, with the same files and ports, run by the other broker or by the Trialog under test.
+    pub fn as_kind(mut self, kind: Kind) -> Setup {
+        (self.kind, self.binary) = (kind, None);
+        self
+    }
+
+    /// The same node, run by another release of Trialog.
+    pub fn with_binary(mut self, binary: &Path) -> Setup {
+        (self.kind, self.binary) = (Kind::Trialog, Some(binary.to_owned()));
         self
     }
 
@@ -368,6 +383,10 @@ impl Setup {
         format!("127.0.0.1:{}", self.controller_port)
     }
 
+    fn binary(&self) -> PathBuf {
+        self.binary.clone().unwrap_or_else(binary)
+    }
+
     fn config(&self) -> PathBuf {
         let path = self.home.join("server.properties");
         let text: String = self
@@ -392,7 +411,7 @@ impl Setup {
         let config = self.config();
         let mut command = match self.kind {
             Kind::Kafka => java("kafka.tools.StorageTool"),
-            Kind::Trialog => Command::new(binary()),
+            Kind::Trialog => Command::new(self.binary()),
         };
         command.arg("format");
         if self.kind == Kind::Kafka && !self.default_features {
@@ -413,7 +432,7 @@ impl Setup {
         let config = self.config();
         let program = match self.kind {
             Kind::Kafka => PathBuf::from("java"),
-            Kind::Trialog => binary(),
+            Kind::Trialog => self.binary(),
         };
         let mut words: Vec<std::ffi::OsString> = Vec::new();
         if let Some(core) = self.core {

@@ -26,6 +26,8 @@ pub mod fresh;
 #[cfg(not(madsim))]
 pub mod golden;
 #[cfg(not(madsim))]
+pub mod guide;
+#[cfg(not(madsim))]
 pub mod links;
 #[cfg(not(madsim))]
 pub mod load;

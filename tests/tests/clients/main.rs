@@ -11,6 +11,7 @@ mod groups_faults;
 mod java;
 mod kcat;
 mod kill;
+mod migration;
 mod offsets_timeout;
 mod power;
 mod power_ext4;

@@ -2,6 +2,7 @@
 #![cfg(not(madsim))]
 
 mod authorization;
+mod cluster_check;
 mod codec_java;
 mod compaction_java;
 mod differential;

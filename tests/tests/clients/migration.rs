@@ -1,0 +1,135 @@
+//! The nodes of a cluster are replaced one by one under load, by the commands of `docs/migration.md`: Apache Kafka with Trialog and back,
+//! and an earlier release with this one.
+
+mod site;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use trialog_tests::broker::{Kind, root, run};
+use trialog_tests::guide;
+
+use site::{Quorum, Site};
+
+const GUIDE: &str = "migration.md";
+const NODES: [i32; 3] = [1, 2, 3];
+/// The commit of release 0.2.0.
+const PREVIOUS_RELEASE: &str = "d3161db";
+
+/// The short form: one node goes both ways, and the others restart beside it.
+#[test]
+fn a_node_goes_to_apache_kafka_and_back_under_load() {
+    let mut site = Site::start(Quorum::Static, |setup| setup.as_kind(Kind::Trialog));
+    site.load("transact");
+    site.load("progress");
+    site.replace(3, Kind::Kafka);
+    let status = guide::execute(&site.line(GUIDE, "trialog status"));
+    assert!(
+        status.contains("Apache Kafka runs on broker 3."),
+        "{status}"
+    );
+    site.replace(1, Kind::Trialog);
+    site.replace(3, Kind::Trialog);
+    site.finish();
+}
+
+/// Starts Apache Kafka with its default features, puts it under load, and clears the blockers.
+fn prepared_kafka_cluster(quorum: Quorum) -> Site {
+    let mut site = Site::start(quorum, |setup| {
+        setup.as_kind(Kind::Kafka).with_default_features()
+    });
+    site.load("transact");
+    site.load("progress");
+    let check = site.line(GUIDE, "trialog cluster check");
+    assert!(
+        !site::succeeds(&check),
+        "share.version and streams.version are on"
+    );
+    guide::execute(&site.line(GUIDE, "kafka-features.sh"));
+    site::until_it_succeeds(&check);
+    site
+}
+
+#[test]
+fn a_kafka_cluster_with_a_static_quorum_is_replaced_and_restored() {
+    let mut site = prepared_kafka_cluster(Quorum::Static);
+    for kind in [Kind::Trialog, Kind::Kafka] {
+        for id in NODES {
+            site.replace(id, kind);
+        }
+    }
+    site.finish();
+}
+
+/// Node 1 is replaced in place, and the others by new machines.
+#[test]
+fn a_kafka_cluster_with_a_dynamic_quorum_is_replaced_and_restored() {
+    let mut site = prepared_kafka_cluster(Quorum::Dynamic);
+    for (old, new) in [(2, 4), (3, 5)] {
+        // In the manual, node 4 replaces node 3.
+        let execute = |site: &Site, command: &str, example: i32, id: i32| {
+            let line = site.line(
+                "scaling.md",
+                &format!("trialog cluster {command} {example}"),
+            );
+            let line = line.replace(&format!(" {example}"), &format!(" {id}"));
+            guide::execute(&format!("{line} --bootstrap-server {}", site.bootstrap()));
+        };
+        site.add(new);
+        execute(&site, "add-controller", 4, new);
+        execute(&site, "drain", 3, old);
+        execute(&site, "remove-controller", 3, old);
+        site.retire(old);
+        execute(&site, "unregister", 3, old);
+        site.await_health();
+        if old == 2 {
+            site.replace(1, Kind::Trialog);
+        }
+    }
+    for id in [1, 4, 5] {
+        site.replace(id, Kind::Kafka);
+    }
+    site.finish();
+}
+
+#[test]
+fn the_previous_release_is_upgraded_node_by_node() {
+    let previous = previous_release();
+    let mut site = Site::start(Quorum::Static, |setup| setup.with_binary(&previous));
+    site.load("progress");
+    for id in NODES {
+        site.replace(id, Kind::Trialog);
+    }
+    site.load("transact");
+    site.load("progress");
+    guide::execute(&site.line("transactions.md", "kafka-features.sh"));
+    site.load("progress");
+    site.finish();
+}
+
+/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else one that is built from the git history once.
+fn previous_release() -> PathBuf {
+    if let Some(path) = std::env::var_os("TRIALOG_PREVIOUS_BINARY") {
+        return path.into();
+    }
+    let cached = root().join(format!(".cache/trialog-{PREVIOUS_RELEASE}"));
+    if !cached.exists() {
+        let source = tempfile::tempdir().expect("a directory");
+        let script = r#"git archive "$1" | tar -x -C "$2" && cd "$2" && cargo build --locked --bin trialog && cp target/debug/trialog "$3.new" && mv "$3.new" "$3""#;
+        let mut build = Command::new("sh");
+        build
+            .args(["-c", script, "sh", PREVIOUS_RELEASE])
+            .arg(source.path())
+            .arg(&cached);
+        for name in [
+            "CARGO_TARGET_DIR",
+            "RUSTC_WRAPPER",
+            "RUSTC_WORKSPACE_WRAPPER",
+        ] {
+            build.env_remove(name);
+        }
+        run(build.current_dir(root()), Duration::from_secs(3600));
+    }
+    cached
+}
