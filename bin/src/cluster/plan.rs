@@ -228,7 +228,7 @@ impl Plan {
     pub fn blocked_message(&self) -> Option<String> {
         (!self.blocked.is_empty()).then(|| {
             format!(
-                "{} cannot move without a leader, or with a replica on an unregistered broker: {}. See `trialog status`.",
+                "{} cannot move without a leader, or with a replica on a cordoned or unregistered broker that is not drained too: {}. See `trialog status`.",
                 counted(self.blocked.len(), "partition"),
                 named(&self.blocked)
             )

@@ -42,7 +42,7 @@ pub struct Partition {
 /// What the operator wants.
 #[derive(Debug)]
 pub enum Goal {
-    /// Replicas on brokers that are not active stay there, unless a lower replication factor drops them.
+    /// Replicas on fenced brokers stay there, unless a lower replication factor drops them.
     Rebalance { replication_factor: Option<usize> },
     /// Only the replicas of `brokers` move. With `may_lower`, those that no broker can take are dropped.
     Drain {
@@ -77,9 +77,12 @@ impl Goal {
 }
 
 impl Partition {
-    /// New replicas need a leader to fetch from, and the controller rejects a target that names an unregistered broker.
+    /// New replicas need a leader to fetch from. The controller rejects a target that names a cordoned or unregistered broker, even if
+    /// that broker already has the replica.
     pub fn can_move(&self, brokers: &BTreeMap<i32, Broker>, goal: &Goal) -> bool {
-        let blocks = |id: &i32| brokers[id].state == State::Unregistered && !goal.drains(*id);
+        let is_rejected =
+            |id: &i32| matches!(brokers[id].state, State::Cordoned | State::Unregistered);
+        let blocks = |id: &i32| is_rejected(id) && !goal.drains(*id);
         self.leader.is_some() && !self.replicas.iter().any(blocks)
     }
 }
@@ -178,9 +181,7 @@ impl<'a> Planner<'a> {
             Goal::Rebalance { replication_factor } => {
                 item.count = replication_factor.unwrap_or(item.count);
                 item.fixed.retain(is_outside);
-                // A lower replication factor drops fenced replicas first, then cordoned ones.
-                let state = |broker: &usize| self.brokers[&self.ids[*broker]].state;
-                item.fixed.sort_by_key(state);
+                // A lower replication factor drops the replicas on fenced brokers first.
                 let on_targets = current.len() - item.fixed.len();
                 item.fixed.truncate(item.count.saturating_sub(on_targets));
             }

@@ -75,8 +75,16 @@ impl Case {
         self.brokers[&id].state == State::Active && !self.goal.drains(id)
     }
 
+    fn is_pinned(&self, old: &[i32]) -> bool {
+        let pins = |id: &i32| self.brokers[id].state == State::Cordoned && !self.goal.drains(*id);
+        old.iter().any(pins)
+    }
+
     /// Every replica set that the documented rules allow for a partition.
     fn allowed(&self, old: &[i32]) -> Vec<Vec<i32>> {
+        if self.is_pinned(old) {
+            return vec![Vec::from_iter(BTreeSet::from_iter(old.iter().copied()))];
+        }
         let ids = 0..self.brokers.len() as i32;
         let subset = |bits: u32| Vec::from_iter(ids.clone().filter(|id| (bits >> id) & 1 == 1));
         let mut sets = Vec::from_iter((1..1 << ids.len()).map(subset));
@@ -109,9 +117,10 @@ impl Case {
     }
 
     /// Every preferred leader that the rules allow among the `new` replicas.
-    fn allowed_leaders(&self, old: i32, new: &[i32]) -> Vec<Vec<i32>> {
+    fn allowed_leaders(&self, old: &[i32], new: &[i32]) -> Vec<Vec<i32>> {
+        let (is_pinned, old) = (self.is_pinned(old), old[0]);
         let is_drain = matches!(self.goal, Goal::Drain { .. });
-        if new.contains(&old) && (is_drain || !self.is_target(old)) {
+        if new.contains(&old) && (is_drain || is_pinned || !self.is_target(old)) {
             return vec![vec![old]];
         }
         let targets = Vec::from_iter(new.iter().filter(|id| self.is_target(**id)));
@@ -173,7 +182,7 @@ fn plans_equal_the_optimum_of_an_exhaustive_search() {
         case.assert_optimal(seed, &old, &new, &choices);
 
         let pairs = old.iter().zip(&new);
-        let choices = Vec::from_iter(pairs.map(|(old, new)| case.allowed_leaders(old[0], new)));
+        let choices = Vec::from_iter(pairs.map(|(old, new)| case.allowed_leaders(old, new)));
         let [old, new] = [old, new].map(|sets| Vec::from_iter(sets.iter().map(|set| &set[..1])));
         case.assert_optimal(seed, &old, &new, &choices);
 
