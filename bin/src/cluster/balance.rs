@@ -10,14 +10,14 @@
 //! not visit all items. Among equally cheap items, a heuristic picks the one that evens out its topic most.
 
 use std::collections::BTreeMap;
-use std::ops::Add;
+use std::ops::{Add, Range};
 
-/// How many equally cheap items a transfer compares.
+/// How many topics a transfer compares at a time.
 const SAMPLE: usize = 256;
 
 /// Something that needs `count` different brokers.
 pub struct Item<'a> {
-    /// The index of its topic.
+    /// The index of its topic. Topics are numbered from 0, in the order of the items.
     pub topic: usize,
     /// At least `fixed.len()`, and at most the size of the union of `fixed` and `candidates`.
     pub count: usize,
@@ -73,23 +73,39 @@ struct Placement<'a> {
     brokers: Vec<Vec<usize>>,
     /// By broker.
     loads: Vec<i64>,
-    /// By topic and broker.
-    topic_loads: Vec<Vec<i64>>,
+    topics: Vec<Topic>,
     /// By source and destination: how many items can make that transfer at each cost.
     transfers: Vec<Vec<BTreeMap<Cost, i64>>>,
-    /// The item at which the next sample starts.
+    /// The topic at which the next sample starts.
+    cursor: usize,
+}
+
+struct Topic {
+    items: Range<usize>,
+    /// By broker.
+    loads: Vec<i64>,
+    /// The item at which the next search starts.
     cursor: usize,
 }
 
 impl<'a> Placement<'a> {
     fn new(racks: &'a [usize], items: &'a [Item<'a>]) -> Placement<'a> {
-        let topics = items.iter().map(|item| item.topic + 1).max().unwrap_or(0);
+        let mut end = 0;
+        let topics = items.chunk_by(|a, b| a.topic == b.topic).map(|same| {
+            let start = end;
+            end += same.len();
+            Topic {
+                items: start..end,
+                loads: vec![0; racks.len()],
+                cursor: start,
+            }
+        });
         let mut placement = Placement {
             racks,
             items,
             brokers: items.iter().map(|item| item.current.to_vec()).collect(),
             loads: vec![0; racks.len()],
-            topic_loads: vec![vec![0; racks.len()]; topics],
+            topics: topics.collect(),
             transfers: vec![vec![BTreeMap::new(); racks.len()]; racks.len()],
             cursor: 0,
         };
@@ -113,7 +129,7 @@ impl<'a> Placement<'a> {
                 (
                     brokers.iter().filter(same_rack).count(),
                     !item.current.contains(&to),
-                    self.topic_loads[item.topic][to],
+                    self.topics[item.topic].loads[to],
                     self.loads[to],
                 )
             });
@@ -178,18 +194,27 @@ impl<'a> Placement<'a> {
         Some(path)
     }
 
-    /// One of the cheapest items for a transfer of the best path.
+    /// One of the cheapest items for a transfer of the best path. Prefers the topic with the largest surplus on `from`.
     fn choose(&mut self, from: usize, to: usize) -> usize {
         let cheapest = self.transfers[from][to].keys().next().copied();
-        let indexes = (self.cursor..self.items.len()).chain(0..self.cursor);
-        let sample = indexes.filter(|index| self.cost(*index, from, to) == cheapest);
-        let sample = Vec::from_iter(sample.take(SAMPLE));
-        self.cursor = sample.last().map_or(0, |last| last + 1);
-        let best = sample.into_iter().min_by_key(|index| {
-            let loads = &self.topic_loads[self.items[*index].topic];
-            loads[to] - loads[from]
-        });
-        best.expect("`transfers` counts an item for each transfer of a path")
+        let count = self.topics.len();
+        for _ in 0..count.div_ceil(SAMPLE) {
+            let sample = (self.cursor..count).chain(0..self.cursor).take(SAMPLE);
+            let mut sample = Vec::from_iter(sample);
+            self.cursor = (self.cursor + sample.len()) % count;
+            sample.sort_by_key(|topic| {
+                self.topics[*topic].loads[to] - self.topics[*topic].loads[from]
+            });
+            for topic in sample {
+                let Topic { items, cursor, .. } = &self.topics[topic];
+                let mut indexes = (*cursor..items.end).chain(items.start..*cursor);
+                if let Some(index) = indexes.find(|index| self.cost(*index, from, to) == cheapest) {
+                    self.topics[topic].cursor = index;
+                    return index;
+                }
+            }
+        }
+        unreachable!("`transfers` counts an item for each transfer of a path")
     }
 
     fn transfer(&mut self, index: usize, from: usize, to: usize) {
@@ -204,7 +229,7 @@ impl<'a> Placement<'a> {
     fn count_loads(&mut self, index: usize, change: i64) {
         for &broker in &self.brokers[index] {
             self.loads[broker] += change;
-            self.topic_loads[self.items[index].topic][broker] += change;
+            self.topics[self.items[index].topic].loads[broker] += change;
         }
     }
 

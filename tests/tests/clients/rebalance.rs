@@ -98,7 +98,7 @@ fn drain_and_rebalance(kind: Kind) {
     assert_settled(cli, [4, 4, 4], [2, 2, 2]);
     assert!(cli.text("cluster rebalance").contains("Nothing to move."));
 
-    cluster.stop(2);
+    cluster.running(2).stop();
     let plan = cli.json("cluster drain 2 3 --lower-replication-factor -y");
     assert_eq!(plan["single_replica_topics"], json!(["t"]));
     cli.text("cluster unregister 3");

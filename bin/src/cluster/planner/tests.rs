@@ -168,7 +168,8 @@ impl Case {
 #[test]
 fn plans_equal_the_optimum_of_an_exhaustive_search() {
     let (mut rejected, mut changed) = (0, 0);
-    for seed in 0..1500 {
+    let is_full_size = std::env::var("TRIALOG_TESTS").is_ok_and(|size| size == "all");
+    for seed in 0..if is_full_size { 10_000 } else { 600 } {
         let mut case = Case::random(seed);
         let old = Vec::from_iter(case.partitions.iter().map(|old| old.replicas.as_slice()));
         let choices = Vec::from_iter(old.iter().map(|old| case.allowed(old)));
@@ -191,7 +192,7 @@ fn plans_equal_the_optimum_of_an_exhaustive_search() {
         }
         assert_eq!(case.assign().unwrap(), plan, "seed {seed}: a second run");
     }
-    assert!(rejected > 50 && changed > 500, "{rejected}, {changed}");
+    assert!(rejected > 30 && changed > 150, "{rejected}, {changed}");
 }
 
 #[test]
