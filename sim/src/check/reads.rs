@@ -98,7 +98,7 @@ impl Checker {
                 return;
             }
         }
-        // The fetch offset proves nothing: a consumer may seek above the high watermark.
+        // The high watermark covers every record that was read. The fetch offset proves nothing: a consumer may seek above it.
         let partition = self.partitions.entry(tp).or_default();
         partition.promised_end = partition.promised_end.max(poll.high_watermark);
     }

@@ -97,6 +97,7 @@ pub(super) struct Waiting {
     api: ApiKey,
     version: i16,
     correlation: i32,
+    client_id: Option<Str>,
     arrived: u64,
     ask: Ask,
 }
@@ -158,6 +159,7 @@ impl Door {
         if self.seen.insert(machine, image.offset) != Some(image.offset) {
             self.peers.image_changed(machine, image, now);
             self.selection.image_changed(machine, image, now);
+            self.quotas.image_changed(machine, image, now);
             for topic in image.topics.iter() {
                 self.born.entry((machine, topic.id)).or_insert(now);
                 if topic.partitions.values().any(|own| own.replicas.len() > 1) {
@@ -388,6 +390,7 @@ impl Checker {
                 api: header.api,
                 version: header.version,
                 correlation: header.correlation_id,
+                client_id: header.client_id.clone(),
                 arrived: self.now,
                 ask,
             });

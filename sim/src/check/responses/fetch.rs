@@ -206,7 +206,7 @@ impl Checker {
             }
         }
         // Who reads from disk reserves what was asked for, and may bring less, or nothing if that fails.
-        let has_quota = self.door.quotas.are_used && ask.follower.is_none();
+        let has_quota = ask.follower.is_none() && self.door.quotas.may_limit(asked);
         let is_throttled = has_quota && answer.throttle_time_ms > 0 && answer.responses.is_empty();
         answered.failed |= is_throttled;
         let room = match answered.failed || has_quota {

@@ -4,17 +4,44 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_core::ids::ConnId;
+use trialog_core::metadata::Image;
+use trialog_core::wire::Str;
 
-use super::{Checker, Sight};
+use super::{Checker, Sight, Waiting};
 use crate::check::Invariant;
+use crate::client::quota_admin::FETCH;
+use crate::net::MachineId;
 
 /// The quotas of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quotas {
-    /// A client sets quotas, so a consumer's fetch may return less than it requests.
-    pub are_used: bool,
+    /// A client sets quotas.
+    are_used: bool,
+    /// By node and client id, until when the node's metadata had a `consumer_byte_rate`; `u64::MAX` if it still has one.
+    fetch_limits: BTreeMap<MachineId, BTreeMap<Str, u64>>,
     /// When the latest pause of each throttled connection ends.
     pub pauses: BTreeMap<ConnId, u64>,
+}
+
+impl Quotas {
+    /// The node of `machine` has a new image.
+    pub fn image_changed(&mut self, machine: MachineId, image: &Image, now: u64) {
+        let limits = self.fetch_limits.entry(machine).or_default();
+        limits
+            .values_mut()
+            .for_each(|until| *until = now.min(*until));
+        let quotas = image.quotas.keys().filter(|(_, key)| *key == FETCH.0);
+        let parts = quotas.flat_map(|(entity, _)| entity);
+        let clients = parts.filter(|(kind, _)| *kind == "client-id");
+        limits.extend(clients.filter_map(|(_, name)| Some((name.clone()?, u64::MAX))));
+    }
+
+    /// Can a quota have limited this fetch? The simulated quota admin always names a client id.
+    pub fn may_limit(&self, fetch: &Waiting) -> bool {
+        let limits = self.fetch_limits.get(&fetch.machine);
+        let until = limits.and_then(|limits| limits.get(fetch.client_id.as_ref()?));
+        until.is_some_and(|until| *until >= fetch.arrived)
+    }
 }
 
 impl Checker {
