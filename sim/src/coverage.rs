@@ -89,6 +89,7 @@ macro_rules! error_fields {
 
 error_fields! {
     AddOffsetsToTxnRequest: [];
+    AddRaftVoterRequest: [];
     AllocateProducerIdsRequest: [];
     AlterClientQuotasRequest: [entries];
     AlterConfigsRequest: [responses];
@@ -102,6 +103,7 @@ error_fields! {
     BrokerRegistrationRequest: [];
     ConsumerGroupDescribeRequest: [groups];
     ConsumerGroupHeartbeatRequest: [];
+    ControllerRegistrationRequest: [];
     CreateAclsRequest: [results];
     CreatePartitionsRequest: [results];
     CreateTopicsRequest: [topics];
@@ -143,12 +145,15 @@ error_fields! {
     OffsetFetchRequest: [] [groups] [topics.partitions] [groups.topics.partitions];
     OffsetForLeaderEpochRequest: [topics.partitions];
     ProduceRequest: [responses.partition_responses];
+    RemoveRaftVoterRequest: [];
     SaslAuthenticateRequest: [];
     SaslHandshakeRequest: [];
     SyncGroupRequest: [];
     TxnOffsetCommitRequest: [topics.partitions];
     UnregisterBrokerRequest: [];
+    UnregisterControllerRequest: [];
     UpdateFeaturesRequest: [] [results];
+    UpdateRaftVoterRequest: [];
     VoteRequest: [] [topics.partitions];
     WriteTxnMarkersRequest: [markers.topics.partitions];
 }

@@ -205,6 +205,20 @@ catalogue! {
     ControllerLoss "controller-loss": Lasting, on Any, nodes 4, involves [PowerCut];
     /// The transaction coordinator's responses to partition leaders are delayed. Some producers abort meanwhile, so markers overtake them.
     LateVerification "late-verification": Targeted, on Any, nodes 2, seeds 90 every 8, lasts 10000 to 30000;
+    /// A spare controller is added to the voters of a dynamic quorum.
+    AddVoter "add-voter": Operator, on Node, nodes 2, seeds 100 every 3;
+    /// A voter is removed from a dynamic quorum, often the leader.
+    RemoveVoter "remove-voter": Operator, on Node, nodes 2, seeds 75 every 10;
+    /// A static quorum is upgraded to a dynamic one.
+    UpgradeQuorum "upgrade-quorum": Operator, on Any, nodes 2, seeds 100 every 6;
+    /// A voter restarts under another host name. The old name still resolves.
+    MoveVoter "move-voter": Operator, on Node, nodes 2, seeds 30 every 20, involves [CleanRestart];
+    /// While a node is isolated, a voter is added and the leader is removed.
+    UnknownLeader "unknown-leader": Targeted, on Node, nodes 3, seeds 40 every 12, lasts 3000 to 10000, involves [Isolation, AddVoter, RemoveVoter];
+    /// An isolated leader gets a voter change, and its successor gets one before it has committed a record.
+    EarlyVoterChange "early-voter-change": Targeted, on Any, nodes 2, seeds 50 every 15, lasts 4000 to 8000, involves [Isolation, LinkClog, ProcessCrash, AddVoter, RemoveVoter];
+    /// A leader gets a second voter change before the first is committed, and may then fail.
+    OverlappingVoterChanges "overlapping-voter-changes": Targeted, on Any, nodes 2, seeds 50 every 12, involves [Isolation, LinkClog, PowerCut, AddVoter, RemoveVoter];
 }
 
 impl Fault {
@@ -241,6 +255,14 @@ impl Fault {
                     Vec::from_iter(families).join(", ")
                 )
             })
+    }
+
+    /// Does it need `cluster.dynamic_quorum`?
+    pub(crate) fn changes_voters(self) -> bool {
+        matches!(
+            self,
+            Fault::AddVoter | Fault::RemoveVoter | Fault::UpgradeQuorum | Fault::MoveVoter
+        ) || self.spec().involves.contains(&Fault::AddVoter)
     }
 
     pub(crate) fn draw_duration(self, draws: &mut Draws) -> Option<Nanos> {

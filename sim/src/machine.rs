@@ -10,9 +10,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use trialog_core::config::{Config, ConfigErrors, Roles};
 use trialog_core::coordinator::Trace;
-use trialog_core::format::Format;
+use trialog_core::format::{Format, InitialController, InitialVoters};
 use trialog_core::group::Groups;
-use trialog_core::ids::Uuid;
+use trialog_core::ids::{NodeId, Uuid};
 use trialog_core::io::{Boot, DiskError, Effects, Input, ListenerBoot, LogDirBoot, Wake};
 use trialog_core::keyring::Keyring;
 use trialog_core::log::Sizes;
@@ -21,15 +21,24 @@ use trialog_core::node::Node;
 use trialog_core::time::Instant;
 
 use crate::capture::Incarnation;
+use crate::check::voters::{Replica, VoterSet};
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
 use crate::hardware::{Hardware, Pace};
 use crate::net::{MachineId, PORTS};
+use crate::plan::DynamicQuorum;
 use crate::plan::sasl::scram_credentials;
+use crate::trace::node_id;
 
+/// The id of every simulated cluster.
+pub const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1jbHVzdA";
+/// The name of the controller listener.
+pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
+const STATIC_VOTERS: &str = "controller.quorum.voters";
+const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The listeners of a node, in the order of their ports.
-const LISTENERS: [&str; 2] = ["PLAINTEXT", "CONTROLLER"];
+const LISTENERS: [&str; 2] = ["PLAINTEXT", CONTROLLER_LISTENER];
 /// What the paths of its log directories begin with; their number follows.
 const DATA: &str = "/data/";
 /// A chunk of long work, as [`Target`] has it.
@@ -90,6 +99,14 @@ pub fn names(count: usize) -> Vec<String> {
     }
 }
 
+/// The host of a node's controller listener; empty if it has none.
+#[must_use]
+pub fn controller_host(config: &Config) -> &str {
+    let mut listeners = config.listeners().iter();
+    let listener = listeners.find(|listener| listener.name == CONTROLLER_LISTENER);
+    listener.map_or("", |listener| &listener.host)
+}
+
 /// A machine and its process.
 #[derive(Debug)]
 pub struct Machine {
@@ -148,6 +165,10 @@ pub struct Machine {
     mutants: Mutants,
     disks_replaced: u8,
     features: Features,
+    /// The voters in its configuration or in the snapshot that it was formatted with.
+    initial_voters: VoterSet,
+    /// The addresses of all controllers, if the quorum is or may become dynamic.
+    bootstrap_servers: Option<String>,
 }
 
 /// Feature levels that differ from those of a new cluster.
@@ -160,9 +181,11 @@ pub struct Identity<'a> {
     pub index: MachineId,
     /// The names of all machines.
     pub names: &'a [String],
-    /// The machines whose nodes are the voters of the metadata quorum.
-    pub voters: Range<MachineId>,
-    /// Is its node a broker? If not, it must be a voter.
+    /// The machines whose nodes are controllers.
+    pub controllers: Range<MachineId>,
+    /// `None`: all controllers are the voters of a static quorum.
+    pub dynamic_quorum: Option<DynamicQuorum>,
+    /// Is its node a broker? If not, it must be a controller.
     pub is_broker: bool,
 }
 
@@ -181,12 +204,18 @@ impl Identity<'_> {
             let (listener, port) = (LISTENERS[nth], PORTS[nth]);
             format!("{listener}://{name}:{port}")
         });
-        let voters = self.voters.clone().map(|index| {
-            let (id, port) = (index + 1, PORTS[1]);
-            format!("{id}@{}:{port}", self.names[index])
-        });
+        let voters = self
+            .voters()
+            .map(|index| format!("{}@{}", index + 1, self.address(index)));
+        let quorum = match self
+            .bootstrap_servers()
+            .filter(|_| !self.has_static_voters())
+        {
+            Some(servers) => (BOOTSTRAP_SERVERS, servers),
+            None => (STATIC_VOTERS, Vec::from_iter(voters).join(",")),
+        };
         let dirs: Vec<String> = (0..log_dirs).map(path).collect();
-        let (roles, listeners) = match (self.is_broker, self.voters.contains(&self.index)) {
+        let (roles, listeners) = match (self.is_broker, self.controllers.contains(&self.index)) {
             (true, true) => ("broker,controller", format!("{clients},{controllers}")),
             (true, false) => ("broker", clients.clone()),
             (false, _) => ("controller", controllers.clone()),
@@ -195,10 +224,7 @@ impl Identity<'_> {
         let own = [
             ("process.roles", roles.to_owned()),
             ("node.id", (self.index + 1).to_string()),
-            (
-                "controller.quorum.voters",
-                voters.collect::<Vec<_>>().join(","),
-            ),
+            quorum,
             ("controller.listener.names", LISTENERS[1].to_owned()),
             ("listeners", listeners),
             ("advertised.listeners", advertised),
@@ -211,26 +237,88 @@ impl Identity<'_> {
         all.extend(properties.iter().map(|(k, v)| (k.clone(), v.clone())));
         Config::parse(&all)
     }
+
+    /// The machines of the first voters.
+    fn voters(&self) -> Range<MachineId> {
+        let Range { start, end } = self.controllers;
+        start
+            ..self
+                .dynamic_quorum
+                .map_or(end, |quorum| start + quorum.voters)
+    }
+
+    /// A spare controller cannot list static voters, because it would have to be one of them.
+    fn has_static_voters(&self) -> bool {
+        let is_spare = (self.voters().end..self.controllers.end).contains(&self.index);
+        self.dynamic_quorum
+            .is_none_or(|quorum| quorum.starts_static && !is_spare)
+    }
+
+    fn initial_voters(&self) -> VoterSet {
+        let is_static = self.has_static_voters();
+        let known = self
+            .voters()
+            .filter(|_| is_static || self.voters().contains(&self.index));
+        let voters = known.map(|index| Replica {
+            id: node_id(index),
+            directory: if is_static {
+                Uuid::ZERO
+            } else {
+                directory_id(index, 0, 0)
+            },
+        });
+        VoterSet(voters.collect())
+    }
+
+    fn bootstrap_servers(&self) -> Option<String> {
+        let addresses = self.controllers.clone().map(|index| self.address(index));
+        self.dynamic_quorum
+            .map(|_| Vec::from_iter(addresses).join(","))
+    }
+
+    fn address(&self, controller: MachineId) -> String {
+        format!("{}:{}", self.names[controller], PORTS[1])
+    }
 }
 
 /// How many steps of a node are checked at once.
 const CHECK_EVERY: u32 = 4;
 
+/// The id of a machine's log directory after its disks were replaced so many times.
+fn directory_id(machine: MachineId, root: usize, replaced: u8) -> Uuid {
+    let mut id = [u8::try_from(machine * 16 + root + 1).unwrap_or(255); 16];
+    id[15] ^= replaced;
+    Uuid::random_from(id)
+}
+
 /// The disk of a machine as the format command leaves it. Each has other directory ids.
-fn formatted(config: &Config, index: MachineId, replaced: u8, features: Features) -> Disk {
+fn formatted(
+    config: &Config,
+    index: MachineId,
+    replaced: u8,
+    features: Features,
+    voters: &VoterSet,
+) -> Disk {
     let log_dirs = config.log_dirs().len();
-    let directory_ids: Vec<Uuid> = (1..=log_dirs)
-        .map(|nth| {
-            let mut id = [u8::try_from(index * 16 + nth).unwrap_or(255); 16];
-            id[15] ^= replaced;
-            Uuid::random_from(id)
-        })
-        .collect();
+    let directory_ids =
+        Vec::from_iter((0..log_dirs).map(|root| directory_id(index, root, replaced)));
+    let listed = Vec::from_iter(voters.0.iter().map(|voter| InitialController {
+        id: NodeId(voter.id),
+        host: format!("node-{}", voter.id),
+        port: PORTS[1],
+        directory: voter.directory,
+    }));
     let format = Format {
+        voters: match listed.len() {
+            0 => InitialVoters::None,
+            _ if !voters.is_dynamic() => InitialVoters::Static,
+            1 => InitialVoters::Standalone,
+            _ => InitialVoters::Listed(&listed),
+        },
         now_ms: EPOCH_MS,
         features,
         scram: &scram_credentials(config),
-        ..Format::new(config, "c2ltdWxhdGlvbi1jbHVzdA", &directory_ids)
+        ..Format::new(config, CLUSTER_ID, &directory_ids)
     };
     let files = format.files().unwrap_or_else(|error| panic!("{error}"));
     let mut disk = Disk::new(log_dirs as u64);
@@ -259,10 +347,13 @@ impl Machine {
     ) -> Machine {
         let config = identity.config(properties, log_dirs);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
+        let initial_voters = identity.initial_voters();
         Machine {
             choices,
             pace: hardware.pace,
-            disk: formatted(&config, identity.index, 0, &[]),
+            disk: formatted(&config, identity.index, 0, &[], &initial_voters),
+            initial_voters,
+            bootstrap_servers: identity.bootstrap_servers(),
             features: &[],
             clock: Clock::new(hardware.skew_ms, hardware.drift_ppm),
             fingerprint: 1,
@@ -296,8 +387,15 @@ impl Machine {
         }
     }
 
-    /// It has new disks, which are formatted.
-    pub fn replace_disks(&mut self) {
+    /// It has new disks, which are formatted. If the quorum `is_dynamic` by now, the node joins it as an observer.
+    pub fn replace_disks(&mut self, is_dynamic: bool) {
+        if let Some(servers) = self.bootstrap_servers.clone().filter(|_| is_dynamic) {
+            self.initial_voters = VoterSet::default();
+            self.reconfigure(|properties| {
+                properties.remove(STATIC_VOTERS);
+                properties.insert(BOOTSTRAP_SERVERS.to_owned(), servers);
+            });
+        }
         self.disks_replaced += 1;
         self.format(self.features);
     }
@@ -305,7 +403,53 @@ impl Machine {
     /// Formats its disks with these feature levels.
     pub fn format(&mut self, features: Features) {
         self.features = features;
-        self.disk = formatted(&self.config, self.index, self.disks_replaced, features);
+        self.disk = formatted(
+            &self.config,
+            self.index,
+            self.disks_replaced,
+            features,
+            &self.initial_voters,
+        );
+    }
+
+    /// From the next start on its controller listener has another host name, which this returns.
+    pub fn rename_controller_host(&mut self) -> String {
+        let old = controller_host(&self.config).to_owned();
+        let new = format!("node-{}.zone-{}", self.index + 1, self.incarnation);
+        let address = |host| format!("{CONTROLLER_LISTENER}://{host}:");
+        self.reconfigure(|properties| {
+            for value in properties.values_mut() {
+                *value = value.replace(&address(&old), &address(&new));
+            }
+        });
+        new
+    }
+
+    fn reconfigure(&mut self, edit: impl FnOnce(&mut BTreeMap<String, String>)) {
+        let mut properties = self.config.set().clone();
+        edit(&mut properties);
+        self.config = Config::parse(&properties).unwrap_or_else(|errors| panic!("{errors}"));
+    }
+
+    /// Its replica of the metadata log.
+    #[must_use]
+    pub fn replica(&self) -> Replica {
+        Replica {
+            id: node_id(self.index),
+            directory: directory_id(self.index, 0, self.disks_replaced),
+        }
+    }
+
+    /// The voters that its node uses while its log has no voters record.
+    #[must_use]
+    pub fn initial_voters(&self) -> &VoterSet {
+        &self.initial_voters
+    }
+
+    /// Is the quorum dynamic, or planned to become so?
+    #[must_use]
+    pub fn has_dynamic_quorum(&self) -> bool {
+        self.bootstrap_servers.is_some()
     }
 
     /// Were its disks ever replaced?

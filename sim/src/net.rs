@@ -296,7 +296,12 @@ impl Net {
         self.next += 1;
         let conn = ConnId(BETWEEN_NODES | self.next);
         self.start_lookup(now, from, conn);
-        let to = self.hosts.iter().position(|(name, _)| name == host);
+        // Every domain resolves to the same machine.
+        let label = host.split('.').next();
+        let to = self
+            .hosts
+            .iter()
+            .position(|(name, _)| Some(name.as_str()) == label);
         let connection = Connection {
             opener: End {
                 open: true,

@@ -20,6 +20,7 @@ use trialog_core::wire::{
 
 use super::image::METADATA_LOG;
 use super::quorum::answer;
+use super::voters::{Replica, State, VoterHistory};
 use super::{Checker, Invariant};
 use crate::client::SECOND;
 use crate::disk::Disk;
@@ -47,7 +48,7 @@ pub struct Fencing {
     /// Whom each voter voted for in each epoch.
     votes: BTreeMap<(MachineId, i32), i32>,
     /// When a node last got a fetch of the metadata from another one.
-    fetched: BTreeMap<(MachineId, MachineId), u64>,
+    fetched: BTreeMap<(MachineId, Replica), u64>,
     /// When each epoch of the quorum was first led, and its leader's high watermark.
     epochs: BTreeMap<LeaderEpoch, (u64, Offset)>,
     /// Incarnations that asked to register without a previous broker epoch.
@@ -86,16 +87,32 @@ impl Fencing {
             ApiKey::Fetch => {
                 let request = FetchRequest::decode(body, version).ok()?;
                 if request.topics.first()?.topic_id == Uuid::METADATA_TOPIC {
-                    let from = machine_of(request.replica_state.replica_id)?;
+                    let from = Replica {
+                        id: request.replica_state.replica_id,
+                        directory: request
+                            .topics
+                            .first()?
+                            .partitions
+                            .first()?
+                            .replica_directory_id,
+                    };
                     self.fetched.insert((machine, from), checker.now);
                 }
                 let outdated = outdated_fetches(node, &request);
                 (!outdated.is_empty()).then_some(Watched::Fetch(outdated))
             }
             ApiKey::FetchSnapshot => {
-                let from = FetchSnapshotRequest::decode(body, version).ok()?.replica_id;
-                self.fetched
-                    .insert((machine, machine_of(from)?), checker.now);
+                let request = FetchSnapshotRequest::decode(body, version).ok()?;
+                let from = Replica {
+                    id: request.replica_id,
+                    directory: request
+                        .topics
+                        .first()?
+                        .partitions
+                        .first()?
+                        .replica_directory_id,
+                };
+                self.fetched.insert((machine, from), checker.now);
                 None
             }
             ApiKey::AlterPartition => {
@@ -246,9 +263,8 @@ impl Fencing {
         }
     }
 
-    /// Has a quorum leader outlived its majority?
-    pub fn audit(&self, machines: &[Machine], checker: &mut Checker) {
-        let voters = (0..machines.len()).filter(|at| machines[*at].roles().controller);
+    /// Has a quorum leader outlived its majority, or its own removal?
+    pub fn audit(&self, machines: &[Machine], history: &VoterHistory, checker: &mut Checker) {
         let now = checker.now;
         let is_recent = |at: &u64| at + RESIGNS_WITHIN > now;
         for (at, machine) in machines.iter().enumerate() {
@@ -259,11 +275,28 @@ impl Fencing {
             let Some((since, _)) = quorum.and_then(|own| self.epochs.get(&own.epoch())) else {
                 continue;
             };
-            let follows = |voter: &MachineId| {
-                *voter == at || self.fetched.get(&(at, *voter)).is_some_and(is_recent)
-            };
-            let has_majority = 2 * voters.clone().filter(follows).count() > voters.clone().count();
-            if !has_majority && !is_recent(since.max(&machine.paused_until)) {
+            let (voters, record) = (history.in_force(machine), history.record_in_force(machine));
+            let fetches = self
+                .fetched
+                .iter()
+                .filter(|((to, _), time)| *to == at && is_recent(time));
+            let following = fetches
+                .map(|((_, from), _)| *from)
+                .chain([machine.replica()]);
+            let changed_at = record.map_or(0, |record| record.appended_at);
+            if let Some(State::Committed { at: removed_at }) = record.map(|record| record.state)
+                && !voters.contains(machine.replica())
+                && !is_recent(&removed_at.max(machine.paused_until).max(*since))
+            {
+                let message = format!(
+                    "node {} still leads the quorum, though its removal is committed",
+                    at + 1
+                );
+                checker.violate(Invariant::VoterSet, message);
+            }
+            if !voters.is_majority(following)
+                && !is_recent(&changed_at.max(*since).max(machine.paused_until))
+            {
                 let message = format!(
                     "node {} still leads the quorum, though no majority has fetched for {} s",
                     at + 1,

@@ -30,6 +30,7 @@ pub enum Invariant {
     BrokerSession,
     Isr,
     Election,
+    VoterSet,
     Assignment,
     Throttle,
     GroupOwner,
@@ -79,6 +80,7 @@ impl Invariant {
             Invariant::BrokerSession => "broker-session",
             Invariant::Isr => "isr",
             Invariant::Election => "election",
+            Invariant::VoterSet => "voter-set",
             Invariant::Assignment => "assignment",
             Invariant::Throttle => "throttle",
             Invariant::GroupOwner => "group-owner",
@@ -154,6 +156,9 @@ impl Invariant {
             }
             Invariant::Isr => {
                 "The ISR and ELR (eligible leader replicas) hold exactly the replicas that qualify, and min.insync.replicas is enforced."
+            }
+            Invariant::VoterSet => {
+                "The voters change one at a time, and every node uses the last voter set of its log."
             }
             Invariant::Election => {
                 "A partition or quorum leader changes only for a cause, and to a valid candidate. No partition with an electable replica stays leaderless."

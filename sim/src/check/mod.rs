@@ -36,6 +36,7 @@ pub mod stored;
 mod topics;
 mod traffic;
 mod transactions;
+pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -53,8 +53,6 @@ pub struct Quorum {
     known: BTreeMap<MachineId, i64>,
     /// The committed batches by their first offset, each as it was first seen.
     committed: BTreeMap<Offset, Stamp>,
-    /// So many machines, from the first on, have no vote.
-    observers: usize,
 }
 
 pub(super) fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
@@ -64,11 +62,6 @@ pub(super) fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Respo
 }
 
 impl Quorum {
-    /// So many machines, from the first on, count for no majority.
-    pub fn set_observers(&mut self, observers: usize) {
-        self.observers = observers;
-    }
-
     /// A node is given a request of another one. Returns what it asks for.
     pub fn request_comes(
         &mut self,
@@ -209,8 +202,13 @@ impl Quorum {
         }
     }
 
-    /// Compares the metadata logs of all machines with what was said, and with each other.
-    pub fn audit(&mut self, disks: &[&Disk], checker: &mut Checker) {
+    /// Compares the metadata logs of all machines with what was said, and with each other. `is_majority` takes the machines that have a batch.
+    pub fn audit(
+        &mut self,
+        disks: &[&Disk],
+        is_majority: &dyn Fn(&[MachineId]) -> bool,
+        checker: &mut Checker,
+    ) {
         let logs: Vec<Vec<BatchView>> = disks.iter().map(|disk| log(disk)).collect();
         for (machine, log) in logs.iter().enumerate() {
             let node = machine + 1;
@@ -231,14 +229,12 @@ impl Quorum {
         let Some((base, stamp)) = self.committed.last_key_value() else {
             return;
         };
-        let having = disks.iter().zip(&logs).skip(self.observers);
-        let voters = having.len();
-        let having = having.filter(|(disk, log)| has(disk, log, *base, stamp));
-        let having = having.count();
-        if having * 2 <= voters {
-            let last = stamp.last;
+        let having =
+            Vec::from_iter((0..disks.len()).filter(|at| has(disks[*at], &logs[*at], *base, stamp)));
+        if !is_majority(&having) {
+            let (last, nodes) = (stamp.last, Vec::from_iter(having.iter().map(|at| at + 1)));
             let message = format!(
-                "the metadata up to offset {last} was committed, but only {having} of {voters} nodes have it"
+                "the metadata up to offset {last} was committed, but only the nodes {nodes:?} have it, which are no majority of the voters"
             );
             checker.violate(Invariant::Lost, message);
         }

@@ -28,6 +28,7 @@ pub mod records;
 pub mod replication_admin;
 pub mod session;
 pub mod stranger;
+pub(crate) mod voters;
 
 use bytes::Bytes;
 

@@ -78,35 +78,29 @@ bank! {
     /// The quorum leader does not count fetches that bring no progress, and resigns whenever the metadata log is idle.
     ResignDespiteFetches: on 3 [Election],
 
-    /// A new leader changes the voters before a record of its epoch is committed. (Ongaro, 2015.) Two sets without a common voter can commit.
-    ChangeVotersBeforeEpochCommit: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A new leader changes the voters before a record of its epoch is committed. (Ongaro, 2015.) Its predecessor's uncommitted set
+    /// differs from its own by two voters, so their majorities need not overlap.
+    ChangeVotersBeforeEpochCommit: on 3 [VoterSet],
 
-    /// A leader changes the voters again before the previous change is committed. (Redpanda b1e1e0298b.)
-    OverlapVoterChanges: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A leader changes the voters again before the previous change is committed. (Redpanda b1e1e0298b.) If it adds 4 and 5 to 1, 2
+    /// and 3, it commits with the new voters while 2 and 3 elect another leader.
+    OverlapVoterChanges: on 3 [VoterSet],
 
-    /// A leader counts a new voter set only once it is committed.
-    CountVotersFromCommit: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A leader counts a new voter set only once it is committed, while its followers elect by it from the append.
+    CountVotersFromCommit: on 3 [Unsynced],
 
-    /// A follower keeps a voter set whose record it has truncated.
-    KeepTruncatedVoters: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A follower keeps a voter set whose record it has truncated, and counts its votes by that set.
+    KeepTruncatedVoters: on 3 [VoterSet, Election],
 
-    /// A snapshot holds the latest voter set instead of the one at its offset.
-    SnapshotLatestVoters: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A snapshot holds the latest voter set instead of the one at its offset, so no truncation can undo that set after a restart.
+    SnapshotLatestVoters: on 3 [VoterSet],
 
-    /// A leader that has removed itself counts its own log towards the majority.
-    CountRemovedLeader: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A leader that has removed itself counts its own log towards the majority. The remaining voters can lose what it commits.
+    CountRemovedLeader: on 3 [Unsynced],
 
-    /// A voter rejects candidates and leaders that its log does not list, so it never learns of them.
-    RejectUnknownLeader: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A voter rejects candidates and leaders that its log does not list. It was away when they were added, and never catches up.
+    RejectUnknownLeader: on 3 [Election, Progress],
 
-    /// A node with a new disk votes and counts as the voter that had its old disk.
-    IgnoreVoterDirectory: on 3 [Election, Unsynced, Replay, Progress, NodeInvariant]
-        missed "it needs a plan that changes the voters",
+    /// A node with a new disk votes and counts as the voter that had its old disk, whose votes and records it has lost.
+    IgnoreVoterDirectory: on 3 [Unsynced, Election, Progress],
 }

@@ -21,6 +21,9 @@ pub struct Cluster {
     pub brokers: usize,
     /// The last so many nodes are controllers.
     pub controllers: usize,
+    /// `None`: all controllers are the voters of a static quorum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dynamic_quorum: Option<DynamicQuorum>,
     /// Brokers are spread over this many racks; 0 for none.
     pub racks: usize,
     /// Log directories on each node.
@@ -38,6 +41,18 @@ pub struct Cluster {
     /// Cache and batch sizes that no property sets.
     #[serde(with = "SizesFormat")]
     pub sizes: Sizes,
+}
+
+/// A quorum whose voters can change (KIP-853).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DynamicQuorum {
+    /// The first so many controllers are the initial voters, and the others start as observers. A single one is formatted as standalone.
+    pub voters: usize,
+    /// The quorum is static until it is upgraded.
+    pub starts_static: bool,
+    /// The operator sends half of its requests to brokers, which forward them.
+    pub via_brokers: bool,
 }
 
 /// The simulated values of `metadata.version`.
@@ -155,7 +170,8 @@ impl Cluster {
         Identity {
             index,
             names,
-            voters: names.len() - self.controllers..names.len(),
+            controllers: names.len() - self.controllers..names.len(),
+            dynamic_quorum: self.dynamic_quorum,
             is_broker: index < self.brokers,
         }
     }

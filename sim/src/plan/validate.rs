@@ -91,6 +91,16 @@ pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
             2
         },
     )?;
+    if let Some(quorum) = cluster.dynamic_quorum {
+        field
+            .get("dynamic_quorum")
+            .within("voters", quorum.voters, 1..=cluster.controllers)?;
+        field.require(
+            "dynamic_quorum",
+            cluster.metadata_version != MetadataVersion::Kafka36,
+            "a dynamic quorum needs a metadata_version of \"3.9\" or \"latest\"",
+        )?;
+    }
     for (index, machine) in cluster.machines.iter().enumerate() {
         let (field, pace) = (field.get("machines").at(index), machine.pace);
         field.within("skew_ms", machine.skew_ms, -SKEW_MS_MAX..=SKEW_MS_MAX)?;
@@ -551,6 +561,11 @@ pub(super) fn fault(field: &Field<'_>, fault: &PlannedFault, plan: &Plan) -> Che
         "kind",
         !needs_directory_ids || plan.cluster.metadata_version != MetadataVersion::Kafka36,
         format_args!("{kind} needs a cluster.metadata_version of \"3.9\" or \"latest\""),
+    )?;
+    field.require(
+        "kind",
+        !kind.changes_voters() || plan.cluster.dynamic_quorum.is_some(),
+        format_args!("{kind} needs a cluster.dynamic_quorum"),
     )?;
     let clients = if kind == Fault::MemberDies {
         plan.clients.member_ids()

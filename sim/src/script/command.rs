@@ -11,6 +11,7 @@ use crate::disk::{Cut, KINDS};
 use crate::faults::Fault;
 use crate::machine::{CHUNK, Target, root_at};
 use crate::net::MachineId;
+use crate::plan::DynamicQuorum;
 use crate::world::World;
 
 /// What else than operations that may fail can be told to take its time.
@@ -58,7 +59,14 @@ enum Command {
     /// A new world with so many log directories: `/data/0`, which has the metadata log, and so on.
     LogDirs(usize),
     /// A new world of so many nodes with these properties, which are off or run.
-    Nodes(usize, BTreeMap<String, String>, bool),
+    Nodes(usize, Option<DynamicQuorum>, BTreeMap<String, String>, bool),
+    ChangeVoter {
+        voter: MachineId,
+        is_added: bool,
+        waits: bool,
+    },
+    Voters,
+    Election,
     Pause(MachineId, u64),
     CutOff(MachineId, Option<MachineId>),
     Heal,
@@ -150,8 +158,15 @@ impl Order {
                 *world = World::for_script(mutant, log_dirs);
                 format!("{log_dirs} log directories")
             }
-            Command::Nodes(nodes, properties, off) => {
-                let (new, told) = World::for_cluster(mutant, nodes, &properties, off)?;
+            Command::ChangeVoter {
+                voter,
+                is_added,
+                waits,
+            } => world.script_change_voter(on, voter, is_added, waits),
+            Command::Election => world.script_election(),
+            Command::Voters => world.script_voters(),
+            Command::Nodes(nodes, quorum, properties, off) => {
+                let (new, told) = World::for_cluster(mutant, nodes, quorum, &properties, off)?;
                 *world = new;
                 told
             }
@@ -197,6 +212,9 @@ impl Command {
             | Command::Sleep(_)
             | Command::LogDirs(_)
             | Command::Nodes(..)
+            | Command::ChangeVoter { .. }
+            | Command::Voters
+            | Command::Election
             | Command::Pause(..)
             | Command::CutOff(..)
             | Command::Heal
@@ -209,7 +227,10 @@ impl Command {
     }
 
     fn is_a_call(&self) -> bool {
-        matches!(self, Command::Call(_) | Command::Send(_))
+        matches!(
+            self,
+            Command::Call(_) | Command::Send(_) | Command::ChangeVoter { .. }
+        )
     }
 }
 
@@ -249,6 +270,13 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["init"] => call(Call::Init),
         ["send", words @ ..] => match parse(words, nodes)? {
             Command::Call(call) => Some(Command::Send(call)),
+            Command::ChangeVoter {
+                voter, is_added, ..
+            } => Some(Command::ChangeVoter {
+                voter,
+                is_added,
+                waits: false,
+            }),
             _ => None,
         },
         ["answer"] => Some(Command::Answer),
@@ -300,17 +328,36 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             let bytes = bytes.parse().ok();
             Some(Command::Memory(bytes.filter(|bytes| *bytes <= MEMORY_MAX)?))
         }
-        ["nodes", "3", options @ ..] => {
-            let (off, properties) = match options {
-                ["off", properties @ ..] => (true, properties),
-                properties => (false, properties),
-            };
-            let properties = properties.iter().map(|property| pair(property));
-            Some(Command::Nodes(3, properties.collect::<Option<_>>()?, off))
-        }
+        ["nodes", count @ ("3" | "4" | "5"), options @ ..] => cluster(count.parse().ok()?, options),
         words if nodes > 1 => of_several(words, nodes),
         _ => None,
     }
+}
+
+/// `nodes COUNT [[static] voters COUNT] [off] [PROPERTY=VALUE...]`.
+fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
+    let (quorum, options) = match options {
+        ["voters", voters, rest @ ..] | ["static", "voters", voters, rest @ ..] => {
+            let quorum = DynamicQuorum {
+                voters: machine(voters, nodes)? + 1,
+                starts_static: options[0] == "static",
+                via_brokers: false,
+            };
+            (Some(quorum), rest)
+        }
+        _ => (None, options),
+    };
+    let (off, properties) = match options {
+        ["off", properties @ ..] => (true, properties),
+        properties => (false, properties),
+    };
+    let properties = properties.iter().map(|property| pair(property));
+    Some(Command::Nodes(
+        nodes,
+        quorum,
+        properties.collect::<Option<_>>()?,
+        off,
+    ))
 }
 
 /// Which operations: `WHAT`, or `WHAT in PATH` with the path of a log directory.
@@ -408,6 +455,13 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         ["restore", node] => destroy(node, Fault::DisksRestored),
         ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
+        [verb @ ("add" | "remove"), "voter", node] => Some(Command::ChangeVoter {
+            voter: machine(node, nodes)?,
+            is_added: *verb == "add",
+            waits: true,
+        }),
+        ["wait", "for", "election"] => Some(Command::Election),
+        ["voters"] => Some(Command::Voters),
         ["heal"] => Some(Command::Heal),
         ["settle"] => Some(Command::Settle),
         ["copies", tp] => {

@@ -1,4 +1,4 @@
-//! Scripted scenarios: stories about one node or a cluster of three, with what it answered under each block of lines.
+//! Scripted scenarios: stories about one node or a cluster of three to five, with what it answered under each block of lines.
 //!
 //! ```text
 //! # What acks=all acknowledged survives a power cut.
@@ -39,7 +39,8 @@ pub const COMMANDS: &str = "\
 A scenario is a list of blocks: commands (one per line), `----`, the expected output, and an empty line. Lines that
 begin with # before a block are comments. Without `nodes`, it runs on one node.
 
-  nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of three nodes; the first is the active controller, or all are off
+  nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are off
+  nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1` upgrades a static one
   log directories 2                   a new node with two log directories
   create TOPIC PARTITIONS [PROPERTY=VALUE...]
                                       in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or replicas=N
@@ -67,6 +68,9 @@ In a cluster only:
   configure TOPIC PROPERTY=[VALUE]... | feature NAME LEVEL
   configure broker NODE|default PROPERTY=[VALUE]...    a broker accepts only its own: write `on NODE` first
   elect TOPIC-N NODE|preferred|unclean | move TOPIC-N NODE,NODE...
+  add voter NODE | remove voter NODE  one request to the active controller; also with `on NODE` and `send`
+  voters                              the voters that each node uses
+  wait for election                   until a new quorum leader has appended its first record
   controller | coordinator GROUP      print its node id; the next two commands go to the coordinator
   commit GROUP TOPIC-N OFFSET | committed GROUP TOPIC-N
 ";

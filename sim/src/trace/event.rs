@@ -59,6 +59,8 @@ pub enum Kind {
         /// Whether the broker epoch is new.
         is_registration: bool,
     },
+    /// The node uses other voters of a dynamic quorum. The change may not be committed yet.
+    Voters { voters: Vec<String> },
     /// The timeouts and election settings of the first node when it starts.
     Settings {
         properties: BTreeMap<&'static str, Value>,

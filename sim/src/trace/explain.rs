@@ -328,6 +328,9 @@ impl Selection<'_> {
             self.last(1, &|event| {
                 is_here(event) && matches!(event.kind, Kind::Replica(_))
             });
+            self.last(2, &|event| {
+                is_here(event) && matches!(event.kind, Kind::Voters { .. })
+            });
             self.last(1, &|event| {
                 is_here(event)
                     && event

@@ -109,6 +109,12 @@ pub enum Injection {
     },
     LaterBatch,
     ClonedBroker,
+    VoterChange {
+        change: String,
+    },
+    NewEndpoint {
+        host: String,
+    },
     ClientStall {
         direction: Direction,
         duration_ns: u64,
@@ -239,6 +245,8 @@ impl fmt::Display for Injection {
             ),
             Self::LaterBatch => f.write_str("it sends a follower a batch of a later leader epoch"),
             Self::ClonedBroker => f.write_str("a clone of this broker tries to register"),
+            Self::VoterChange { change } => write!(f, "an operator requests {change}"),
+            Self::NewEndpoint { host } => write!(f, "its controller listener moves to {host}"),
             Self::ClientStall { direction, .. } => {
                 write!(f, "traffic {direction} the nodes stalls")
             }

@@ -51,11 +51,13 @@ pub struct Frame {
 
 impl Connections {
     pub fn connecting(&mut self, token: Token, node: &Node, host: &str, port: u16) {
-        let voter = node
-            .config()
-            .voters()
-            .iter()
-            .find(|voter| voter.host == host && voter.port == port);
+        let quorum = node.quorum();
+        let mut known = quorum.voters().ids().into_iter().chain(quorum.leader());
+        let voter = known.find(|id| quorum.address(*id) == Some((host, port)));
+        let controller = node.image().controllers.values().find(|controller| {
+            let mut endpoints = controller.end_points.iter();
+            endpoints.any(|endpoint| &*endpoint.host == host && endpoint.port == port)
+        });
         let broker = node.image().brokers.values().find(|broker| {
             broker
                 .end_points
@@ -63,7 +65,8 @@ impl Connections {
                 .any(|endpoint| &*endpoint.host == host && endpoint.port == port)
         });
         let peer = voter
-            .map(|voter| voter.id)
+            .map(|voter| voter.0)
+            .or(controller.map(|controller| controller.controller_id))
             .or(broker.map(|broker| broker.broker_id));
         self.connecting.push((token, peer));
     }

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use trialog_core::ids::{LogId, NodeId, Offset, Uuid};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
+use trialog_core::quorum::ReplicaKey;
 
 use super::event::{Change, Event, Kind, METADATA_LOG, Replica, Role};
+use crate::check::voters;
 
 /// The last reported state of each replica, by topic id and partition index.
 #[derive(Debug, Default)]
 pub struct Replicas {
     known: BTreeMap<(Uuid, i32), Known>,
+    voters: Vec<ReplicaKey>,
     steps: u64,
 }
 
@@ -25,6 +28,7 @@ struct Known {
 
 impl Replicas {
     pub fn observe(&mut self, at: u64, node: &Node, out: &mut Vec<Event>) {
+        self.observe_voters(at, node, out);
         self.steps += 1;
         let step = self.steps;
         let mut update = |known: &mut Known, now: Replica| {
@@ -61,6 +65,24 @@ impl Replicas {
                     },
                 );
             }
+        }
+    }
+
+    fn observe_voters(&mut self, at: u64, node: &Node, out: &mut Vec<Event>) {
+        let quorum = node.quorum();
+        let has_changed = !quorum.voters().keys().eq(self.voters.iter().copied());
+        if has_changed && (quorum.kraft_version() > 0 || !self.voters.is_empty()) {
+            self.voters = quorum.voters().keys().collect();
+            let voters = self
+                .voters
+                .iter()
+                .map(|key| voters::Replica::from(*key).to_string());
+            let kind = Kind::Voters {
+                voters: voters.collect(),
+            };
+            out.push(
+                Event::new(at, Some(node.config().node_id()), kind).in_partition(METADATA_LOG),
+            );
         }
     }
 

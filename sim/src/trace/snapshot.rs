@@ -23,6 +23,9 @@ pub struct Snapshot {
 struct NodeState {
     status: Status,
     broker: Option<&'static str>,
+    /// The voters that it uses, if the quorum is dynamic.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    voters: Vec<String>,
     /// The faults that are still in effect.
     faults: Vec<Injection>,
     replicas: BTreeMap<String, Replica>,
@@ -116,11 +119,13 @@ impl NodeState {
             Kind::Process { status } => {
                 (self.status, self.is_observed) = (*status, true);
                 if *status == Status::Down {
+                    self.voters.clear();
                     self.replicas.clear();
                     self.groups.clear();
                 }
             }
             Kind::Broker { status, .. } => self.broker = Some(status),
+            Kind::Voters { voters } => self.voters.clone_from(voters),
             Kind::Fault(Injection::End) => self.faults.clear(),
             Kind::Fault(fault)
                 if fault.is_lasting()
@@ -173,6 +178,9 @@ impl NodeState {
 
     fn describe(&self, lines: &mut Vec<String>) {
         lines.extend(self.faults.iter().map(|fault| format!("  FAULT {fault}")));
+        if !self.voters.is_empty() {
+            lines.push(format!("  voters {}", text::list(&self.voters)));
+        }
         if let Some(width) = self
             .replicas
             .keys()

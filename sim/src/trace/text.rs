@@ -115,6 +115,7 @@ impl Event {
                         .map(|(name, value)| format!("{name}={value}"))
                 )
             ),
+            Kind::Voters { voters } => format!("uses the voters {}", list(voters)),
             Kind::Coordinator { status } => format!("group coordinator {status}"),
             Kind::Group(change) => group(change),
             Kind::Offsets { offsets } => {

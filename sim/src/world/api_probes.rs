@@ -93,15 +93,13 @@ impl World {
                 peer: "127.0.0.1:30000".to_owned(),
             },
         );
-        let voters = (1..)
-            .zip(&self.machines)
-            .filter(|(_, machine)| machine.roles().controller);
+        let voters = self.monitors.voters().in_force(&self.machines[machine]);
         let mut target = Target {
             id: i32::try_from(machine + 1).ok()?,
             node: self.machines[machine]
                 .node()
                 .filter(|_| self.is_idle(machine))?,
-            voters: voters.map(|(id, _)| id).collect(),
+            voters: voters.0.iter().map(|voter| voter.id).collect(),
             choices: &mut self.choices,
         };
         let probe = Probe::draw(&mut target, is_controller)?;

@@ -139,7 +139,9 @@ impl World {
         let is_held = |machine: &Machine| {
             !machine.runs() || machine.stopping || machine.paused_until > self.now
         };
-        if state.outage.is_none() && self.machines.iter().any(is_held) {
+        if state.outage.is_none()
+            && (self.machines.iter().any(is_held) || self.awaits_voter_changes())
+        {
             state.since = self.now;
             return self.keep_checking(state);
         }

@@ -15,6 +15,7 @@ mod liveness;
 mod login_probes;
 mod monitors;
 mod node;
+mod operator;
 mod queue;
 mod sasl;
 mod scenario;
@@ -71,6 +72,7 @@ pub(crate) struct World {
     api_probes: api_probes::ApiProbes,
     login_probes: login_probes::LoginProbes,
     guests: guests::Guests,
+    operator: operator::Operator,
     injector: Injector,
     phases: Phases,
     checker: Checker,
@@ -94,7 +96,11 @@ impl World {
         let machines = plan.cluster.build(plan.seed, &plan.properties, plan.mutant);
         let mut world = World::assemble(plan.seed, machines, net);
         world.phases = Phases::new(plan, options.stop_at);
-        world.monitors = Monitors::for_plan(plan);
+        world.monitors = Monitors::for_plan(&world.machines);
+        world.operator.uses_brokers = plan
+            .cluster
+            .dynamic_quorum
+            .is_some_and(|quorum| quorum.via_brokers);
         if options.probes {
             world.machines.iter_mut().for_each(Machine::probe);
         }
@@ -132,16 +138,17 @@ impl World {
                 .filter(|machine| machine.roles().broker)
                 .count(),
             is_cluster: machines.len() > 1,
+            monitors: Monitors::new(&machines),
             machines,
             net,
             clients: clients::Clients::default(),
             login_probes: login_probes::LoginProbes::default(),
             guests: guests::Guests::default(),
             api_probes: api_probes::ApiProbes::default(),
+            operator: operator::Operator::default(),
             injector: Injector::new(seed),
             phases: Phases::default(),
             checker: Checker::new(),
-            monitors: Monitors::new(),
             effects: Effects::default(),
             marks: BTreeMap::new(),
             tracer: None,
@@ -341,6 +348,7 @@ impl World {
                 machine,
                 incarnation,
             } => self.check_stopped(machine, incarnation),
+            Event::Operator => self.run_operator(),
             Event::Guest => self.run_guest(),
             Event::LoginProbe => self.run_login_probe(),
             Event::ApiProbe => self.run_api_probe(),

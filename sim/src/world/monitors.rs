@@ -14,11 +14,11 @@ use crate::check::coordinator::{Coordinators, Step};
 use crate::check::fencing::Fencing;
 use crate::check::quorum::Quorum;
 use crate::check::replicas::Replicas;
+use crate::check::voters::{Change, VoterHistory};
 use crate::client::api_probe;
 use crate::coverage::Coverage;
 use crate::machine::Machine;
 use crate::net::{MachineId, Talk, talk};
-use crate::plan::Plan;
 
 #[derive(Debug)]
 pub(super) struct Monitors {
@@ -35,28 +35,34 @@ pub(super) struct Monitors {
 }
 
 impl Monitors {
-    pub fn new() -> Monitors {
+    pub fn new(machines: &[Machine]) -> Monitors {
+        let mut cluster = ClusterChecker::default();
+        cluster.voters = VoterHistory::new(machines);
         Monitors {
             quorum: Quorum::default(),
             replicas: Replicas::default(),
             compares_replicas: false,
             fencing: Fencing::default(),
-            cluster: ClusterChecker::default(),
+            cluster,
             coordinators: Coordinators::default(),
             handovers: Handovers::default(),
             newest: Offset(-1),
         }
     }
 
-    pub fn for_plan(plan: &Plan) -> Monitors {
-        let mut monitors = Monitors {
+    pub fn for_plan(machines: &[Machine]) -> Monitors {
+        Monitors {
             compares_replicas: true,
-            ..Monitors::new()
-        };
-        monitors
-            .quorum
-            .set_observers(plan.nodes - plan.cluster.controllers);
-        monitors
+            ..Monitors::new(machines)
+        }
+    }
+
+    pub fn voters(&self) -> &VoterHistory {
+        &self.cluster.voters
+    }
+
+    pub fn allow_voter_change(&mut self, change: Change) {
+        self.cluster.voters.allow(change);
     }
 
     /// Whether a replica outside the ISR may be waiting for a replication throttle.
@@ -193,12 +199,9 @@ impl Monitors {
     }
 
     pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
-        self.quorum.audit(
-            &Vec::from_iter(machines.iter().map(|machine| &machine.disk)),
-            checker,
-        );
+        self.audit_quorum(machines, checker);
         self.replicas.audit(machines, checker);
-        self.fencing.audit(machines, checker);
+        self.fencing.audit(machines, &self.cluster.voters, checker);
         self.cluster.audit(machines, checker);
     }
 
@@ -210,8 +213,21 @@ impl Monitors {
         checker: &mut Checker,
     ) -> bool {
         let mut disks = Vec::from_iter(machines.iter().map(|machine| &machine.disk));
-        self.quorum.audit(&disks, checker);
+        self.audit_quorum(machines, checker);
         disks.remove(except);
         self.quorum.is_held_by_all(&disks)
+    }
+
+    /// A pending voter set can commit the records before it, so a majority of that set is enough too.
+    fn audit_quorum(&mut self, machines: &[Machine], checker: &mut Checker) {
+        let disks = Vec::from_iter(machines.iter().map(|machine| &machine.disk));
+        let is_majority = |having: &[MachineId]| {
+            let replicas = having.iter().map(|at| machines[*at].replica());
+            self.cluster
+                .voters
+                .possible()
+                .any(|voters| voters.is_majority(replicas.clone()))
+        };
+        self.quorum.audit(&disks, &is_majority, checker);
     }
 }

@@ -56,6 +56,7 @@ impl World {
             );
         }
         self.observe_acls();
+        self.observe_voters(machine);
         for event in effects.events.drain(..) {
             self.node_event(machine, &event);
         }
@@ -145,6 +146,7 @@ impl World {
 
     pub(super) fn carry_out(&mut self, machine: MachineId, mut effect: Effect) {
         self.observe_guest_effect(&effect);
+        self.observe_operator_effect(&effect);
         self.observe_login_effect(machine, &effect);
         if self.intercept_for_probe(machine, &effect) {
             return;

@@ -72,6 +72,8 @@ pub(super) enum Event {
     LoginProbe,
     /// A guest or the administrator of ACLs sends its next request.
     Guest,
+    /// The operator of the quorum sends or retries its requests.
+    Operator,
     /// The first phase ends.
     Heal,
     /// Has the current phase reached its goal?

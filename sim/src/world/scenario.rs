@@ -3,6 +3,7 @@
 //! Of several machines the scenario names the one that something happens to.
 
 mod cluster;
+mod voters;
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ use crate::faults::Fault;
 use crate::hardware::{Hardware, Pace};
 use crate::machine::{self, Failing, Identity, Machine, Target};
 use crate::net::{ClientId, Link, MachineId, Net};
+use crate::plan::DynamicQuorum;
 
 /// Who waits for its answer.
 const CALLER: ClientId = 0;
@@ -29,7 +31,7 @@ const OTHER: ClientId = 1;
 impl World {
     /// A calm world with two callers, for scripts. The logs of a directory that fails go out of service one by one.
     pub(crate) fn for_script(mutant: Option<Mutant>, log_dirs: usize) -> World {
-        World::calm(mutant, log_dirs, 1, &BTreeMap::new(), 0)
+        World::calm(mutant, log_dirs, 1, None, &BTreeMap::new(), 0)
     }
 
     /// The same with so many nodes, which are one cluster and have these properties.
@@ -37,6 +39,7 @@ impl World {
         mutant: Option<Mutant>,
         log_dirs: usize,
         nodes: usize,
+        dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         seed: u64,
     ) -> World {
@@ -59,7 +62,8 @@ impl World {
             let identity = Identity {
                 index,
                 names: &names,
-                voters: 0..nodes,
+                controllers: 0..nodes,
+                dynamic_quorum,
                 is_broker: true,
             };
             Machine::new(
@@ -166,7 +170,8 @@ impl World {
 
     /// The answer to the last call of the other caller.
     pub(crate) fn script_answer(&mut self) -> String {
-        self.until(|world| world.caller(OTHER).answer())
+        self.script_voter_response()
+            .unwrap_or_else(|| self.until(|world| world.caller(OTHER).answer()))
     }
 
     /// The other caller closes its connection.

@@ -1,14 +1,18 @@
-//! When a voter may abandon its leader, start an epoch, vote, lead, commit and resign (KIP-595, KIP-996).
+//! When a voter may abandon its leader, start an epoch, vote, lead, commit and resign (KIP-595, KIP-853, KIP-996).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{ConnId, Offset, Uuid};
 use trialog_core::wire::fetch_request::FetchPartition;
 use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{ApiKey, ErrorCode, FetchRequest, VoteRequest, vote_request};
+use trialog_core::wire::{
+    ApiKey, BeginQuorumEpochRequest, ErrorCode, FetchRequest, VoteRequest, vote_request,
+};
 
 use super::{Checked, Context, ensure};
 use crate::check::traffic::{Call, Reply};
+use crate::check::voters::{Replica, State, VoterHistory, VoterSet};
+use crate::coverage::error_codes;
 use crate::machine::machine_of;
 
 const FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms";
@@ -16,8 +20,10 @@ const FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms";
 #[derive(Debug, Default)]
 pub(super) struct VoterModel {
     role: Role,
-    /// The voters that granted this node a vote, by epoch and by whether it was a pre-vote.
-    grants: BTreeMap<(i32, bool), BTreeSet<i32>>,
+    /// The replicas that granted this node a vote, by epoch and by whether it was a pre-vote.
+    grants: BTreeMap<(i32, bool), BTreeSet<Replica>>,
+    /// The voter set that was in force before the current step.
+    voters: VoterSet,
     /// EndQuorumEpoch requests without a response yet.
     resignations: BTreeSet<(ConnId, i32)>,
 }
@@ -30,8 +36,8 @@ struct Role {
     since: u64,
     /// On a follower, when its last fetch succeeded.
     fetched_at: Option<u64>,
-    /// On a leader, the progress of the other voters.
-    followers: BTreeMap<i32, Follower>,
+    /// On a leader, the progress of the other replicas.
+    followers: BTreeMap<Replica, Follower>,
     high_watermark: i64,
 }
 
@@ -49,7 +55,7 @@ impl VoterModel {
             self.resignations.insert(call.id());
         }
         if self.role.leader == Some(cx.id)
-            && let Some((voter, fetch)) = self.voter_fetch(cx, call)
+            && let Some((voter, fetch)) = self.replica_fetch(call)
         {
             let follower = self.role.followers.entry(voter).or_default();
             follower.offset = follower.offset.max(fetch.fetch_offset);
@@ -57,7 +63,7 @@ impl VoterModel {
     }
 
     pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) {
-        if let Some((voter, vote)) = granted_vote(reply) {
+        if let Some((voter, vote)) = granted_vote(cx, reply) {
             self.grants
                 .entry((vote.replica_epoch, vote.pre_vote))
                 .or_default()
@@ -69,7 +75,7 @@ impl VoterModel {
             && !reply.call.is_queued
             && !quorum.is_saving()
             && self
-                .voter_fetch(cx, &reply.call)
+                .replica_fetch(&reply.call)
                 .is_some_and(|(_, fetch)| fetch.fetch_offset == quorum.next_offset().0)
             && successful_fetch(reply).is_some()
         {
@@ -80,7 +86,7 @@ impl VoterModel {
     pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
         self.resignations.remove(&reply.call.id());
         if self.role.leader == Some(cx.id)
-            && let Some((voter, _)) = self.voter_fetch(cx, &reply.call)
+            && let Some((voter, _)) = self.replica_fetch(&reply.call)
             && successful_fetch(reply).is_some_and(|data| {
                 data.diverging_epoch.epoch < 0 && data.snapshot_id.end_offset < 0
             })
@@ -88,18 +94,46 @@ impl VoterModel {
             let follower = self.role.followers.entry(voter).or_default();
             follower.fetched_at = follower.fetched_at.max(reply.call.at);
         }
+        ensure!(
+            !rejects_dynamic_sender(reply),
+            Election,
+            "node {} rejected the {:?} of a dynamic quorum because its own log does not list the sender",
+            cx.id,
+            reply.call.api
+        );
         // The node's state is that of its decision only if the response did not wait.
-        match granted_vote(reply) {
+        match granted_vote(cx, reply) {
             Some((_, vote)) if reply.call.at == cx.now => self.check_grant(cx, &vote),
             _ => Ok(()),
         }
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>, highest_epoch: &mut i32) -> Checked {
-        let quorum = cx.node.quorum();
-        if quorum.is_alone() || !cx.machine.roles().controller {
+    pub fn stepped(
+        &mut self,
+        cx: Context<'_>,
+        history: &VoterHistory,
+        highest_epoch: &mut i32,
+    ) -> Checked {
+        let voters = history.in_force(cx.machine);
+        let is_alone = !cx.machine.has_dynamic_quorum() && voters.len() == 1;
+        if is_alone || !cx.machine.roles().controller {
             return Ok(());
         }
+        let checked = self.check_step(cx, history, highest_epoch);
+        if self.voters != *voters {
+            self.voters = voters.clone();
+        }
+        checked
+    }
+
+    fn check_step(
+        &mut self,
+        cx: Context<'_>,
+        history: &VoterHistory,
+        highest_epoch: &mut i32,
+    ) -> Checked {
+        let (quorum, voters) = (cx.node.quorum(), history.in_force(cx.machine));
+        let own = cx.machine.replica();
         let (id, epoch, leader) = (
             cx.id,
             quorum.epoch().0,
@@ -108,10 +142,8 @@ impl VoterModel {
         let high_watermark = quorum.high_watermark().0;
         if (epoch, leader) != (self.role.epoch, self.role.leader) {
             let has_won = |epoch, pre_vote| {
-                is_majority(
-                    cx,
-                    1 + self.grants.get(&(epoch, pre_vote)).map_or(0, BTreeSet::len),
-                )
+                let grants = self.grants.get(&(epoch, pre_vote)).into_iter().flatten();
+                voters.is_majority(grants.copied().chain([own]))
             };
             ensure!(
                 epoch <= *highest_epoch || has_won(epoch - 1, true),
@@ -121,7 +153,7 @@ impl VoterModel {
             ensure!(
                 leader != Some(id) || has_won(epoch, false),
                 Election,
-                "node {id} leads quorum epoch {epoch} without a majority of votes"
+                "node {id} leads quorum epoch {epoch} without a majority of the votes of {voters}"
             );
             ensure!(
                 epoch >= self.role.epoch,
@@ -130,7 +162,7 @@ impl VoterModel {
                 self.role.epoch
             );
             if epoch == self.role.epoch && !cx.may_step_down() {
-                self.check_leader_lost(cx)?;
+                self.check_leader_lost(cx, history)?;
             }
             *highest_epoch = epoch.max(*highest_epoch);
             self.role = Role {
@@ -148,30 +180,40 @@ impl VoterModel {
             let ends = self
                 .role
                 .followers
-                .values()
-                .map(|follower| follower.offset)
-                .chain(log.map(|log| log.durable.0));
-            let copies = ends.filter(|end| *end >= high_watermark).count();
+                .iter()
+                .map(|(replica, follower)| (*replica, follower.offset))
+                .chain(log.map(|log| (own, log.durable.0)));
+            let synced = ends
+                .filter(|(_, end)| *end >= high_watermark)
+                .map(|(replica, _)| replica);
+            let copies = voters.count(synced.clone());
+            // One step can commit by the old set, and then append a new one.
             ensure!(
-                is_majority(cx, copies),
+                voters.is_majority(synced.clone()) || self.voters.is_majority(synced),
                 Unsynced,
-                "node {id} committed the metadata up to {high_watermark}, which only {copies} of the voters have synced"
+                "node {id} committed the metadata up to {high_watermark}, which only {copies} of the voters {voters} have synced"
             );
         }
         Ok(())
     }
 
-    fn check_leader_lost(&self, cx: Context<'_>) -> Checked {
+    fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) -> Checked {
         let (role, id, timeout) = (&self.role, cx.id, cx.duration(FETCH_TIMEOUT));
+        let (voters, own) = (history.in_force(cx.machine), cx.machine.replica());
+        let record = history.record_in_force(cx.machine);
+        let is_pending = record.is_some_and(|record| record.state == State::Pending);
         match role.leader {
+            // A leader resigns when its removal is committed, and an observer disturbs nobody by looking for another leader.
+            Some(leader) if !voters.contains(own) && (leader != id || !is_pending) => {}
             Some(leader) if leader == id => {
                 let is_recent = |at| !cx.may_have_elapsed(at, timeout * 3 / 2);
                 let fetching = role
                     .followers
-                    .values()
-                    .filter(|follower| is_recent(follower.fetched_at));
+                    .iter()
+                    .filter(|(_, follower)| is_recent(follower.fetched_at))
+                    .map(|(replica, _)| *replica);
                 ensure!(
-                    !is_recent(role.since) && !is_majority(cx, 1 + fetching.count()),
+                    !is_recent(role.since) && !voters.is_majority(fetching.chain([own])),
                     Election,
                     "node {id} resigned as quorum leader although a majority had fetched within 1.5 fetch timeouts"
                 );
@@ -192,6 +234,11 @@ impl VoterModel {
 
     fn check_grant(&self, cx: Context<'_>, vote: &vote_request::PartitionData) -> Checked {
         let (id, candidate, quorum) = (cx.id, vote.replica_id, cx.node.quorum());
+        ensure!(
+            [Uuid::ZERO, cx.machine.replica().directory].contains(&vote.voter_directory_id),
+            Election,
+            "node {id} supported candidate {candidate}, which requested the vote of another directory"
+        );
         let has_live_leader = self.role.leader.is_some_and(|leader| {
             leader == id
                 || self
@@ -217,8 +264,8 @@ impl VoterModel {
         Ok(())
     }
 
-    /// The sender and position of a voter's fetch of the metadata log in the current epoch.
-    fn voter_fetch(&self, cx: Context<'_>, call: &Call) -> Option<(i32, FetchPartition)> {
+    /// The sender and position of a replica's fetch of the metadata log in the current epoch.
+    fn replica_fetch(&self, call: &Call) -> Option<(Replica, FetchPartition)> {
         if call.is_from_client() {
             return None;
         }
@@ -229,18 +276,42 @@ impl VoterModel {
             .filter(|topic| topic.topic_id == Uuid::METADATA_TOPIC)?
             .partitions
             .pop()?;
-        let sender = request.replica_state.replica_id;
-        let is_voter = cx.machines.get(machine_of(sender)?)?.roles().controller;
-        (is_voter && fetch.current_leader_epoch == self.role.epoch).then_some((sender, fetch))
+        let sender = Replica {
+            id: request.replica_state.replica_id,
+            directory: fetch.replica_directory_id,
+        };
+        (fetch.current_leader_epoch == self.role.epoch).then_some((sender, fetch))
     }
 }
 
-fn is_majority(cx: Context<'_>, count: usize) -> bool {
-    2 * count
-        > cx.machines
-            .iter()
-            .filter(|machine| machine.roles().controller)
-            .count()
+/// A node must vote for and follow nodes that were added after the end of its log. Their requests name its directory.
+fn rejects_dynamic_sender(reply: &Reply) -> bool {
+    let call = &reply.call;
+    let of_vote = || {
+        Some(
+            call.decode::<VoteRequest>()?
+                .topics
+                .pop()?
+                .partitions
+                .pop()?
+                .voter_directory_id,
+        )
+    };
+    let of_epoch = || {
+        Some(
+            call.decode::<BeginQuorumEpochRequest>()?
+                .topics
+                .pop()?
+                .partitions
+                .pop()?
+                .voter_directory_id,
+        )
+    };
+    of_vote()
+        .or_else(of_epoch)
+        .is_some_and(|directory| directory != Uuid::ZERO)
+        && error_codes(call.api, call.version, &reply.frame)
+            .is_some_and(|codes| codes.contains(&ErrorCode::INCONSISTENT_VOTER_SET))
 }
 
 fn successful_fetch(reply: &Reply) -> Option<PartitionData> {
@@ -254,7 +325,7 @@ fn successful_fetch(reply: &Reply) -> Option<PartitionData> {
 }
 
 /// The voter and the request, if the response grants a vote or pre-vote.
-fn granted_vote(reply: &Reply) -> Option<(i32, vote_request::PartitionData)> {
+fn granted_vote(cx: Context<'_>, reply: &Reply) -> Option<(Replica, vote_request::PartitionData)> {
     let is_granted = reply
         .decode::<VoteRequest>()?
         .topics
@@ -263,5 +334,11 @@ fn granted_vote(reply: &Reply) -> Option<(i32, vote_request::PartitionData)> {
         .pop()?
         .vote_granted;
     let mut request = reply.call.decode::<VoteRequest>().filter(|_| is_granted)?;
-    Some((request.voter_id, request.topics.pop()?.partitions.pop()?))
+    let vote = request.topics.pop()?.partitions.pop()?;
+    let mut voter = cx.machines.get(machine_of(request.voter_id)?)?.replica();
+    // The voter's disk may have been replaced while its response was delayed.
+    if vote.voter_directory_id != Uuid::ZERO {
+        voter.directory = vote.voter_directory_id;
+    }
+    Some((voter, vote))
 }

@@ -23,6 +23,7 @@ use trialog_core::io::{DiskError, Effect, Input};
 use trialog_core::node::Node;
 
 use super::traffic::{Packet, Reply, Traffic};
+use super::voters::VoterHistory;
 use super::{About, Checker, Invariant};
 use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::coverage::Coverage;
@@ -42,6 +43,7 @@ pub struct ClusterChecker {
     proposals: isr::Proposals,
     /// The highest quorum epoch that any node has reached.
     quorum_epoch: i32,
+    pub voters: VoterHistory,
     coverage: Coverage,
 }
 
@@ -160,6 +162,7 @@ impl ClusterChecker {
         effects: &[Effect],
         checker: &mut Checker,
     ) {
+        self.voters.stepped(&machines[at], checker);
         if let Some(cx) = Context::new(at, machines, checker.now)
             && let Err(alarm) = self.check_step(at, cx, effects)
         {
@@ -176,6 +179,7 @@ impl ClusterChecker {
 
     /// Runs the checks that read the disks.
     pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
+        self.voters.audit(machines, checker);
         for (at, process) in &mut self.processes {
             if let Some(cx) = Context::new(*at, machines, checker.now)
                 && !process.disk_was_full
@@ -201,7 +205,9 @@ impl ClusterChecker {
                 process.throttles.response_received(cx, &reply)?;
             }
             process.throttles.stepped(cx)?;
-            process.elections.stepped(cx, &mut self.quorum_epoch)?;
+            process
+                .elections
+                .stepped(cx, &self.voters, &mut self.quorum_epoch)?;
         }
         for effect in effects {
             match process.traffic.send(effect, cx.now) {

@@ -127,7 +127,8 @@ impl Stage {
 
     fn broken(&mut self) -> Option<Invariant> {
         let disks: Vec<&Disk> = self.disks.iter().collect();
-        self.quorum.audit(&disks, &mut self.checker);
+        self.quorum
+            .audit(&disks, &|having| having.len() >= 2, &mut self.checker);
         self.checker
             .violation()
             .map(|violation| violation.invariant)

@@ -9,6 +9,7 @@ mod brokers;
 mod describe;
 mod partitions;
 mod quorum;
+mod voters;
 
 use std::fmt;
 
@@ -78,6 +79,7 @@ impl Probe {
                 brokers::BUILDERS,
                 admin::BUILDERS,
                 acls::BUILDERS,
+                voters::BUILDERS,
             ]
             .concat(),
             true => [quorum::BUILDERS, brokers::STANDBY_BUILDERS].concat(),

@@ -143,6 +143,12 @@ impl Schedule<'_> {
                 self.plan.cluster.metadata_version != MetadataVersion::Kafka36
             }
             Fault::MemberDies => !self.plan.clients.groups.is_empty(),
+            Fault::UpgradeQuorum => self
+                .plan
+                .cluster
+                .dynamic_quorum
+                .is_some_and(|quorum| quorum.starts_static),
+            _ if kind.changes_voters() => self.plan.cluster.dynamic_quorum.is_some(),
             _ => true,
         };
         fits && kind.spec().nodes_min <= self.plan.nodes
@@ -181,6 +187,8 @@ impl Schedule<'_> {
                 Fault::DiskError if self.plan.cluster.log_dirs > 1 => 65,
                 // A third of these seeds allow no clock jumps.
                 Fault::ClockJump if self.plan.nodes == 1 => 45,
+                // The lost voter must be replaced.
+                Fault::DisksReplaced if self.plan.cluster.dynamic_quorum.is_some() => 60,
                 _ => percent,
             };
             match self.draws("enabled", kind as u64).below(100) < percent {
@@ -297,6 +305,10 @@ impl Combination {
             Fault::PowerCut | Fault::ProcessCrash => self.crash(),
             Fault::DiskError => self.disk_error(),
             Fault::DiskFull => self.disk_full(),
+            Fault::RemoveVoter if self.draws.one_in(3) => vec![PlannedFault {
+                node: Some(NodeTarget::Controller),
+                ..self.main
+            }],
             _ => vec![self.main],
         }
     }

@@ -9,7 +9,7 @@ mod topics;
 
 use trialog_core::log::Sizes;
 
-use super::cluster::{Cluster, MetadataVersion};
+use super::cluster::{Cluster, DynamicQuorum, MetadataVersion};
 use super::document::Field;
 use super::{PlanError, Properties};
 use crate::choice::Draws;
@@ -36,6 +36,8 @@ pub(super) struct Context<'a> {
     pub acks: Option<i16>,
     /// The user may depend on clock jumps, which rule out expiring producers.
     pub needs_clock_jumps: bool,
+    /// The user has selected only faults that change voters.
+    pub needs_dynamic_quorum: bool,
 }
 
 impl Context<'_> {
@@ -92,7 +94,18 @@ impl Ids {
 pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
     let (field, nodes) = (cx.root.get("cluster"), cx.nodes);
     let mut draws = cx.draws("cluster", 0);
+    let mut quorum_draws = cx.draws("quorum", 0);
+    let is_dynamic = match cx.root.is_written() {
+        true => field
+            .get("dynamic_quorum")
+            .value
+            .is_some_and(serde_json::Value::is_object),
+        false => {
+            nodes > 1 && (cx.needs_dynamic_quorum || !cx.is_custom() && quorum_draws.below(5) < 2)
+        }
+    };
     let controllers = match nodes {
+        _ if is_dynamic => nodes.min(quorum_draws.pick(&[4, 5, 5])),
         1 | 3 => nodes,
         2 => 1,
         4 => draws.pick(&[1, 3, 3]),
@@ -118,7 +131,7 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
     let log_dirs = field.get("log_dirs").read()?.unwrap_or(log_dirs);
     let metadata_version = match draws.below(8) {
         _ if nodes == 1 || cx.is_custom() || cx.root.is_written() => MetadataVersion::Latest,
-        0 if log_dirs == 1 => MetadataVersion::Kafka36,
+        0 if log_dirs == 1 && !is_dynamic => MetadataVersion::Kafka36,
         0 | 1 => MetadataVersion::Kafka39,
         _ => MetadataVersion::Latest,
     };
@@ -132,6 +145,7 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
             .max(2)
             .min(nodes),
         controllers,
+        dynamic_quorum: is_dynamic.then(|| dynamic_quorum(cx, controllers, quorum_draws)),
         racks: if nodes == 1 {
             0
         } else {
@@ -151,6 +165,14 @@ pub(super) fn cluster(cx: &Context<'_>) -> Result<Cluster, PlanError> {
         },
     };
     field.over(drawn, &["machines"])
+}
+
+fn dynamic_quorum(cx: &Context<'_>, controllers: usize, mut draws: Draws) -> DynamicQuorum {
+    DynamicQuorum {
+        voters: draws.pick(&[1, 1, 2, 3, 3, 3]).min(controllers),
+        starts_static: draws.one_in(4) && !cx.root.is_written() && !cx.needs_dynamic_quorum,
+        via_brokers: draws.one_in(3),
+    }
 }
 
 fn sizes(mut draws: Draws) -> Sizes {

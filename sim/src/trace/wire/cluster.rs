@@ -2,11 +2,13 @@
 
 use trialog_core::ids::Uuid;
 use trialog_core::wire::{
-    AlterPartitionRequest, BeginQuorumEpochRequest, BrokerHeartbeatRequest,
-    BrokerRegistrationRequest, EndQuorumEpochRequest, ErrorCode, FetchSnapshotRequest, VoteRequest,
+    AddRaftVoterRequest, AlterPartitionRequest, BeginQuorumEpochRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, EndQuorumEpochRequest, ErrorCode, FetchSnapshotRequest,
+    RemoveRaftVoterRequest, UpdateRaftVoterRequest, VoteRequest,
 };
 
 use super::{Exchange, Part, Parts, each, echo};
+use crate::check::voters::Replica;
 
 fn metadata_log(exchange: &Exchange) -> Part {
     exchange.partition("", Uuid::METADATA_TOPIC, 0)
@@ -87,6 +89,31 @@ pub fn fetch_snapshot(exchange: &Exchange) -> Parts {
             .with("position", wanted.position),
         code,
     ))
+}
+
+pub fn add_voter(exchange: &Exchange) -> Parts {
+    let (request, response) = exchange.decode::<AddRaftVoterRequest>()?;
+    let part = voter(exchange, request.voter_id, request.voter_directory_id);
+    Some(single(part, response.map(|response| response.error_code)))
+}
+
+pub fn remove_voter(exchange: &Exchange) -> Parts {
+    let (request, response) = exchange.decode::<RemoveRaftVoterRequest>()?;
+    let part = voter(exchange, request.voter_id, request.voter_directory_id);
+    Some(single(part, response.map(|response| response.error_code)))
+}
+
+pub fn update_voter(exchange: &Exchange) -> Parts {
+    let (request, response) = exchange.decode::<UpdateRaftVoterRequest>()?;
+    let part = voter(exchange, request.voter_id, request.voter_directory_id).with(
+        "host",
+        request.listeners.first().map(|listener| &*listener.host),
+    );
+    Some(single(part, response.map(|response| response.error_code)))
+}
+
+fn voter(exchange: &Exchange, id: i32, directory: Uuid) -> Part {
+    metadata_log(exchange).with("voter", Replica { id, directory }.to_string())
 }
 
 pub fn alter_partition(exchange: &Exchange) -> Parts {

@@ -32,6 +32,8 @@ type Key = (Uuid, PartitionIndex);
 pub(super) struct Disasters {
     planned: Option<(Fault, MachineId)>,
     backups: BTreeMap<MachineId, Disk>,
+    /// The offset of the last voters record in the victim's backup.
+    backed_up_voters: Option<Offset>,
 }
 
 impl World {
@@ -55,6 +57,8 @@ impl World {
         if is_possible && self.injector.disasters.planned.is_none() {
             self.injector.disasters.planned = Some((fault, machine));
             if fault != Fault::DisksWiped {
+                let record = self.voters().record_in_force(&self.machines[machine]);
+                self.injector.disasters.backed_up_voters = record.map(|record| record.offset);
                 self.back_up(machine);
             }
         }
@@ -78,12 +82,13 @@ impl World {
         fault: Fault,
     ) -> Result<(), &'static str> {
         const INCARNATIONS: &str = "trialog-incarnations";
+        let is_dynamic = self.voters().committed().is_dynamic();
         let victim = &mut self.machines[machine];
         if victim.runs() {
             return Err("the node is running");
         }
         if fault == Fault::DisksWiped {
-            victim.replace_disks();
+            victim.replace_disks(is_dynamic);
             return Ok(());
         }
         let backup = self.injector.disasters.backups.get(&machine);
@@ -111,15 +116,15 @@ impl World {
         let Some(committed) = self.committed_if_healthy() else {
             return;
         };
+        if !self.quorum_survives(victim, fault) {
+            return;
+        }
         self.injector.restarts = false;
         // One broker returns late if the quorum can spare it, so that the victim has a chance to be elected.
-        let voters = self
-            .machines
-            .iter()
-            .filter(|machine| machine.roles().controller)
-            .count();
-        let late = (0..self.brokers)
-            .find(|at| *at != victim && (voters >= 3 || !self.machines[*at].roles().controller));
+        let voters = self.voters().committed();
+        let late = (0..self.brokers).find(|at| {
+            *at != victim && (voters.len() >= 3 || !voters.contains(self.machines[*at].replica()))
+        });
         // When all nodes fail together, every replica stays eligible to lead.
         for machine in 0..self.machines.len() {
             if Some(machine) == late && fault == Fault::DisksRolledBack {
@@ -138,6 +143,18 @@ impl World {
             self.injector.count(fault.name());
             self.recover(victim, late, fault, &committed);
         }
+    }
+
+    /// A dynamic quorum needs a majority without the victim. A controller that is restored to an earlier voter set could elect itself
+    /// with the voters of that time: KIP-853 detects a lost disk by its directory id, which a backup keeps.
+    fn quorum_survives(&self, victim: MachineId, fault: Fault) -> bool {
+        let (host, voters) = (&self.machines[victim], self.voters().committed());
+        let current = self.voters().last_committed().map(|record| record.offset);
+        !host.has_dynamic_quorum()
+            || !host.roles().controller
+            || (voters.len() >= 3 || !voters.contains(host.replica()))
+                && (fault == Fault::DisksWiped
+                    || self.injector.disasters.backed_up_voters == current)
     }
 
     /// The offset that must survive in each partition. `None` unless all nodes serve the same metadata and all replicas are intact and in sync.

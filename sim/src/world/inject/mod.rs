@@ -7,6 +7,7 @@ mod disk;
 mod network;
 mod process;
 mod targeted;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -237,6 +238,13 @@ fn apply(world: &mut World, fault: Active) {
         TwoElections => targeted::two_elections::arm,
         LaterBatch => targeted::later_batch::arm,
         DeathInTruncation => targeted::trigger::arm_for_truncation,
+        AddVoter => voters::add,
+        RemoveVoter => voters::remove,
+        UpgradeQuorum => voters::upgrade,
+        MoveVoter => voters::move_endpoint,
+        UnknownLeader => voters::hide_new_leader,
+        EarlyVoterChange => targeted::voter_changes::arm_early,
+        OverlappingVoterChanges => targeted::voter_changes::arm_overlapping,
         LastingCrash | LastingPowerCut | LastingIsolation | LastingSlowness | LastingDiskFull
         | LastingReserveGone | LastingStop | QuickReboot => {
             unreachable!("the liveness phase injects lasting faults")

@@ -223,7 +223,7 @@ impl World {
         let voters = self
             .machines
             .iter()
-            .filter(|machine| machine.roles().controller);
+            .filter(|machine| self.voters().committed().contains(machine.replica()));
         let all_vote = voters
             .clone()
             .all(|machine| machine.serves() && !machine.has_new_disks());

@@ -74,17 +74,18 @@ impl World {
         let mut victims = Vec::new();
         for target in [fault.node, fault.peer].into_iter().flatten() {
             let all = 0..self.machines.len();
-            let voters = all
-                .clone()
-                .filter(|machine| self.machines[*machine].roles().controller);
             let is_spare = |candidate: &MachineId| {
                 let stays =
                     |machine: &MachineId| machine != candidate && !victims.contains(machine);
                 !victims.contains(candidate)
                     && (0..self.brokers).any(|broker| stays(&broker))
-                    && 2 * voters.clone().filter(stays).count() > voters.clone().count()
+                    && self.voters().committed().is_majority(
+                        all.clone()
+                            .filter(stays)
+                            .map(|at| self.machines[at].replica()),
+                    )
             };
-            let spare: Vec<MachineId> = all.filter(is_spare).collect();
+            let spare: Vec<MachineId> = all.clone().filter(is_spare).collect();
             let named = self.resolve(target).find(|machine| spare.contains(machine));
             victims.extend(named.or(draws.choose(spare)));
         }

@@ -15,6 +15,7 @@ use crate::disk::Cut;
 use crate::faults::Fault;
 use crate::machine::{self, Identity, Machine};
 use crate::net::{ClientId, MachineId, Outcome};
+use crate::plan::DynamicQuorum;
 use crate::world::inject::way;
 use crate::world::node::newest;
 
@@ -38,6 +39,7 @@ impl World {
     pub(crate) fn for_cluster(
         mutant: Option<Mutant>,
         nodes: usize,
+        dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         off: bool,
     ) -> Result<(World, String), String> {
@@ -46,27 +48,32 @@ impl World {
             is_broker: true,
             index: 0,
             names: &names,
-            voters: 0..nodes,
+            controllers: 0..nodes,
+            dynamic_quorum,
         };
         let config = |properties: &BTreeMap<String, String>| {
             let config = identity.config(properties, 1);
             config.map_err(|errors| errors.to_string())
         };
         let own = config(&BTreeMap::new())?;
-        let is_own = |name: &&String| own.set().contains_key(*name) || name.contains("log.dir");
+        let is_own = |name: &&String| {
+            own.set().contains_key(*name)
+                || name.contains("log.dir")
+                || *name == "controller.quorum.voters"
+        };
         if let Some(name) = properties.keys().find(is_own) {
             return Err(format!("{name} is not for a story to set"));
         }
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();
         if off {
-            let mut world = World::calm(mutant, 1, nodes, properties, 0);
+            let mut world = World::calm(mutant, 1, nodes, dynamic_quorum, properties, 0);
             world.script_fault(&all, Fault::PowerCut, Cut::Lose);
             return Ok((world, format!("{nodes} nodes, all off")));
         }
         // Whoever stands for election first becomes the active controller: that is up to the seed.
         let mut begun = (0..ELECTIONS).map(|seed| {
-            let mut world = World::calm(mutant, 1, nodes, properties, seed);
+            let mut world = World::calm(mutant, 1, nodes, dynamic_quorum, properties, seed);
             let ready = world.script_ready();
             let controller = world.script_call(None, Call::Controller);
             (world, ready, controller)

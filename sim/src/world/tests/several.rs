@@ -19,7 +19,8 @@ fn each_node_is_told_who_it_is_and_who_votes() {
     let identity = Identity {
         index: 1,
         names: &names,
-        voters: 1..2,
+        controllers: 1..2,
+        dynamic_quorum: None,
         is_broker: true,
     };
     let config = identity
@@ -45,7 +46,7 @@ fn each_node_is_told_who_it_is_and_who_votes() {
 
 #[test]
 fn a_client_that_connects_again_goes_to_another_node() {
-    let mut world = World::calm(None, 1, 3, &BTreeMap::new(), 0);
+    let mut world = World::calm(None, 1, 3, None, &BTreeMap::new(), 0);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..20 {
         let before = world.clients.slot(0).broker;
@@ -60,7 +61,7 @@ fn a_client_that_connects_again_goes_to_another_node() {
 /// elect one depends on when that is.
 fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
     let cut_off = |wait_ms| {
-        let mut world = World::calm(mutant, 1, 3, &BTreeMap::new(), 0);
+        let mut world = World::calm(mutant, 1, 3, None, &BTreeMap::new(), 0);
         runs_until(&mut world, |world| {
             world.machines.iter().all(Machine::serves)
         });

@@ -8,6 +8,7 @@ pub mod leftover;
 pub mod new_disks;
 pub mod trigger;
 pub mod two_elections;
+pub mod voter_changes;
 pub mod worst_majority;
 
 use trialog_core::ids::ConnId;

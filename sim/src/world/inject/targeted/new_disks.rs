@@ -5,6 +5,7 @@ use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::trace::{Injection, node_id};
 use crate::world::World;
+use crate::world::inject::voters::replace_disks;
 use crate::world::node::newest;
 
 /// How long the machine waits for the others to take over. Its session ends sooner.
@@ -41,12 +42,13 @@ impl Targeted for NewDisks {
             return Some(Done);
         }
         if is_dispensable(world, machine)
+            && world.can_lose_replica(machine)
             && world
                 .monitors
                 .others_hold_metadata(machine, &world.machines, &mut world.checker)
         {
             world.emit_fault(machine, || Injection::DisksReplaced);
-            world.machines[machine].replace_disks();
+            replace_disks(world, fault, machine);
             world.injector.count(fault.name());
             return Some(Done);
         }

@@ -1,0 +1,90 @@
+//! The scenario commands that change and show the voters of a dynamic quorum.
+
+use trialog_core::ids::ConnId;
+use trialog_core::wire::ErrorCode;
+
+use super::World;
+use crate::check::voters::{Change, Replica};
+use crate::net::MachineId;
+use crate::trace::node_id;
+
+impl World {
+    /// Sends one request to add or remove `voter`, to the controller of `on` or else to the active one.
+    pub(crate) fn script_change_voter(
+        &mut self,
+        on: Option<MachineId>,
+        voter: MachineId,
+        is_added: bool,
+        waits: bool,
+    ) -> String {
+        let Some(machine) = on.or(self.active_controller().map(|(at, _)| at)) else {
+            return "there is no active controller".to_owned();
+        };
+        let replica = self.machines[voter].replica();
+        let listed = self.voters().committed().get(node_id(voter));
+        let change = match is_added {
+            true => Change::Add(replica),
+            false => Change::Remove(
+                listed
+                    .filter(|listed| listed.is_lost(&self.machines))
+                    .unwrap_or(replica),
+            ),
+        };
+        match self.request_now(change, machine) {
+            None => "not sent: the node is down, or a lost voter must be removed first".to_owned(),
+            Some(request) if waits => self.await_result(request),
+            Some(request) => {
+                self.operator.unread.push_back(request);
+                "sent".to_owned()
+            }
+        }
+    }
+
+    /// The response to the oldest change that was sent without waiting, if there is one.
+    pub(super) fn script_voter_response(&mut self) -> Option<String> {
+        let request = self.operator.unread.pop_front()?;
+        Some(self.await_result(request))
+    }
+
+    fn await_result(&mut self, request: ConnId) -> String {
+        self.until(|world| world.operator.result(request).map(describe))
+    }
+
+    /// Returns right after the step in which the leader of a later epoch opens it.
+    pub(crate) fn script_election(&mut self) -> String {
+        let epoch = |world: &World| {
+            world
+                .active_controller()
+                .map(|(_, node)| node.quorum().epoch())
+        };
+        let before = epoch(self);
+        self.until(|world| (epoch(world) > before).then(|| "elected".to_owned()))
+    }
+
+    /// The voters that each node uses.
+    pub(crate) fn script_voters(&self) -> String {
+        let lines = (1..).zip(&self.machines).map(|(id, machine)| {
+            let Some(quorum) = machine.node().map(|node| node.quorum()) else {
+                return format!("node {id}: down");
+            };
+            let voters = quorum.voters().keys().map(Replica::from).map(|voter| {
+                let note = if voter.is_lost(&self.machines) {
+                    " (old disk)"
+                } else {
+                    ""
+                };
+                format!("{}{note}", voter.id)
+            });
+            format!("node {id}: voters {}", Vec::from_iter(voters).join(","))
+        });
+        Vec::from_iter(lines).join("\n")
+    }
+}
+
+fn describe(response: Option<ErrorCode>) -> String {
+    match response {
+        None => "the connection was lost".to_owned(),
+        Some(ErrorCode::NONE) => "committed".to_owned(),
+        Some(code) => code.to_string(),
+    }
+}
