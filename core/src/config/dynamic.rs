@@ -50,7 +50,7 @@ const OF_LISTENERS_EVERYWHERE: [&str; 3] = [
     "num.network.threads",
 ];
 /// Bytes a second, dynamic alone: `server.properties` does not know them.
-const RATES: [&str; 3] = [
+pub(crate) const RATES: [&str; 3] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",

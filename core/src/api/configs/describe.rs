@@ -270,7 +270,9 @@ impl<'a> Describe<'a> {
             !row.is_some_and(|row| matches!(row.update, Update::PerBroker | Update::ClusterWide));
         let row = row.or_else(|| broker_row(of_listener(name)?));
         let levels = self.levels(name).into_iter().filter(keep).collect();
-        self.entry(name, row.map(|row| row.kind), value, read_only, levels)
+        let rate = dynamic::RATES.contains(&name).then_some(Kind::Long);
+        let kind = row.map(|row| row.kind).or(rate);
+        self.entry(name, kind, value, read_only, levels)
     }
 
     /// Describes a resource whose properties fall back to a broker property or to a default.
