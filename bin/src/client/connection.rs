@@ -120,13 +120,14 @@ impl Connection {
         }
     }
 
-    /// The number of brokers in this broker's metadata.
-    pub fn brokers(&mut self) -> Result<usize, String> {
+    /// The ids of the live brokers in this broker's metadata.
+    pub fn brokers(&mut self) -> Result<Vec<i32>, String> {
         let no_topics = MetadataRequest {
             topics: Some(Vec::new()),
             ..Default::default()
         };
-        Ok(self.call(&no_topics)?.brokers.len())
+        let brokers = self.call(&no_topics)?.brokers;
+        Ok(brokers.iter().map(|broker| broker.node_id).collect())
     }
 
     /// The newest version of `api` that both sides support.

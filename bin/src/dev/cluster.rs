@@ -99,11 +99,16 @@ impl Cluster<'_> {
         let tell = move |process| drop(events.send(Event::Ended(process)));
         let process = self.nodes[at].start(&self.program, &self.plan.cluster_id, tell)?;
         // The first time all wait for all, so that whoever is greeted finds a whole cluster.
-        let brokers = if self.is_greeted { 1 } else { self.nodes.len() };
+        let awaited = if self.is_greeted {
+            &self.nodes[at..=at]
+        } else {
+            &self.nodes[..]
+        };
+        let brokers = Vec::from_iter(awaited.iter().map(|node| i32::from(node.id)));
         self.starting += usize::from(!self.is_greeted);
         let (events, address) = (self.events.clone(), self.nodes[at].address.clone());
         thread::spawn(move || {
-            let in_time = serves(&address, brokers);
+            let in_time = serves(&address, &brokers);
             drop(events.send(Event::Serves(process, in_time)));
         });
         Ok(())
@@ -333,12 +338,13 @@ impl Cluster<'_> {
     }
 }
 
-/// Waits until a node serves clients and knows so many brokers; not for ever.
-fn serves(address: &str, brokers: usize) -> bool {
+/// Waits until a node serves clients and lists all of `brokers` as live. Returns false after a timeout.
+fn serves(address: &str, brokers: &[i32]) -> bool {
+    let has_all = |live: Vec<i32>| brokers.iter().all(|id| live.contains(id));
     let until = Instant::now() + SERVES_WITHIN;
     loop {
         let client = Connection::open(address, &Default::default(), Duration::from_secs(1));
-        if client.is_ok_and(|mut client| client.brokers().is_ok_and(|known| known >= brokers)) {
+        if client.is_ok_and(|mut client| client.brokers().is_ok_and(has_all)) {
             return true;
         }
         if Instant::now() > until {
