@@ -167,7 +167,7 @@ fn verify_drained(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<String
             )));
         }
         text += &format!(
-            "\nBroker {id} has no replicas. To remove it, stop it and run `trialog cluster unregister {id}`."
+            "\nBroker {id} has no replicas. To remove it: `trialog cluster remove-controller {id}` if it votes, stop it, then `trialog cluster unregister {id}`."
         );
     }
     Ok(text)
