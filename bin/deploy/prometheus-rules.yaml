@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} offline replicas."
-          description: "Its log names the damaged files and how to repair them."
+          description: "It repairs a corrupt replica once another one leads. Its log names the damaged files."
 
       - alert: TrialogOfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0

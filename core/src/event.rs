@@ -6,6 +6,7 @@ mod denial;
 mod groups;
 mod login;
 mod requests;
+mod storage;
 
 pub use cleaner::CleanerEvent;
 pub use cluster::{BrokerState, ClusterEvent, PeerFailure};
@@ -13,6 +14,7 @@ pub use denial::Denial;
 pub use groups::{EvictionReason, GroupEvent, RebalanceReason};
 pub use login::LoginEvent;
 pub use requests::{CompletedRequest, Flow};
+pub use storage::StorageEvent;
 
 use std::time::Duration;
 
@@ -76,6 +78,8 @@ pub enum Event {
     Login(LoginEvent),
     /// A cleaning pass has ended.
     Cleaner(CleanerEvent),
+    /// A replica is repaired, or moves to another log directory.
+    Storage(StorageEvent),
     /// A change in the group with this id.
     Group(Str, GroupEvent),
     /// The metadata sets a property that this release does not act on.

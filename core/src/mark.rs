@@ -33,6 +33,10 @@ pub enum Mark {
     SwapRecovered,
     /// A follower appended a batch after a gap that compaction had left.
     GapReplicated,
+    /// A corrupt replica was replicated again.
+    ReplicaRepaired,
+    /// A log has moved to another log directory.
+    LogMoved,
     /// One sync round covered appends of several partitions.
     GroupCommit,
     /// A fetch waited and was answered by an append.
@@ -89,7 +93,7 @@ pub enum Mark {
 
 impl Mark {
     /// Every mark.
-    pub const ALL: [Mark; 40] = [
+    pub const ALL: [Mark; 42] = [
         Mark::TornTailCut,
         Mark::RotDetected,
         Mark::IndexRebuilt,
@@ -104,6 +108,8 @@ impl Mark {
         Mark::DeleteHorizonPassed,
         Mark::SwapRecovered,
         Mark::GapReplicated,
+        Mark::ReplicaRepaired,
+        Mark::LogMoved,
         Mark::GroupCommit,
         Mark::FetchWokenByAppend,
         Mark::FetchTimedOut,

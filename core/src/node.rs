@@ -506,7 +506,13 @@ impl Node {
                 let replicated = replica.map_or(Offset(0), Partition::fully_replicated);
                 self.store.clean(cx, log, replicated);
             }
-            LogEvent::Deleted(_) | LogEvent::FileReplaced(..) => {}
+            LogEvent::Deleted(log) => {
+                if let Some(released) = self.replicas.on_log_deleted(&mut self.partitions, log) {
+                    self.on_partition_changed(cx, log, released);
+                }
+            }
+            LogEvent::StorageChanged(log) => self.broker.directories.review(log),
+            LogEvent::FileReplaced(..) => {}
             LogEvent::DirectoryFailed(..) => {
                 // A single node sends no heartbeats, so its controller is notified directly.
                 let online = self.broker.incarnation.online_directories(&self.store);
@@ -568,11 +574,15 @@ impl Node {
         let moved = self
             .followers
             .go_on(cx, store, partitions, &self.config, &self.image);
-        let progressed = !moved.is_empty();
+        let mut progressed = !moved.is_empty();
         for log in moved {
             self.on_high_watermark(cx, log);
         }
+        for log in self.followers.catch_up.take_reached() {
+            self.broker.directories.on_caught_up(log);
+        }
         self.broker.report_replicas(cx, &mut logs!(self));
+        progressed |= self.store.has_events();
         progressed | self.review_follower_waits(cx)
     }
 

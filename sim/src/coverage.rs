@@ -95,6 +95,7 @@ error_fields! {
     AlterConfigsRequest: [responses];
     AlterPartitionRequest: [] [topics.partitions];
     AlterPartitionReassignmentsRequest: [] [responses.partitions];
+    AlterReplicaLogDirsRequest: [results.partitions];
     AlterUserScramCredentialsRequest: [results];
     ApiVersionsRequest: [];
     AssignReplicasToDirsRequest: [] [directories.topics.partitions];

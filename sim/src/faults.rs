@@ -219,6 +219,12 @@ catalogue! {
     EarlyVoterChange "early-voter-change": Targeted, on Any, nodes 2, seeds 50 every 15, lasts 4000 to 8000, involves [Isolation, LinkClog, ProcessCrash, AddVoter, RemoveVoter];
     /// A leader gets a second voter change before the first is committed, and may then fail.
     OverlappingVoterChanges "overlapping-voter-changes": Targeted, on Any, nodes 2, seeds 50 every 12, involves [Isolation, LinkClog, PowerCut, AddVoter, RemoveVoter];
+    /// An operator starts or cancels moves between a broker's log directories, if it has several, and changes their rate limit.
+    DirectoryMove "directory-move": Operator, on Node, nodes 1, seeds 85 every 3;
+    /// A bit flips in a synced record, and a consumer fetches it from that replica.
+    CorruptReplica "corrupt-replica": Disk, on Node, nodes 2, seeds 30 every 6;
+    /// A node crashes, or its disk fails, while it completes a move between log directories or starts a repair.
+    DeathInRename "death-in-rename": Targeted, on Any, nodes 1, seeds 40 every 10, involves [ProcessCrash, PowerCut, DiskError];
 }
 
 impl Fault {

@@ -6,6 +6,7 @@
 pub mod capture;
 pub mod check;
 pub mod choice;
+#[macro_use]
 pub mod client;
 pub mod clock;
 pub mod coverage;

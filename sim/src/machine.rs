@@ -74,7 +74,9 @@ pub struct Failing {
 }
 
 /// The path of a log directory.
-fn path(root: usize) -> String {
+/// The path of a log directory.
+#[must_use]
+pub fn path(root: usize) -> String {
     format!("{DATA}{root}")
 }
 

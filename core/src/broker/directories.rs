@@ -1,14 +1,18 @@
 //! Reports the log directory of each replica where the metadata differs, above all that a replica is lost (KIP-858).
 //!
 //! The only replica of a partition is never reported as lost, because no other broker could lead.
+//!
+//! A repair or a move takes its irreversible step only when the metadata shows what the broker has reported last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::disk_space::DiskSpace;
+use super::repair;
 use crate::ids::{LogId, NodeId, Uuid};
 use crate::io::Cx;
-use crate::metadata::Image;
+use crate::metadata::{Image, Partition};
+use crate::mutant::Mutant;
 use crate::partition::LocalLogs;
 use crate::time::Instant;
 use crate::wire::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -25,6 +29,10 @@ pub struct DirectoryReports {
     due: BTreeSet<LogId>,
     /// The logs of the request in flight.
     in_flight: BTreeSet<LogId>,
+    /// The directories that were reported and are not in the metadata yet. The controller may still apply such a report.
+    unconfirmed: BTreeMap<LogId, Uuid>,
+    /// Logs that replace a corrupt one and have caught up.
+    repaired: BTreeSet<LogId>,
     next_at: Instant,
     disk_space: DiskSpace,
 }
@@ -34,6 +42,8 @@ impl DirectoryReports {
         DirectoryReports {
             due: BTreeSet::new(),
             in_flight: BTreeSet::new(),
+            unconfirmed: BTreeMap::new(),
+            repaired: BTreeSet::new(),
             next_at: Instant(0),
             disk_space: DiskSpace::new(log_dirs),
         }
@@ -42,6 +52,12 @@ impl DirectoryReports {
     /// A log has opened or failed, or its metadata has changed.
     pub fn review(&mut self, log: LogId) {
         self.due.insert(log);
+    }
+
+    /// A log that replaces a corrupt one has caught up with its leader.
+    pub fn on_caught_up(&mut self, log: LogId) {
+        self.repaired.insert(log);
+        self.review(log);
     }
 
     /// Reviews all replicas if the free space requires it. True if a directory is full, or was until now.
@@ -65,7 +81,7 @@ impl DirectoryReports {
     pub(super) fn next_request(
         &mut self,
         cx: &mut Cx,
-        logs: &LocalLogs,
+        logs: &mut LocalLogs,
     ) -> Option<AssignReplicasToDirsRequest> {
         let node = NodeId(logs.config.node_id());
         if self.next_deadline(logs.image, node)? > cx.now.mono {
@@ -111,50 +127,116 @@ impl DirectoryReports {
     fn correction(
         &mut self,
         cx: &mut Cx,
-        logs: &LocalLogs,
+        logs: &mut LocalLogs,
         node: NodeId,
         log: LogId,
     ) -> Option<(Uuid, Uuid, i32)> {
-        let partition = logs.partitions.of(log)?;
+        let Some(partition) = logs.partitions.of(log) else {
+            self.unconfirmed.remove(&log);
+            self.repaired.remove(&log);
+            return None;
+        };
         let (topic, index) = (partition.topic_id, partition.index.0);
         let known = logs.image.topics.partition(topic, index)?;
-        let view = logs.store.view(log)?;
-        // The heartbeat reports a failed directory.
-        if !logs.store.directory_online(view.dir) {
+        let assigned = known.directory(node)?;
+        let unconfirmed = self.unconfirmed.get(&log).copied();
+        let unconfirmed = unconfirmed.filter(|id| *id != assigned && is_online(logs, *id));
+        if unconfirmed.is_none() {
+            self.unconfirmed.remove(&log);
+        }
+        let actual = self.location(cx, logs, log, known, assigned)?;
+        if actual == Uuid::LOST
+            && is_corrupt(logs, log)
+            && !repair::may_start(logs.image, known, node)
+            && cx.mutants.has(Mutant::RepairLastCopy)
+        {
+            logs.store.start_repair(cx, log, known.leader);
             return None;
         }
-        let actual = match (view.offline, view.online) {
-            (Some(_), _) => Uuid::LOST,
-            // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
-            (None, _) if logs.image.brokers.get(&node.0)?.log_dirs.is_empty() => {
-                return None;
-            }
-            (None, _)
-                if logs.store.is_full(view.dir)
-                    && self.disk_space.should_go_offline(
-                        cx,
-                        logs,
-                        log,
-                        &partition.topic,
-                        known,
-                    ) =>
-            {
-                Uuid::LOST
-            }
-            (None, true) => logs.store.directory_id(view.dir)?,
-            // It is being opened.
-            (None, false) => return None,
+        // An outdated report is repeated until the metadata shows it. Otherwise it could take effect after the irreversible step.
+        let Some(reported) = (actual != assigned).then_some(actual).or(unconfirmed) else {
+            self.on_confirmed(cx, logs, log, known, assigned);
+            return None;
         };
-        if actual == Uuid::LOST && known.replicas.len() < 2 {
-            return None;
-        }
-        let assigned = known
-            .directory(node)
-            .filter(|assigned| *assigned != actual)?;
+        match reported {
+            Uuid::LOST => self.unconfirmed.remove(&log),
+            _ => self.unconfirmed.insert(log, reported),
+        };
         if assigned == Uuid::LOST {
             self.disk_space.on_reported_online(log);
         }
-        Some((actual, topic, index))
+        Some((reported, topic, index))
+    }
+
+    /// The directory that the metadata should have for a log; `None` if there is nothing to report.
+    fn location(
+        &self,
+        cx: &mut Cx,
+        logs: &LocalLogs,
+        log: LogId,
+        known: &Partition,
+        assigned: Uuid,
+    ) -> Option<Uuid> {
+        let (store, node) = (&*logs.store, NodeId(logs.config.node_id()));
+        let view = store.view(log)?;
+        if !store.directory_online(view.dir) {
+            // The heartbeat reports a failed directory. That misses a replica that was already assigned to its destination.
+            return store
+                .directory_id(view.dir)
+                .filter(|_| is_online(logs, assigned));
+        }
+        let lost = (known.replicas.len() > 1).then_some(Uuid::LOST);
+        if view.offline.is_some() {
+            return lost;
+        }
+        // Under an old metadata.version a broker registers no directories, and the controller would take any for lost.
+        if logs.image.brokers.get(&node.0)?.log_dirs.is_empty() {
+            return None;
+        }
+        if assigned == Uuid::LOST
+            && store.is_repairing(log)
+            && !self.repaired.contains(&log)
+            && !cx.mutants.has(Mutant::ReportRepairEarly)
+        {
+            return Some(Uuid::LOST);
+        }
+        if view.is_corrupt && repair::can_be_spared(known, node) {
+            return lost;
+        }
+        if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
+            return store.directory_id(future.dir);
+        }
+        let topic = &logs.partitions.of(log)?.topic;
+        if store.is_full(view.dir)
+            && self
+                .disk_space
+                .should_go_offline(cx, logs, log, topic, known)
+        {
+            return lost;
+        }
+        store.directory_id(view.dir).filter(|_| view.online)
+    }
+
+    /// The metadata has the right directory for a log, and no report can change that.
+    fn on_confirmed(
+        &mut self,
+        cx: &mut Cx,
+        logs: &mut LocalLogs,
+        log: LogId,
+        known: &Partition,
+        assigned: Uuid,
+    ) {
+        logs.store.remove_idle_futures(cx, log);
+        if assigned != Uuid::LOST {
+            self.repaired.remove(&log);
+            logs.store.finish_repair(cx, log);
+            logs.store.commit_move(cx, log);
+        } else if is_corrupt(logs, log)
+            && repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
+            && !cx.mutants.has(Mutant::NeverRepair)
+        {
+            logs.store.start_repair(cx, log, known.leader);
+        }
     }
 
     /// Takes the controller's response; `None` if the request failed. An error for a single partition is not retried.
@@ -169,4 +251,13 @@ impl DirectoryReports {
         }
         self.next_at = now + INTERVAL;
     }
+}
+
+fn is_online(logs: &LocalLogs, directory: Uuid) -> bool {
+    let dir = logs.store.directory_of(directory);
+    dir.is_some_and(|dir| logs.store.directory_online(dir))
+}
+
+fn is_corrupt(logs: &LocalLogs, log: LogId) -> bool {
+    logs.store.view(log).is_some_and(|view| view.is_corrupt)
 }

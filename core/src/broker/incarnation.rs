@@ -219,5 +219,6 @@ fn is_assigned(store: &LogStore, image: &Image, node: i32, log: &Missing) -> boo
         let partition = topic.partitions.get(&index.0);
         partition.is_some_and(|partition| partition.replicas.contains(&node))
             && store.find(topic.id, PartitionIndex(index.0)).is_none()
+            && store.repair_directory(topic.id, index).is_none()
     })
 }

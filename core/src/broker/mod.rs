@@ -11,6 +11,7 @@ mod incarnation;
 mod lifecycle;
 mod previous_epoch;
 mod readiness;
+mod repair;
 mod shutdown;
 mod unsupported;
 

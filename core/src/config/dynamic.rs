@@ -193,6 +193,15 @@ impl Config {
         config
     }
 
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`, if it is set. As in Kafka, only a dynamic value counts.
+    #[must_use]
+    pub fn log_dirs_move_rate(&self) -> Option<u64> {
+        let text = self
+            .set
+            .get("replica.alter.log.dirs.io.max.bytes.per.second")?;
+        text.trim().parse().ok()
+    }
+
     /// Keeps the interval within its bounds, which do not change while the broker runs.
     fn clamp_assignment_interval(&mut self, groups: &str) {
         let name = format!("group.{groups}.assignment.interval.ms");

@@ -34,6 +34,10 @@ pub fn is_effective(name: &str) -> bool {
 /// As [`is_effective`], for a value in the metadata. Some properties are read only from `server.properties`, at startup.
 #[must_use]
 pub fn is_effective_dynamically(name: &str) -> bool {
+    // `server.properties` does not have this one.
+    if name == "replica.alter.log.dirs.io.max.bytes.per.second" {
+        return true;
+    }
     const STARTUP_ONLY: [&str; 6] = [
         "config.providers",
         "listener.security.protocol.map",

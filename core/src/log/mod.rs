@@ -10,7 +10,7 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
-//! | `store` | The public interface, routing of completions, and scheduling across directories |
+//! | `store` | The public interface, routing of completions, scheduling across directories, moves between them, repairs |
 //! | `directory` | One of `log.dirs`: sync rounds, checkpoints, the space reserve, evidence for recovery |
 //! | `partition` | One log: append, read, recovery, truncation, retention, compaction |
 //! | `disk` | File operations in flight, multi-step plans, timers |
@@ -31,7 +31,7 @@ pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
 pub use partition::LogView;
-pub use store::LogStore;
+pub use store::{IdleFuture, LogStore, MoveView};
 pub use types::{
     Append, AppendError, Appended, FoundTimestamp, LogEvent, Lookup, LookupOutcome, NewLog, Origin,
     ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,

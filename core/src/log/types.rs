@@ -349,6 +349,8 @@ pub enum LogEvent {
     Deleted(LogId),
     /// The log begins here or later now, and that is durable.
     StartMoved(LogId, Offset),
+    /// The cleaner has found corruption in a log that stays online, or the log's move has caught up or ended.
+    StorageChanged(LogId),
     /// The log needs a cleaning pass. The caller must respond with `LogStore::clean`.
     Cleanable(LogId),
     /// The contents of a requested file; `None` if it does not exist.

@@ -275,6 +275,19 @@ define! {
     DropCordonReport,
     PlaceInCordonedDirectory,
 
+    // directories
+    RepairLastCopy,
+    ReportRepairEarly,
+    NeverRepair,
+    SwapBeforeAssignment,
+    MoveWithoutSync,
+    MoveWithoutCheckpoints,
+    TrustNameOfMovedLog,
+    MoveTruncatedRecords,
+    MoveOutdatedIndex,
+    CleanDuringMove,
+    ReplaceLogOfFuture,
+
     // authorization
     ForwardWithBrokerRights,
     TrustAnyEnvelope,

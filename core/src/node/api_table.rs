@@ -15,7 +15,7 @@ use crate::api::controller::commits::Decision;
 use crate::api::controller::heartbeat;
 use crate::api::groups::{find_coordinator, split};
 use crate::api::quorum;
-use crate::api::records::{describe_log_dirs, offset_for_leader_epoch};
+use crate::api::records::{alter_replica_log_dirs, describe_log_dirs, offset_for_leader_epoch};
 use crate::api::transactions::{describe_producers, split as txn};
 use crate::controller::{describe_scram_credentials, list_partition_reassignments};
 use crate::io::Cx;
@@ -112,6 +112,7 @@ api_table! {
         DeleteRecords(Broker, Local, records::DELETE_RECORDS): node.api.delete_records.handle(cx, &mut node.conns, &mut logs!(node), ctx, request);
         OffsetForLeaderEpoch(Broker, Local, records::OFFSET_FOR_LEADER_EPOCH): offset_for_leader_epoch::handle(request, &logs!(node)) => respond;
         DescribeLogDirs(Broker, Local, Cluster(Describe)): describe_log_dirs::handle(&request, &node.store, &node.image, &node.config) => respond;
+        AlterReplicaLogDirs(Broker, Local, Cluster(Alter)): alter_replica_log_dirs::handle(cx, &request, &mut logs!(node), &mut node.replicas) => respond;
 
         // Producers and transactions
         InitProducerId(Broker, Local, transactions::INIT_PRODUCER_ID): node.init_producer_id(cx, ctx, request);
@@ -225,7 +226,7 @@ api_table! {
     }
     unsupported {
         CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
-        AlterReplicaLogDirs GetTelemetrySubscriptions PushTelemetry
+        GetTelemetrySubscriptions PushTelemetry
         ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets
         DeleteShareGroupOffsets InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
         ReadShareGroupStateSummary StreamsGroupHeartbeat StreamsGroupDescribe StreamsGroupTopologyDescriptionUpdate

@@ -79,6 +79,10 @@ pub struct Totals {
     pub replicas: usize,
     /// Those whose log is corrupt or in a failed directory.
     pub offline_replicas: usize,
+    /// Those that replace a corrupt log and have not caught up.
+    pub repairing_replicas: usize,
+    /// Those that are moving to another log directory.
+    pub moving_replicas: usize,
     /// Those whose last cleaning pass failed.
     pub uncleanable_replicas: usize,
     /// Partitions that this broker leads.
@@ -187,6 +191,7 @@ impl Scan {
             throttles: node.throttles(),
             totals: Totals {
                 topics: node.image().topics.len(),
+                moving_replicas: node.store().move_count(),
                 ..Totals::default()
             },
             local_topics: Vec::new(),
@@ -279,6 +284,8 @@ impl Gauges {
             totals.add_row(&mut self.local_topics, name, name.clone());
         }
         let store = node.store();
+        let repair = store.repair_directory(topic.id, PartitionIndex(index));
+        totals.repairing_replicas += usize::from(repair.is_some());
         let Some(log) = store
             .find(topic.id, PartitionIndex(index))
             .and_then(|log| store.view(log))

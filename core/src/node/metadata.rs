@@ -160,6 +160,8 @@ impl Node {
                 .expire_producers_after(self.config.int("producer.id.expiration.ms"));
             self.store
                 .configure_cleaner(cx.now.mono, (&self.config).into());
+            self.store
+                .limit_moves(cx.now.mono, self.config.log_dirs_move_rate());
             self.conns.reconfigure(cx.now.mono, &self.config, cx.out);
         }
         self.conns.update_quotas(cx.now.mono, &self.image, &delta);

@@ -5,6 +5,7 @@
 //! end first. Never decides who leads; never serves.
 
 mod append;
+mod catch_up;
 mod fetcher_id;
 mod throttling;
 mod truncation_guard;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use append::{Check, append, awaits_gap, begins_within};
+pub use catch_up::CatchUp;
 use fetcher_id::FetcherId;
 use throttling::FollowerThrottle;
 pub use truncation_guard::TruncationGuard;
@@ -69,6 +71,8 @@ pub enum Bound {
 pub struct Followers {
     /// Decides whether committed records may be truncated.
     pub guard: TruncationGuard,
+    /// The progress of the replicas that are being repaired.
+    pub catch_up: CatchUp,
     /// The truncations that the response being handled calls for.
     diverged: Vec<(LogId, Offset)>,
     node: NodeId,
@@ -179,6 +183,7 @@ impl Followers {
         let node = NodeId(config.node_id());
         Followers {
             guard: TruncationGuard::default(),
+            catch_up: CatchUp::default(),
             diverged: Vec::new(),
             node,
             listener: config.inter_broker_listener(),
@@ -261,6 +266,7 @@ impl Followers {
     }
 
     fn forget(&mut self, log: LogId) {
+        self.catch_up.forget(log);
         let Some(copy) = self.copies.remove(&log) else {
             return;
         };
@@ -465,6 +471,7 @@ impl Followers {
                         max_bytes: grant.unwrap_or(self.partition_bytes),
                     };
                     fetcher.known.insert(log, known);
+                    self.catch_up.on_fetch(log, view.end);
                     // An epoch in which nothing was written says nothing of what the copy has.
                     let tells = !cx.mutants.has(Mutant::ForgetLastEpoch);
                     let last = match view.end > view.start && tells {
@@ -649,6 +656,9 @@ impl Followers {
             return;
         }
         match told.error_code {
+            ErrorCode::NONE if self.catch_up.needs_target(store, log) => {
+                return self.ask_place(cx, partition, copy, Bound::End);
+            }
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 return self.ask_place(cx, partition, copy, Bound::End);
@@ -831,6 +841,9 @@ impl Followers {
         ) else {
             return self.rest(cx, log, self.backoff);
         };
+        if bound == Bound::End {
+            self.catch_up.on_leader_end(store, log, told);
+        }
         match bound {
             Bound::End if told >= view.end => {
                 return self.ask_place(cx, partition, copy, Bound::Start);

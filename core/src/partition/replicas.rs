@@ -24,6 +24,8 @@ use crate::wire::Str;
 
 /// The most partitions that one piece looks at.
 const PIECE: usize = 500;
+/// Clients choose the keys of [`Replicas::prefer_directory`], so their number is limited.
+const PREFERENCES_MAX: usize = 100_000;
 
 /// What committed metadata still asks of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub struct Replicas {
     all_configured: Option<Option<(Uuid, i32)>>,
     /// Created, not open yet.
     opening: BTreeSet<LogId>,
+    /// The log directories that operators have requested for replicas that do not exist yet, by topic name.
+    preferred: BTreeMap<(Str, PartitionIndex), usize>,
 }
 
 /// Requests that need not wait any longer, by the log that they waited on; a log whose high watermark moved is there, too.
@@ -63,6 +67,7 @@ impl Replicas {
             configured: BTreeMap::new(),
             all_configured: None,
             opening: BTreeSet::new(),
+            preferred: BTreeMap::new(),
         }
     }
 
@@ -86,6 +91,21 @@ impl Replicas {
     pub fn found(&mut self, store: &LogStore) {
         self.found = true;
         self.compare = 0..store.next_log().0;
+    }
+
+    /// Records the log directory for a replica that this broker may get later. As in Kafka, a restart forgets it.
+    pub fn prefer_directory(&mut self, topic: &Str, index: PartitionIndex, dir: usize) {
+        if self.preferred.len() >= PREFERENCES_MAX {
+            self.preferred.pop_first();
+        }
+        self.preferred.insert((topic.detached(), index), dir);
+    }
+
+    /// A log's directory is renamed. If its partition still uses it, it was corrupt, and the replica gets a new one.
+    pub fn on_log_deleted(&mut self, partitions: &mut Partitions, log: LogId) -> Option<GivenUp> {
+        let (id, index) = partitions.of(log).map(|own| (own.topic_id, own.index))?;
+        self.changed.insert((id, index.0));
+        Some(partitions.remove(id, index)?.give_up())
     }
 
     /// True if nothing is left to do: every partition is open or offline.
@@ -125,6 +145,9 @@ impl Replicas {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {
                 placement::reconcile(cx, store, image, self.node, LogId(log));
+                if self.compare.is_empty() {
+                    placement::remove_stray_futures(cx, store, image, self.node);
+                }
             } else if let Some(at) = self.next_changed() {
                 self.assign(cx, &mut properties, store, partitions, at, &mut released);
             } else if let Some((id, index)) = self.next_configured(image, cx.mutants) {
@@ -280,13 +303,18 @@ impl Replicas {
             partitions.review(log);
             return;
         }
+        let config = properties.config;
         let (properties, least) = properties.of(&topic.name, cx.mutants);
         let Some(source) = placement::locate(cx, store, self.node, topic, index) else {
             return;
         };
+        let preferred = self.preferred.remove(&(topic.name.clone(), index));
+        let preferred =
+            preferred.filter(|dir| store.directory_online(*dir) && !config.is_cordoned(*dir));
         let log = match source {
             Source::Found(log) => {
                 store.configure(log, properties);
+                store.resume_move(cx, log);
                 log
             }
             Source::Create(dir) => {
@@ -296,9 +324,13 @@ impl Replicas {
                     topic_id: id,
                     partition: index,
                     config: properties,
-                    dir,
+                    dir: placement::first_directory(state, self.node, dir, preferred)
+                        .or_else(|| placement::uncordoned_directory(store, config)),
                 };
                 let log = store.create(cx, new);
+                if let Some(dir) = preferred {
+                    store.move_log(cx, log, dir);
+                }
                 self.opening.insert(log);
                 log
             }

@@ -28,7 +28,9 @@ use cluster::ClusterLog;
 use limiter::{Limiter, Quota};
 use tokio::time::Instant;
 use tracing::{debug, error, info, trace, warn};
-use trialog_core::event::{CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent};
+use trialog_core::event::{
+    CleanerEvent, Event, EvictionReason, GroupEvent, Level, LoginEvent, StorageEvent,
+};
 use trialog_core::ids::ConnId;
 use trialog_core::io::CloseWhy;
 
@@ -246,6 +248,27 @@ impl EventLog {
             }) => {
                 log!(self.limiter, CHANGES, log; Level::Error, "cleaning_failed", log, retry_ms = retry.as_millis() as u64,
                     "Partition {log} cannot be compacted, and grows until a retry succeeds: {}", one_line(message));
+            }
+            Event::Storage(change) => {
+                let log = change.log();
+                match change {
+                    StorageEvent::RepairStarted { .. } => {
+                        warn!(event = "repair_started", log, "{change}")
+                    }
+                    StorageEvent::Repaired { .. } => {
+                        warn!(event = "replica_repaired", log, "{change}")
+                    }
+                    StorageEvent::MoveStarted { .. } => {
+                        info!(event = "log_move_started", log, "{change}")
+                    }
+                    StorageEvent::Moved { .. } => info!(event = "log_moved", log, "{change}"),
+                    StorageEvent::MoveAbandoned { failure: None, .. } => {
+                        info!(event = "log_move_cancelled", log, "{change}")
+                    }
+                    StorageEvent::MoveAbandoned { .. } => {
+                        error!(event = "log_move_failed", log, "{change}")
+                    }
+                }
             }
             Event::PartitionOffline { log, message } => error!(
                 event = "partition_offline",

@@ -458,6 +458,21 @@ impl Snapshot {
             "Replicas that are corrupt or in a failed directory.",
             totals.offline_replicas,
         )?;
+        out.counter(
+            "trialog_replica_repairs_total",
+            "Corrupt logs that were set aside to be replicated again.",
+            self.counters.repairs,
+        )?;
+        out.gauge(
+            "trialog_repairing_replicas",
+            "Replicas that replace a corrupt log and have not caught up.",
+            totals.repairing_replicas,
+        )?;
+        out.gauge(
+            "trialog_moving_replicas",
+            "Replicas that are moving to another log directory.",
+            totals.moving_replicas,
+        )?;
         out.gauge(
             "kafka_server_replicamanager_leadercount",
             "Partitions that this broker leads.",

@@ -8,7 +8,7 @@ use trialog_core::acl::ResourceType;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::{
     CleanerEvent, ClusterEvent, CompletedRequest, Event, EvictionReason, Flow, GroupEvent,
-    LoginEvent, RebalanceReason,
+    LoginEvent, RebalanceReason, StorageEvent,
 };
 use trialog_core::partition::throttle::Side;
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
@@ -42,6 +42,7 @@ pub struct Counters {
     /// The number and the sum of delays, indexed by [`QuotaKind`].
     pub throttles: [(u64, Duration); QuotaKind::ALL.len()],
     pub syncs: Histogram,
+    pub repairs: u64,
     pub cleaning_passes: u64,
     pub cleaned_bytes_before: u64,
     pub cleaned_bytes_after: u64,
@@ -161,6 +162,7 @@ impl Observer for SharedCounters {
                 counters.cleaned_bytes_before += bytes_before;
                 counters.cleaned_bytes_after += bytes_after;
             }
+            Event::Storage(StorageEvent::RepairStarted { .. }) => self.lock().repairs += 1,
             Event::Login(LoginEvent::Succeeded { .. }) => self.lock().logins += 1,
             Event::Login(LoginEvent::Failed { .. }) => self.lock().failed_logins += 1,
             Event::Denied(denial) => {

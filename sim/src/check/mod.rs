@@ -22,6 +22,7 @@ mod last;
 mod leaders;
 mod leadership;
 mod medium;
+pub mod moved;
 pub(crate) mod moves;
 pub mod offsets_log;
 mod partition;
@@ -184,6 +185,8 @@ pub struct Checker {
     clock_set: Vec<u64>,
     /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
     rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
+    /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
+    replaced: BTreeSet<(MachineId, Tp)>,
     /// Partitions with a rotten time index: a lookup by time may pass over a segment.
     mistimed: BTreeSet<Tp>,
     leaders: leaders::Leaders,
@@ -219,6 +222,20 @@ impl Checker {
     /// A record of this partition rotted, or a file beside its records: whoever needs it may be told so for ever.
     pub fn rots(&mut self, machine: MachineId, tp: Tp) {
         self.rotten.entry(tp).or_default().insert(machine);
+        self.replaced.remove(&(machine, tp));
+    }
+
+    /// A broker sets the files of a corrupt replica aside. A power loss may still bring them back.
+    pub fn repair_started(&mut self, machine: MachineId, tp: Tp) {
+        self.replaced.insert((machine, tp));
+    }
+
+    /// The log that replaces a corrupt one has caught up, so every rule applies to the replica again.
+    pub fn repaired(&mut self, machine: MachineId, tp: Tp) {
+        if self.replaced.remove(&(machine, tp)) {
+            self.rotten.entry(tp).or_default().remove(&machine);
+            self.rotten.retain(|_, machines| !machines.is_empty());
+        }
     }
 
     /// Discards the violation unless it is of one of these invariants. For faults after the final read, which destroy records on purpose.

@@ -24,10 +24,10 @@ use crate::disk::Disk;
 /// Whose state differs and where, or why the log cannot be replayed.
 pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (About, String)> {
     for (partition, end, groups) in node.groups().machines() {
-        let log = log(disk, partition, end);
         let topic = node.image().topics.id(OFFSETS_TOPIC);
         let replica = topic.and_then(|topic| node.partitions().find(topic, partition));
         let view = replica.and_then(|own| node.store().view(own.log));
+        let log = log(disk, view.map(|view| view.dir), partition, end);
         let start = view.map_or(Offset(0), |view| view.start);
         if let Some(replayed) = replay(log, start, end).map_err(|why| (About::Node, why))? {
             compare(partition, &persistent(&replayed), &persistent(groups))?;
@@ -37,9 +37,13 @@ pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (About, String)> {
 }
 
 /// The whole batches of a partition's log.
-fn log(disk: &Disk, partition: PartitionIndex, end: Offset) -> Vec<Bytes> {
+fn log(disk: &Disk, serving: Option<usize>, partition: PartitionIndex, end: Offset) -> Vec<Bytes> {
     let dir = format!("__consumer_offsets-{}", partition.0);
-    let root = (0..disk.roots()).find(|root| disk.list(*root, &[&dir]).is_some());
+    // A move leaves the original behind for a moment.
+    let root = serving
+        .into_iter()
+        .chain(0..disk.roots())
+        .find(|root| disk.list(*root, &[&dir]).is_some());
     let Some(root) = root else {
         return Vec::new();
     };

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::ids::{LeaderEpoch, Offset, PartitionIndex, Uuid};
 use trialog_core::log::LogView;
-use trialog_core::metadata::{Image, OFFSETS_TOPIC};
+use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{About, Cause, Checker, Invariant};
+use super::{About, Cause, Checker, Invariant, Tp};
 use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
@@ -277,7 +277,7 @@ impl Replicas {
 
 /// A partition whose replication has not recovered; one of the clients' topics if there is any.
 ///
-/// Every replica must be in sync. Where some have rotted, it is enough that a leader serves, and that only if a sound replica is in sync.
+/// Every replica must be in sync, unless [`is_beyond_repair`]. Then a leader must serve if an intact replica is in sync.
 #[must_use]
 pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) -> Option<String> {
     let stuck = image
@@ -293,15 +293,31 @@ pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) 
             }
             let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
             match checker.about_dir(&dir, None) {
-                About::Partition(tp, _) if checker.is_rotten(tp) => {
+                About::Partition(tp, _) if is_beyond_repair(image, own, tp, checker) => {
                     let mut isr = own.isr.iter().filter_map(|id| machine_of(*id));
-                    // Without directory ids a broker cannot report a damaged replica.
-                    let can_report = image.brokers.values().all(|own| !own.log_dirs.is_empty());
-                    (!is_served && can_report && isr.any(|at| !checker.is_rotten_on(at, tp)))
+                    (!is_served && can_report(image) && isr.any(|at| !checker.is_rotten_on(at, tp)))
                         .then_some(dir)
                 }
                 _ => Some(dir),
             }
         });
     stuck.min_by_key(|dir| dir.starts_with(OFFSETS_TOPIC))
+}
+
+/// Whether a partition has a corrupt replica, and no intact leader from which a broker could repair it.
+#[must_use]
+pub fn is_beyond_repair(
+    image: &Image,
+    state: &metadata::Partition,
+    tp: Tp,
+    checker: &Checker,
+) -> bool {
+    let has_intact_leader =
+        machine_of(state.leader.0).is_some_and(|at| !checker.is_rotten_on(at, tp));
+    checker.is_rotten(tp) && !(has_intact_leader && can_report(image))
+}
+
+/// Without directory ids a broker cannot report a corrupt replica.
+fn can_report(image: &Image) -> bool {
+    image.brokers.values().all(|own| !own.log_dirs.is_empty())
 }

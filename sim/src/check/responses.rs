@@ -240,7 +240,17 @@ impl<'a> Sight<'a> {
             let metadata = self.disk.content(*root, &[&dir], "partition.metadata");
             metadata.is_some_and(|metadata| metadata.ends_with(id.as_bytes()))
         };
-        let root = (0..self.disk.roots()).find(holds)?;
+        // During a move, the original counts until the copy durably has its name.
+        let serving = self.view(log).map(|view| view.dir);
+        let serving = serving.filter(|root| {
+            self.disk
+                .lasting_in(*root, &dir, "partition.metadata")
+                .is_some()
+        });
+        let root = serving
+            .into_iter()
+            .chain(0..self.disk.roots())
+            .find(holds)?;
         Some((root, dir))
     }
 }

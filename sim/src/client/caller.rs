@@ -113,6 +113,8 @@ pub enum Call {
         /// The nodes.
         replicas: Vec<i32>,
     },
+    /// Move a broker's replica of a partition to the log directory with this path.
+    Relocate((String, i32), String),
     /// Finalize the level of a feature.
     Feature(String, i16),
     /// Which node is the active controller?
@@ -157,6 +159,7 @@ impl Call {
             | Call::ConfigureBroker(..)
             | Call::Elect { .. }
             | Call::Move { .. }
+            | Call::Relocate(..)
             | Call::Feature(..)
             | Call::Controller
             | Call::Coordinator(_)

@@ -47,6 +47,7 @@ mod authentication;
 mod authorization;
 mod compaction;
 mod controller;
+mod directories;
 mod failover;
 mod groups;
 mod log;
@@ -63,6 +64,7 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
         authorization::ENTRIES,
         compaction::ENTRIES,
         controller::ENTRIES,
+        directories::ENTRIES,
         failover::ENTRIES,
         groups::ENTRIES,
         log::ENTRIES,

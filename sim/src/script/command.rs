@@ -54,6 +54,8 @@ enum Command {
     Batches(usize),
     Transaction,
     Rot(String, usize),
+    /// Lists the directories of the partition with this name.
+    Directories(String),
     Full(bool),
     Contended,
     /// A new world with so many log directories: `/data/0`, which has the metadata log, and so on.
@@ -152,6 +154,7 @@ impl Order {
             Command::Batches(records) => world.script_batches(machine, records),
             Command::Memory(hot_bytes) => world.script_memory(machine, hot_bytes),
             Command::Rot(dir, at) => world.script_rot(machine, &dir, at),
+            Command::Directories(dir) => world.script_directories(machine, &dir),
             Command::Full(full) => world.script_full(machine, full),
             Command::Contended => world.script_contended(machine),
             Command::LogDirs(log_dirs) => {
@@ -199,6 +202,7 @@ impl Command {
             | Command::Batches(_)
             | Command::Transaction
             | Command::Rot(..)
+            | Command::Directories(_)
             | Command::Full(_)
             | Command::Contended => true,
             Command::Call(_)
@@ -267,6 +271,11 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             tp: partition(tp)?,
             epoch: epoch.parse().ok()?,
         }),
+        ["configure", "broker", "default", configs @ ..] => {
+            call(Call::ConfigureBroker(String::new(), changes(configs)?))
+        }
+        ["relocate", tp, path] => call(Call::Relocate(partition(tp)?, (*path).to_owned())),
+        ["directories", tp] => partition(tp).map(|_| Command::Directories((*tp).to_owned())),
         ["init"] => call(Call::Init),
         ["send", words @ ..] => match parse(words, nodes)? {
             Command::Call(call) => Some(Command::Send(call)),
@@ -415,9 +424,6 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
     let call = |call| Some(Command::Call(call));
     match words {
         ["describe", topic] => call(Call::Describe((*topic).to_owned())),
-        ["configure", "broker", "default", configs @ ..] => {
-            call(Call::ConfigureBroker(String::new(), changes(configs)?))
-        }
         ["configure", "broker", node, configs @ ..] if machine(node, nodes).is_some() => {
             call(Call::ConfigureBroker((*node).to_owned(), changes(configs)?))
         }

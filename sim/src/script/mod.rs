@@ -48,6 +48,9 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   produce TOPIC-N [acks=all|1|0] [at=MS] [step=MS] [by=PRODUCER/EPOCH/SEQUENCE] VALUE...
   read TOPIC-N [from=OFFSET] | trim TOPIC-N OFFSET | epoch TOPIC-N EPOCH
   offset TOPIC-N earliest|latest|greatest|@MS
+  relocate TOPIC-N DIR                move the replica to another log directory, such as /data/1
+  configure broker default PROPERTY=[VALUE]...
+  directories TOPIC-N                 the partition's directories on disk, without their random parts
   send CALL | answer | hang up        a second client sends without waiting, reads the response, disconnects
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start

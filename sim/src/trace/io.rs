@@ -68,6 +68,7 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
         NodeEvent::Cleaner(CleanerEvent::Failed { log, message, .. }) => {
             log_line(format!("cannot compact the log: {message}")).in_partition(log)
         }
+        NodeEvent::Storage(change) => log_line(change.to_string()).in_partition(change.log()),
         NodeEvent::PartitionOffline { log, message } => log_line(message.clone()).in_partition(log),
         NodeEvent::DirectoryFailed { message, .. } => log_line(message.clone()),
         NodeEvent::Note { level, message } if *level >= Level::Warn => log_line(message.clone()),

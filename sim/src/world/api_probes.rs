@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
+use trialog_core::wire::{Request, request_frame};
 
 use super::{Event, Stage, World};
 use crate::check::Invariant;
@@ -71,8 +72,37 @@ impl World {
         api_probe::owns(*conn)
     }
 
-    fn send_probe(&mut self) -> Option<()> {
-        let (machine, listener, is_controller) = self.pick_listener()?;
+    /// Sends a fault's request to a broker, and ignores the response. Returns false if the broker cannot receive it now.
+    pub(super) fn send_unchecked<R: Request>(&mut self, machine: MachineId, request: &R) -> bool {
+        self.close_finished_probes();
+        let host = &self.machines[machine];
+        if !(host.serves() && host.roles().broker) || host.stopping || host.paused_until >= self.now
+        {
+            return false;
+        }
+        let conn = self.open_probe_connection(machine, ListenerId(0), false);
+        let frame = request_frame(
+            R::API.latest_stable_version(),
+            1,
+            Some("operator".into()),
+            request,
+        );
+        let frame = frame
+            .expect("a valid request")
+            .to_bytes()
+            .slice(size_of::<u32>()..);
+        if self.machines[machine].runs() {
+            self.step(machine, Input::Frame { conn, frame });
+        }
+        true
+    }
+
+    fn open_probe_connection(
+        &mut self,
+        machine: MachineId,
+        listener: ListenerId,
+        is_finished: bool,
+    ) -> ConnId {
         self.api_probes.opened += 1;
         let conn = ConnId(TAG | self.api_probes.opened);
         let incarnation = self.machines[machine].incarnation;
@@ -82,7 +112,7 @@ impl World {
                 machine,
                 incarnation,
                 probe: None,
-                is_finished: true,
+                is_finished,
             },
         );
         self.step(
@@ -93,6 +123,13 @@ impl World {
                 peer: "127.0.0.1:30000".to_owned(),
             },
         );
+        conn
+    }
+
+    fn send_probe(&mut self) -> Option<()> {
+        let (machine, listener, is_controller) = self.pick_listener()?;
+        let conn = self.open_probe_connection(machine, listener, true);
+        let incarnation = self.machines[machine].incarnation;
         let voters = self.monitors.voters().in_force(&self.machines[machine]);
         let mut target = Target {
             id: i32::try_from(machine + 1).ok()?,

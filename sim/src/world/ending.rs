@@ -165,6 +165,7 @@ impl World {
             self.schedule(self.now + 20 * MILLISECOND, Event::CheckProgress);
             return;
         }
+        self.lift_move_limits();
         // A cluster serves clients while one of its nodes does not.
         let resting = self
             .clients
@@ -172,6 +173,7 @@ impl World {
             .all(|(_, client)| client.rests(&self.checker))
             && self.down().is_none()
             && self.under_replicated().is_none()
+            && self.moving_broker().is_none()
             && self.unstable_partitions().is_empty();
         match self.phases.stage {
             Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
@@ -204,6 +206,9 @@ impl World {
                     let who = who.or(self
                         .under_replicated()
                         .map(|dir| format!("the replication of {dir}")));
+                    let who = who.or(self.moving_broker().map(|at| {
+                        format!("a move between the log directories of node {}", at + 1)
+                    }));
                     let stuck = self.under_replicated().filter(|_| down.is_none());
                     let about = stuck.map_or(About::Node, |dir| self.checker.about_dir(&dir, None));
                     self.checker.violate_of(

@@ -19,6 +19,7 @@ mod operator;
 mod queue;
 mod sasl;
 mod scenario;
+mod storage;
 mod trace;
 mod transactions;
 

@@ -87,6 +87,9 @@ impl World {
         if let NodeEvent::Cleaner(event) = event {
             self.on_cleaner_event(machine, event);
         }
+        if let NodeEvent::Storage(event) = event {
+            self.on_storage_event(machine, event);
+        }
         if let NodeEvent::Throttled { conn, delay, .. } = event {
             self.checker.connection_throttled(*conn, *delay);
         }

@@ -127,6 +127,19 @@ fn partitions(cases: &mut Cases) {
             topics: Some(topics)
         }),
     );
+    let topics = each(&NAMES[..1], |name| {
+        message!(alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
+            name,
+            partitions: vec![0]
+        })
+    });
+    let dirs = vec![message!(
+        alter_replica_log_dirs_request::AlterReplicaLogDir {
+            path: "/elsewhere".into(),
+            topics
+        }
+    )];
+    cases.fixed("topic", message!(AlterReplicaLogDirsRequest { dirs }));
     cases.add("topics", |fixture, _| produce(fixture, &NAMES, None));
 }
 

@@ -67,6 +67,12 @@ top_level! {
     VoteRequest => VoteResponse;
 }
 
+impl ClusterRequest for wire::AlterReplicaLogDirsRequest {
+    fn rejection(&self, _: &mut Gate, _: Option<Str>) -> wire::AlterReplicaLogDirsResponse {
+        crate::api::records::alter_replica_log_dirs::respond(self, |_, _, _| DENIED)
+    }
+}
+
 impl ClusterRequest for wire::FetchRequest {
     fn rejection(&self, gate: &mut Gate, _: Option<Str>) -> wire::FetchResponse {
         use wire::fetch_response::{FetchableTopicResponse, PartitionData};

@@ -33,8 +33,19 @@ pub fn handle(
             && named.is_none_or(|named| named.contains(&(log.topic, log.partition.0)))
     };
     let mut found: BTreeMap<usize, BTreeMap<&str, Vec<DescribeLogDirsPartition>>> = BTreeMap::new();
-    let logs = store.logs().filter_map(|id| store.view(id));
-    for log in logs.filter(is_requested) {
+    let logs = store.logs().filter_map(|id| Some((id, store.view(id)?)));
+    for (id, log) in logs.filter(|(_, log)| is_requested(log)) {
+        if let Some(future) = store.move_of(id) {
+            let partition = DescribeLogDirsPartition {
+                partition_index: log.partition.0,
+                partition_size: i64::try_from(future.size_bytes).unwrap_or(i64::MAX),
+                offset_lag: store.move_lag(id).unwrap_or(-1),
+                is_future_key: true,
+                ..Default::default()
+            };
+            let topics = found.entry(future.dir).or_default();
+            topics.entry(log.topic).or_default().push(partition);
+        }
         let partition = DescribeLogDirsPartition {
             partition_index: log.partition.0,
             partition_size: i64::try_from(log.size_bytes()).unwrap_or(i64::MAX),

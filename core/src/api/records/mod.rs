@@ -1,5 +1,6 @@
 //! APIs that write, read or describe the logs of this broker's partitions.
 
+pub mod alter_replica_log_dirs;
 pub mod delete_records;
 pub mod describe_log_dirs;
 pub mod fetch;

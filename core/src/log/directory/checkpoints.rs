@@ -12,10 +12,15 @@ use crate::mutant::{Mutant, Mutants};
 
 use super::frontier_files::file_name;
 
+/// A version of each checkpoint file.
+pub type Versions = [u64; CheckpointKind::ALL.len()];
+
 #[derive(Clone, Debug)]
 pub struct Checkpoints {
     root: Folder,
     files: [Checkpoint; CheckpointKind::ALL.len()],
+    /// The entries of logs that are moving in or out, and have a copy here although they belong to the other directory.
+    pinned: BTreeMap<Key, Checkpointed>,
     /// Frontier files that the next checkpoint of recovery points supersedes.
     retired: Vec<u64>,
     /// Frontier files that the checkpoint in progress supersedes.
@@ -61,6 +66,7 @@ impl Checkpoints {
         Checkpoints {
             root,
             files: Default::default(),
+            pinned: BTreeMap::new(),
             retired: Vec::new(),
             retiring: Vec::new(),
         }
@@ -104,6 +110,35 @@ impl Checkpoints {
                 );
             }
         }
+    }
+
+    /// Adds entries to every file that is built from now on. Returns the first versions that have them.
+    pub fn pin(&mut self, key: Key, entries: Checkpointed) -> Versions {
+        self.pinned.insert(key, entries);
+        self.files.each_ref().map(|file| file.started_version + 1)
+    }
+
+    /// Leaves the entries out of later files, like those of a deleted log.
+    pub fn unpin(&mut self, key: &Key) {
+        let entries = self.pinned.remove(key).unwrap_or_default();
+        for (kind, checkpoint) in CheckpointKind::ALL.into_iter().zip(&mut self.files) {
+            // An earlier version may have an entry that these lack.
+            let orphan = (
+                entries.or_zero(kind).max(Offset(1)),
+                checkpoint.started_version,
+            );
+            checkpoint.orphans.insert(key.clone(), orphan);
+        }
+    }
+
+    pub fn are_durable(&self, versions: Versions) -> bool {
+        let mut files = self.files.iter().zip(versions);
+        files.all(|(file, version)| file.durable_version >= version)
+    }
+
+    pub fn is_building(&self) -> bool {
+        let mut files = self.files.iter();
+        files.any(|file| matches!(file.activity, Activity::Building(_)))
     }
 
     pub fn orphans(&self, kind: CheckpointKind) -> impl Iterator<Item = (&Key, Offset)> {
@@ -186,7 +221,13 @@ impl Checkpoints {
                 if has_recovery_points {
                     self.retiring.append(&mut self.retired);
                 }
-                Draft::default()
+                let mut draft = Draft::default();
+                for ((topic, partition), entries) in &self.pinned {
+                    if let Some(offset) = entries.get(kind) {
+                        draft.file.add(topic, *partition, offset);
+                    }
+                }
+                draft
             }
             Activity::Idle | Activity::Writing => return,
         };

@@ -10,7 +10,7 @@ mod reserve;
 mod rounds;
 mod startup;
 
-pub use checkpoints::Checkpoints;
+pub use checkpoints::{Checkpoints, Versions};
 pub use incarnations::Missing;
 pub use log_directory::Directory;
 pub use removals::Removals;

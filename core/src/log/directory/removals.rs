@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use crate::event::Level;
 use crate::io::{Cx, DiskDone, DiskError, DiskOp, Name};
 use crate::log::disk::{DiskResult, Folder, Io, Waiter};
+use crate::log::format::names::{DELETE_SUFFIX, retired_log_name};
 use crate::mutant::Mutant;
+use crate::rng::Purpose;
 
 #[derive(Clone, Debug, Default)]
 pub struct Removals(BTreeMap<u64, Removal>);
@@ -49,6 +51,21 @@ impl Removals {
         let folder = io.new_folder(dir);
         let id = self.add(io, folder, name);
         self.start(cx, io, id);
+    }
+
+    /// Removes a directory with a tagged name. It is renamed to `-delete` first, so that a crash leaves no part of it under its old name.
+    pub fn discard(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize, name: Name) {
+        if io.has_failed(dir) || io.stopping {
+            return;
+        }
+        let (log_name, _) = name.as_str().rsplit_once('.').unwrap_or_default();
+        let random = cx
+            .rng
+            .bits(Purpose::DeletedDirectory, u64::MAX, io.ops.new_id());
+        let to = retired_log_name(log_name, random, DELETE_SUFFIX);
+        let rename = io.volumes[dir].root.rename(name, to.clone());
+        io.ops.detach(cx, rename.op);
+        self.remove_now(cx, io, dir, to);
     }
 
     pub fn start(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: u64) {

@@ -10,7 +10,9 @@ use crate::log::disk::{FileUse, Io, StartFile, Task};
 use crate::log::format::checkpoint::{self, CheckpointKind, OffsetsReader};
 use crate::log::format::frontier::{self, LogKey, Prover};
 use crate::log::format::index_intervals;
-use crate::log::format::names::{DELETE_SUFFIX, parse_log_name};
+use crate::log::format::names::{
+    DELETE_SUFFIX, FUTURE_SUFFIX, parse_log_name, parse_set_aside_name, parse_tagged_name,
+};
 use crate::log::partition::Logs;
 use crate::mutant::Mutant;
 
@@ -25,6 +27,10 @@ pub struct Startup {
     /// The last durable frontier entry of each log that recovery has not identified yet.
     pub proven: BTreeMap<LogKey, frontier::Mark>,
     pub has_offline_log: bool,
+    /// The directories of interrupted moves.
+    pub futures: Vec<Name>,
+    /// The directories of corrupt logs.
+    pub set_aside: Vec<Name>,
     /// The directories of deleted logs.
     pub(super) deleted: Vec<Name>,
     /// The clean shutdown marker exists.
@@ -58,6 +64,10 @@ impl Startup {
             }
         } else if text.ends_with(DELETE_SUFFIX) {
             self.deleted.push(entry.name);
+        } else if parse_tagged_name(text, FUTURE_SUFFIX).is_some() {
+            self.futures.push(entry.name);
+        } else if parse_set_aside_name(text).is_some() {
+            self.set_aside.push(entry.name);
         } else if parse_log_name(text).is_some() {
             self.unopened.insert(text.to_owned());
         } else {

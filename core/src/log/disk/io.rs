@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::event::{Event, Level};
-use crate::ids::FileId;
+use crate::ids::{FileId, LogId};
 use crate::io::{Boot, Cx, Name};
 use crate::log::cache::{BlockCache, TailBudget};
 use crate::log::config::StoreConfig;
 use crate::log::types::LogEvent;
 
 use super::file_reads::{FileReads, FileResult};
+use super::hold::Held;
 use super::operations::Operations;
 use super::plan::Plan;
 use super::schedule::Schedule;
@@ -28,6 +29,8 @@ pub struct Io {
     pub tails: TailBudget,
     pub blocks: BlockCache,
     pub throttle: Throttle,
+    /// The logs whose disk operations wait for the end of a move.
+    pub held: BTreeMap<LogId, Held>,
     /// Shutdown has begun.
     pub stopping: bool,
     plans: BTreeMap<PlanId, Plan>,
@@ -50,6 +53,7 @@ impl Io {
             tails: TailBudget::default(),
             blocks: BlockCache::default(),
             throttle: Throttle::default(),
+            held: BTreeMap::new(),
             stopping: false,
             plans: BTreeMap::new(),
             file_reads: FileReads::default(),
@@ -61,6 +65,10 @@ impl Io {
     /// Reports to the store's caller.
     pub fn notify(&mut self, event: LogEvent) {
         self.events.push_back(event);
+    }
+
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
     }
 
     pub fn next_event(&mut self) -> Option<LogEvent> {
@@ -139,6 +147,9 @@ impl Io {
         stages: impl Into<VecDeque<Stage>>,
         purpose: Purpose,
     ) {
+        if let Some(held) = purpose.log().and_then(|id| self.held.get_mut(&id)) {
+            return held.plans.push((stages.into(), purpose));
+        }
         let id = PlanId(self.ops.new_id());
         self.plans
             .insert(id, Plan::new(id, dir, purpose, stages.into()));

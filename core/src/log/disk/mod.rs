@@ -2,6 +2,7 @@
 
 mod file_reads;
 pub mod files;
+mod hold;
 mod io;
 mod operations;
 mod plan;
@@ -12,9 +13,11 @@ mod volume;
 mod waiter;
 
 pub use file_reads::{FileError, FileResult};
+pub use hold::Held;
 pub use io::Io;
 pub use schedule::{Task, Timer};
 pub use step::{Folder, Stage, Step};
+pub use throttle::Throttle;
 pub use waiter::{
     DirectoryOp, DirectoryPlan, DiskResult, FileUse, LogOp, LogPlan, PlanId, Purpose, Signal,
     StartFile, Waiter,

@@ -61,13 +61,8 @@ impl Operations {
         self.detach(cx, DiskOp::Close { file });
     }
 
-    pub(super) fn issue_using(
-        &mut self,
-        cx: &mut Cx<'_>,
-        log: Option<LogId>,
-        waiter: Waiter,
-        op: DiskOp,
-    ) {
+    /// Issues an operation that uses the files of `log`, if that is given.
+    pub fn issue_using(&mut self, cx: &mut Cx<'_>, log: Option<LogId>, waiter: Waiter, op: DiskOp) {
         self.acquire(log);
         cx.out.disk(self.pending.wait((waiter, log)), op);
     }

@@ -23,6 +23,8 @@ pub enum Timer {
     Unlink(LogId, Offset),
     /// A full directory is checked for free space.
     DiskSpace(usize),
+    /// The move with this number may continue.
+    Move(u64),
 }
 
 /// Work that is done in chunks, in order of priority. A `usize` is an index in `log.dirs`.
@@ -79,6 +81,7 @@ impl Schedule {
             | Timer::Throttle(_)
             | Timer::Removal(_)
             | Timer::Unlink(..)
+            | Timer::Move(_)
             | Timer::DiskSpace(_) => Wake::LogMaintenance,
         };
         Some((*deadline, wake))

@@ -27,6 +27,8 @@ pub enum Waiter {
     Directory(usize, DirectoryOp),
     /// The removal of a deleted log's directory.
     Removal(u64),
+    /// The copier of the move with this number.
+    Move(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +96,9 @@ impl fmt::Display for Purpose {
                 | DirectoryPlan::IncarnationsWritten
                 | DirectoryPlan::IndexIntervalsWritten,
             ) => "writing a checkpoint",
+            Directory(DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_)) => {
+                "moving a log"
+            }
             Directory(DirectoryPlan::MarkedClean | DirectoryPlan::Stopped) => {
                 "marking a clean shutdown"
             }
@@ -156,6 +161,10 @@ pub enum DirectoryPlan {
     Checkpointed(CheckpointKind),
     IncarnationsWritten,
     IndexIntervalsWritten,
+    /// The future directory of the move with this number has the log's name.
+    FuturePromoted(u64),
+    /// The directory that the log has left is renamed to `-delete`.
+    OriginalRetired(u64),
     MarkedClean,
     /// The frontier files are removed, after the marker was written.
     Stopped,

@@ -23,6 +23,15 @@ pub const SWAP: &str = ".swap";
 pub const DELETE_SUFFIX: &str = "-delete";
 /// Ends the name of a directory whose topic is not in the metadata. Only the operator removes it.
 pub const STRAY_SUFFIX: &str = "-stray";
+/// Ends the name of the directory that a log is being moved to.
+pub const FUTURE_SUFFIX: &str = "-future";
+/// End the names of files that an interrupted or delayed operation has left.
+pub const LEFTOVER_SUFFIXES: [&str; 4] = [SWAP, ".deleted", CLEANED, ".tmp"];
+
+/// Begin the tags of directories: a corrupt log during and after its repair, and a future log that Trialog created.
+const REPAIRING_TAG: &str = "repairing-";
+const CORRUPT_TAG: &str = "corrupt-";
+const MOVE_TAG: &str = "move";
 
 const TOPIC_MARKER: &str = "trialog-topic-";
 
@@ -57,11 +66,68 @@ pub fn parse_log_name(text: &str) -> Option<(String, PartitionIndex)> {
     (!topic.is_empty() && partition >= 0).then(|| (topic.to_owned(), PartitionIndex(partition)))
 }
 
-/// `topic-partition.<32 hex digits><suffix>`, shortened to fit a file name.
+/// `topic-partition.<32 hex digits><suffix>`.
 pub fn retired_log_name(log_name: &str, random: [u8; 16], suffix: &str) -> Name {
-    let suffix = format!(".{:032x}{suffix}", u128::from_be_bytes(random));
-    let kept = log_name.len().min(255 - suffix.len());
-    name(format!("{}{suffix}", &log_name[..kept]))
+    tagged_name(log_name, &hex(&random), suffix)
+}
+
+/// `topic-partition.<tag><suffix>`. As in Kafka, which parses such names at startup, only the topic is shortened to fit a file name.
+fn tagged_name(log_name: &str, tag: &str, suffix: &str) -> Name {
+    let (topic, partition) = log_name.split_at(log_name.rfind('-').unwrap_or(0));
+    let rest = format!("{partition}.{tag}{suffix}");
+    let kept = topic.floor_char_boundary(255_usize.saturating_sub(rest.len()));
+    name(format!("{}{rest}", &topic[..kept]))
+}
+
+/// The inverse of [`tagged_name`]: the topic and partition, and the tag.
+pub fn parse_tagged_name<'a>(
+    text: &'a str,
+    suffix: &str,
+) -> Option<((String, PartitionIndex), &'a str)> {
+    let (log_name, tag) = text.strip_suffix(suffix)?.rsplit_once('.')?;
+    Some((parse_log_name(log_name)?, tag))
+}
+
+/// The name of a future directory. Its tag is as long as Kafka's random one, and includes a part of the topic id.
+pub fn future_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
+    let tag = format!("{MOVE_TAG}{}{}", hex(&topic_id.0[6..]), hex(&random[..4]));
+    tagged_name(log_name, &tag, FUTURE_SUFFIX)
+}
+
+/// Whether a future directory may belong to this topic. A name that Apache Kafka chose does not say.
+pub fn is_future_of(text: &str, topic_id: Uuid) -> bool {
+    let own =
+        parse_tagged_name(text, FUTURE_SUFFIX).and_then(|(_, tag)| tag.strip_prefix(MOVE_TAG));
+    own.is_none_or(|tag| tag.starts_with(&hex(&topic_id.0[6..])))
+}
+
+/// `topic-partition.repairing-<topic id in hex>-<8 hex digits>-stray`: a corrupt log whose replacement is incomplete.
+pub fn repairing_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
+    let tag = format!("{REPAIRING_TAG}{}-{}", hex(&topic_id.0), hex(&random[..4]));
+    tagged_name(log_name, &tag, STRAY_SUFFIX)
+}
+
+/// What a [`repairing_name`] becomes when the replacement has caught up.
+pub fn repaired_name(repairing: &str) -> Name {
+    let (log_name, tag) = repairing.rsplit_once('.').unwrap_or_default();
+    name(format!(
+        "{log_name}.{}",
+        tag.replacen(REPAIRING_TAG, CORRUPT_TAG, 1)
+    ))
+}
+
+/// The topic id and partition in a [`repairing_name`] or [`repaired_name`], and whether it is the latter.
+pub fn parse_set_aside_name(text: &str) -> Option<((Uuid, PartitionIndex), bool)> {
+    let ((_, partition), tag) = parse_tagged_name(text, STRAY_SUFFIX)?;
+    let repaired = tag.strip_prefix(CORRUPT_TAG);
+    let digits = repaired.or(tag.strip_prefix(REPAIRING_TAG))?.get(..32)?;
+    let topic_id = Uuid(u128::from_str_radix(digits, 16).ok()?.to_be_bytes());
+    Some(((topic_id, partition), repaired.is_some()))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().map(|byte| format!("{byte:02x}"));
+    digits.collect::<Vec<String>>().concat()
 }
 
 /// An empty file whose name repeats the topic id. If `partition.metadata` is unreadable, it shows whether the log belongs to a deleted
@@ -73,4 +139,32 @@ pub fn topic_marker(topic_id: Uuid) -> Name {
 /// The inverse of [`topic_marker`].
 pub fn parse_topic_marker(text: &str) -> Option<Uuid> {
     text.strip_prefix(TOPIC_MARKER)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_topic_keeps_its_partition_and_id_when_it_is_set_aside() {
+        let (id, log_name) = (Uuid([9; 16]), format!("a.{}-12", "b".repeat(247)));
+        let key = (id, PartitionIndex(12));
+        let repairing = repairing_name(&log_name, id, [1; 16]);
+        assert_eq!(parse_set_aside_name(repairing.as_str()), Some((key, false)));
+        let repaired = repaired_name(repairing.as_str());
+        assert_eq!(parse_set_aside_name(repaired.as_str()), Some((key, true)));
+        let stray = retired_log_name(&log_name, [1; 16], STRAY_SUFFIX);
+        assert!(parse_tagged_name(stray.as_str(), STRAY_SUFFIX).is_some());
+        assert_eq!(parse_set_aside_name(stray.as_str()), None);
+    }
+
+    #[test]
+    fn a_future_directory_of_a_deleted_topic_is_recognized() {
+        let (id, other) = (Uuid([9; 16]), Uuid([8; 16]));
+        let own = future_name("t-0", id, [1; 16]);
+        let kafkas = retired_log_name("t-0", [1; 16], FUTURE_SUFFIX);
+        assert_eq!(own.as_str().len(), kafkas.as_str().len());
+        assert!(is_future_of(own.as_str(), id) && !is_future_of(own.as_str(), other));
+        assert!(is_future_of(kafkas.as_str(), other));
+    }
 }

@@ -46,6 +46,10 @@ impl Snapshotter {
         }
     }
 
+    pub fn has_open_file(&self) -> bool {
+        matches!(self, Snapshotter::Creating(..) | Snapshotter::Writing(_))
+    }
+
     /// Unsynced batches are being removed, so a snapshot that waits for them is wrong.
     pub fn discard_unsynced(&mut self) {
         if let Snapshotter::AwaitingSync(..) = self {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{LogId, Uuid};
+use crate::ids::{FileId, LogId, Offset, Uuid};
 use crate::io::Cx;
-use crate::log::disk::Io;
+use crate::log::disk::{Folder, Io};
 use crate::log::format::frontier::LogKey;
 use crate::log::types::ReadId;
 
+use super::checkpointed::Checkpointed;
 use super::log::Log;
 
 /// Limits the work of one step.
@@ -80,6 +81,23 @@ impl Logs {
         if let Some(log) = self.by_id[id.0 as usize].take() {
             self.by_directory[log.dir()].remove(&id);
             log.cancel_timers(io);
+        }
+    }
+
+    /// Switches a held log to its copy in another log directory. See [`Log::relocate`].
+    pub fn relocate(
+        &mut self,
+        cx: &mut Cx<'_>,
+        io: &mut Io,
+        id: LogId,
+        folder: Folder,
+        files: Vec<(Offset, FileId)>,
+        entries: Checkpointed,
+    ) {
+        if let Some(log) = self.by_id[id.0 as usize].as_deref_mut() {
+            self.by_directory[log.dir()].remove(&id);
+            self.by_directory[folder.dir].insert(id);
+            log.relocate(cx, io, folder, files, entries);
         }
     }
 

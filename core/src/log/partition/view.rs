@@ -44,6 +44,8 @@ pub struct LogView<'a> {
     pub online: bool,
     /// Whether the last cleaning pass failed.
     pub is_uncleanable: bool,
+    /// Whether the log has lost synced data. It stays online if only the cleaner has noticed.
+    pub is_corrupt: bool,
     /// The message for the operator, if the log is offline.
     pub offline: Option<&'a str>,
 }

@@ -73,6 +73,12 @@ impl Writer {
         ))
     }
 
+    /// The segment and position of the oldest batch in flight.
+    pub fn first_in_flight(&self) -> Option<(Offset, u32)> {
+        let first = self.in_flight.front()?;
+        Some((first.segment, first.position))
+    }
+
     /// See [`Rejected`].
     pub fn note_rejected(&mut self, data: &Contents, header: &BatchHeader) {
         if has_producer(header) && !data.producers.knows(header.producer_id) {
@@ -400,7 +406,10 @@ pub fn issue_write(cx: &mut Cx<'_>, io: &mut Io, id: LogId, file: FileId, write:
         at: u64::from(write.position),
         data: write.data,
     };
-    io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op);
+    match io.held.get_mut(&id) {
+        Some(held) => held.writes.push((write.last, op)),
+        None => io.ops.issue_for_log(cx, id, LogOp::Append(write.last), op),
+    }
 }
 
 /// Makes segment `base` active again, ending at `position`. Returns the stages that do the same on disk.

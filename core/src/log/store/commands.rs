@@ -35,6 +35,7 @@ impl LogStore {
     /// files are ignored. `broker_epoch` goes into the marker (KIP-966); it is -1 if the node never registered.
     pub fn shutdown(&mut self, cx: &mut Cx<'_>, broker_epoch: i64) {
         if !self.io.stopping {
+            self.stop_moves(cx);
             self.shutdown.start(
                 cx,
                 &mut self.io,
@@ -129,7 +130,7 @@ impl LogStore {
                 "{}/partition.metadata is damaged: it has the topic id {stored}, but the metadata has {topic_id}. Correct the id in the file, check the disk, and restart",
                 self.path_of(id)
             );
-            self.with_log(cx, id, |log, cx, io| log.take_offline(cx, io, message));
+            self.with_log(cx, id, |log, cx, io| log.on_corruption(cx, io, message));
         }
     }
 
@@ -179,7 +180,7 @@ impl LogStore {
     }
 
     /// Retires a log whose partition may get a new log here. Returns its path and new name, unless its log directory has failed.
-    fn retire_replica(
+    pub(super) fn retire_replica(
         &mut self,
         cx: &mut Cx<'_>,
         id: LogId,
@@ -196,6 +197,10 @@ impl LogStore {
     }
 
     fn retire(&mut self, cx: &mut Cx<'_>, id: LogId, disposal: Disposal) {
+        self.end_move_of_deleted(cx, id);
+        if disposal != Disposal::Keep {
+            self.remove_idle_futures(cx, id);
+        }
         if let Some(log) = self.logs.get_mut(id)
             && log.delete(cx, &mut self.io, disposal)
         {
@@ -422,7 +427,7 @@ impl LogStore {
             .ok_or("the log is offline")
     }
 
-    fn path_of(&self, id: LogId) -> String {
+    pub(super) fn path_of(&self, id: LogId) -> String {
         self.logs
             .get(id)
             .map(|log| log.identity().path(&self.io))

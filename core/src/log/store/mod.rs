@@ -2,13 +2,16 @@
 
 mod cleaner;
 mod commands;
+mod moves;
 mod opener;
 mod plans;
 mod queries;
+mod repairs;
 mod retention_check;
 mod routing;
 mod shutdown;
 mod state;
 mod truncations;
 
+pub use moves::{IdleFuture, MoveView};
 pub use state::LogStore;

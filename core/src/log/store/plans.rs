@@ -1,6 +1,8 @@
 //! Routes the result of each plan. A full disk or a denied access affects one operation or one log. Any other failure, above all of a sync,
 //! puts the whole log directory in doubt.
 
+use std::mem::take;
+
 use crate::event::Level;
 use crate::ids::LogId;
 use crate::io::{Cx, DiskError};
@@ -48,6 +50,9 @@ impl LogStore {
         if let Purpose::Log(_, LogPlan::Closed) = purpose {
             self.shutdown.on_log_closed();
         }
+        if let Purpose::Log(id, LogPlan::Sealed(base) | LogPlan::IndexRebuilt(base)) = purpose {
+            self.on_indexes_replaced(cx, id, base);
+        }
         match (purpose, result) {
             _ if self.io.has_failed(dir) => {}
             (Purpose::Log(id, plan), Ok(())) => self.on_log_plan_done(cx, id, plan),
@@ -74,6 +79,12 @@ impl LogStore {
                 false => CleaningInput::Plan(result),
             };
             self.advance_cleaning(cx, id, input);
+        }
+        let succeeded = result.is_ok() && !self.io.has_failed(dir);
+        if let Purpose::Directory(DirectoryPlan::FuturePromoted(number)) = purpose {
+            self.on_future_promoted(cx, number, succeeded);
+        } else if let Purpose::Directory(DirectoryPlan::OriginalRetired(number)) = purpose {
+            self.on_original_retired(cx, number, succeeded);
         }
         if let (Some(id), Err(_)) = (purpose.log(), result) {
             self.drop_if_deleted(cx, id);
@@ -195,8 +206,18 @@ impl LogStore {
                 for deleted in directory.on_ready() {
                     self.removals.remove_now(cx, io, dir, deleted);
                 }
+                let found = directory.startup.as_mut();
+                let found =
+                    found.map(|found| (take(&mut found.futures), take(&mut found.set_aside)));
                 self.opener
                     .on_directory_settled(cx, io, logs, &mut self.dirs);
+                let (futures, set_aside) = found.unwrap_or_default();
+                for name in futures {
+                    self.add_idle_future(dir, name);
+                }
+                for name in set_aside {
+                    self.repairs.add(dir, name);
+                }
             }
             DirectoryPlan::FrontierReady => directory.frontier.on_next_created(true),
             DirectoryPlan::Checkpointed(kind) => {
@@ -210,6 +231,7 @@ impl LogStore {
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
+            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
             DirectoryPlan::MarkedClean => directory.on_marked_clean(cx, io),
             DirectoryPlan::Stopped => self.shutdown.on_directory_stopped(dir),
         }
@@ -245,6 +267,7 @@ impl LogStore {
             DirectoryPlan::IndexIntervalsWritten => {
                 directory.index_intervals.on_write_ended(cx, io, dir)
             }
+            DirectoryPlan::FuturePromoted(_) | DirectoryPlan::OriginalRetired(_) => {}
             DirectoryPlan::MarkedClean | DirectoryPlan::Stopped => {
                 directory.require_recovery(cx, io);
                 self.shutdown.on_directory_stopped(dir);

@@ -16,6 +16,12 @@ impl LogStore {
         self.io.schedule.next_wakeup()
     }
 
+    /// Whether [`LogStore::next_event`] has an event.
+    #[must_use]
+    pub fn has_events(&self) -> bool {
+        self.io.has_events()
+    }
+
     /// The log of a partition, online or not.
     #[must_use]
     pub fn find(&self, topic_id: Uuid, partition: PartitionIndex) -> Option<LogId> {
@@ -130,6 +136,12 @@ impl LogStore {
         self.dirs
             .iter()
             .position(|directory| directory.id == Some(id))
+    }
+
+    /// The number of logs in a directory.
+    #[must_use]
+    pub fn log_count(&self, dir: usize) -> usize {
+        self.logs.in_directory(dir).len()
     }
 
     /// Whether the directory is in service.

@@ -43,12 +43,14 @@ impl LogStore {
             Waiter::Log(id, op) => self.on_log_op(cx, id, op, result),
             Waiter::Directory(dir, op) => self.on_directory_op(cx, dir, op, result),
             Waiter::Removal(id) => self.removals.on_disk(cx, &mut self.io, id, result),
+            Waiter::Move(number) => self.on_move_op(cx, number, result),
         }
         self.dispatch_signals(cx);
         if let Some(id) = log {
             self.drop_if_deleted(cx, id);
             self.advance_maintenance(cx, id);
         }
+        self.advance_held_moves(cx);
         self.advance_shutdown(cx);
     }
 
@@ -95,6 +97,9 @@ impl LogStore {
         match signal {
             Signal::PlanEnded(dir, purpose, result) => self.on_plan_ended(cx, dir, purpose, result),
             Signal::StartRound(dir) => dirs[dir].start_round(cx, io, logs),
+            Signal::WriteCheckpoint(_, kind, id) if let Some(held) = io.held.get_mut(&id) => {
+                held.checkpoints.push(kind)
+            }
             Signal::WriteCheckpoint(dir, kind, id) => {
                 dirs[dir].write_checkpoint(cx, io, logs, kind, Some(id))
             }
@@ -186,6 +191,7 @@ impl LogStore {
                     log.unlink_deleted_segment(cx, io, base)
                 });
             }
+            Timer::Move(number) => self.advance_move(cx, number),
             Timer::DiskSpace(dir) => dirs[dir].reserve.on_retry_timer(cx, io, logs),
         }
     }
@@ -346,7 +352,7 @@ impl LogStore {
     }
 
     pub(super) fn advance_shutdown(&mut self, cx: &mut Cx<'_>) {
-        if self.io.stopping {
+        if self.io.stopping && !self.moves.is_swapping() {
             self.shutdown
                 .advance(cx, &mut self.io, &mut self.logs, &mut self.dirs);
             self.dispatch_signals(cx);

@@ -7,7 +7,9 @@ use crate::log::disk::Io;
 use crate::log::partition::Logs;
 
 use super::cleaner::Cleaner;
+use super::moves::Moves;
 use super::opener::Opener;
+use super::repairs::Repairs;
 use super::retention_check::RetentionCheck;
 use super::shutdown::Shutdown;
 use super::truncations::Truncations;
@@ -23,6 +25,8 @@ pub struct LogStore {
     pub(super) opener: Opener,
     pub(super) retention: RetentionCheck,
     pub(super) cleaner: Cleaner,
+    pub(super) moves: Moves,
+    pub(super) repairs: Repairs,
     pub(super) shutdown: Shutdown,
 }
 
@@ -44,6 +48,8 @@ impl LogStore {
             opener: Opener::default(),
             retention: RetentionCheck::default(),
             cleaner: Cleaner::default(),
+            moves: Moves::default(),
+            repairs: Repairs::default(),
             shutdown: Shutdown::default(),
         }
     }

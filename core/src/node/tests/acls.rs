@@ -409,6 +409,11 @@ fn deny_administration(all: &mut Denials) {
         []
     );
     all.apis.push(ApiKey::DescribeLogDirs);
+    let mut moved = crate::wire::AlterReplicaLogDirsRequest::default();
+    moved.dirs.resize(1, Default::default());
+    moved.dirs[0].topics.resize(1, Default::default());
+    moved.dirs[0].topics[0].partitions.push(0);
+    all.expect_on_cluster(&moved);
     all.expect_on_cluster(&ListConfigResourcesRequest::default());
 }
 

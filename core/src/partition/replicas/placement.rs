@@ -2,6 +2,7 @@
 //!
 //! Never deletes a log: one that is not served is renamed to `-stray`, or stays offline.
 
+use crate::config::Config;
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, PartitionIndex, Uuid};
 use crate::io::Cx;
@@ -97,6 +98,21 @@ pub(super) fn locate(
             }
             failed.to_owned()
         }
+        (None, Some(Uuid::LOST)) if let Some(dir) = store.repair_directory(topic.id, index) => {
+            return Some(Source::Create(Some(dir)));
+        }
+        (None, Some(_))
+            if is_electable
+                && let Some(future) = (store.idle_futures(&topic.name, index).iter())
+                    .find(|future| Some(future.dir) == dir && future.is_of(topic.id))
+                && !cx.mutants.has(Mutant::ReplaceLogOfFuture) =>
+        {
+            format!(
+                "was being moved from a log directory that has failed or is missing. Bring that directory back and restart the node. If it is lost, rename {} to {}-{index} and restart: that copy may lack the newest records",
+                future.name(),
+                topic.name
+            )
+        }
         (None, Some(_)) if dir.is_some() => return Some(Source::Create(dir)),
         (None, _) if may_have_failed && (is_electable || store.has_unidentified_directory()) => {
             failed.to_owned()
@@ -110,6 +126,39 @@ pub(super) fn locate(
     let message = format!("{log} {reason}");
     cx.out.event(Event::PartitionOffline { log, message });
     None
+}
+
+/// The directory in which a new log is created. An electable replica starts in the `assigned` one and moves to the `preferred` one, so that
+/// the metadata never names a directory that lacks its records.
+pub(super) fn first_directory(
+    state: &Partition,
+    node: NodeId,
+    assigned: Option<usize>,
+    preferred: Option<usize>,
+) -> Option<usize> {
+    match is_electable(state, node) {
+        true => assigned.or(preferred),
+        false => preferred.or(assigned),
+    }
+}
+
+/// The online log directory with the fewest logs among those that are not cordoned.
+pub(super) fn uncordoned_directory(store: &LogStore, config: &Config) -> Option<usize> {
+    let dirs = 0..config.data_dirs().len();
+    let open = dirs.filter(|dir| store.directory_online(*dir) && !config.is_cordoned(*dir));
+    open.min_by_key(|dir| store.log_count(*dir))
+}
+
+/// Removes the future directories of replicas that this broker no longer has.
+pub(super) fn remove_stray_futures(cx: &mut Cx, store: &mut LogStore, image: &Image, node: NodeId) {
+    store.retain_idle_futures(cx, |name, index, future| {
+        let topic = image
+            .topics
+            .by_name(name)
+            .filter(|topic| future.is_of(topic.id));
+        let state = topic.and_then(|topic| topic.partitions.get(&index.0));
+        state.is_some_and(|state| state.replicas.contains(&node.0))
+    });
 }
 
 /// Warns if the broker creates an empty log for a partition that has been led before and has no other replica.

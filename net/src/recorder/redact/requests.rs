@@ -61,6 +61,7 @@ pub(super) fn rule(api: ApiKey) -> Option<Rule> {
         ApiKey::DescribeCluster => keep::<wire::DescribeClusterRequest>,
         ApiKey::DescribeConfigs => keep::<wire::DescribeConfigsRequest>,
         ApiKey::DescribeGroups => keep::<wire::DescribeGroupsRequest>,
+        ApiKey::AlterReplicaLogDirs => keep::<wire::AlterReplicaLogDirsRequest>,
         ApiKey::DescribeLogDirs => keep::<wire::DescribeLogDirsRequest>,
         ApiKey::DescribeProducers => keep::<wire::DescribeProducersRequest>,
         ApiKey::DescribeQuorum => keep::<wire::DescribeQuorumRequest>,

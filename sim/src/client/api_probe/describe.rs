@@ -17,6 +17,7 @@ pub(super) const BUILDERS: &[Builder] = &[
     configs,
     config_resources,
     log_dirs,
+    unknown_log_dir,
     producers,
     invalid,
 ];
@@ -238,10 +239,13 @@ fn log_dirs(target: &mut Target<'_>) -> Option<Probe> {
         &message!(DescribeLogDirsRequest { topics }),
         vec![log.dir],
         |response| {
-            let holding = response
-                .results
-                .iter()
-                .filter(|result| !result.topics.is_empty());
+            let holding = response.results.iter().filter(|result| {
+                result
+                    .topics
+                    .iter()
+                    .flat_map(|topic| &topic.partitions)
+                    .any(|log| !log.is_future_key)
+            });
             holding
                 .filter_map(|result| root_at(&result.log_dir))
                 .collect()
@@ -249,6 +253,28 @@ fn log_dirs(target: &mut Target<'_>) -> Option<Probe> {
     );
     // Another log directory may have failed.
     Some(probe.or(&[ErrorCode::KAFKA_STORAGE_ERROR]))
+}
+
+fn unknown_log_dir(target: &mut Target<'_>) -> Option<Probe> {
+    let log = open_log(target)?.1;
+    let topics = vec![message!(
+        alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
+            name: log.topic.to_owned().into(),
+            partitions: vec![log.partition.0]
+        }
+    )];
+    let dirs = vec![message!(
+        alter_replica_log_dirs_request::AlterReplicaLogDir {
+            path: "/elsewhere".into(),
+            topics
+        }
+    )];
+    let request = message!(AlterReplicaLogDirsRequest { dirs });
+    Some(Probe::new(
+        &request,
+        "an unknown directory",
+        ErrorCode::LOG_DIR_NOT_FOUND,
+    ))
 }
 
 fn producers(target: &mut Target<'_>) -> Option<Probe> {

@@ -127,6 +127,15 @@ impl Caller {
                 let lines = told.partitions.iter().map(|told| described(name, told));
                 or(told.error_code, lines.collect::<Vec<_>>().join("\n"))
             }
+            Call::Relocate(..) => {
+                let response = S::decode::<trialog_core::wire::AlterReplicaLogDirsRequest>(
+                    cx, version, frame,
+                )?;
+                or(
+                    response.results.first()?.partitions.first()?.error_code,
+                    "accepted".to_owned(),
+                )
+            }
             Call::Configure(..) | Call::ConfigureBroker(..) => {
                 let answer = S::decode::<IncrementalAlterConfigsRequest>(cx, version, frame)?;
                 let told = answer.responses.first()?;

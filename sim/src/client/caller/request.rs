@@ -272,6 +272,22 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
+            Call::Relocate((name, index), path) => {
+                let topics = vec![message!(
+                    alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
+                        name: name.into(),
+                        partitions: vec![index]
+                    }
+                )];
+                let dirs = vec![message!(
+                    alter_replica_log_dirs_request::AlterReplicaLogDir {
+                        path: path.into(),
+                        topics
+                    }
+                )];
+                self.session
+                    .request(cx, &message!(AlterReplicaLogDirsRequest { dirs }), call);
+            }
             Call::Elect { tp, unclean } => {
                 let body = ElectLeadersRequest {
                     election_type: i8::from(unclean),

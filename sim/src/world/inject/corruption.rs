@@ -25,6 +25,27 @@ pub(super) fn of_segment(world: &mut World, mut fault: Active) {
     }
 }
 
+/// Flips a bit in a sealed segment, and fetches that segment as a consumer, so that even a follower notices unless it has the batch in memory.
+pub(super) fn of_fetched_segment(world: &mut World, mut fault: Active) {
+    let Some(file) = fault.draws.choose(sealed(world, fault.machine)) else {
+        return;
+    };
+    let node = world.machines[fault.machine].node();
+    let topic_id = node.and_then(|node| node.image().topics.id(file.1.rsplit_once('-')?.0));
+    let partitions = vec![message!(fetch_request::FetchPartition {
+        partition: file.3.index,
+        fetch_offset: file.2.trim_end_matches(".log").parse().unwrap_or(0),
+        partition_max_bytes: 1 << 20
+    })];
+    let topics = vec![message!(fetch_request::FetchTopic {
+        topic_id: topic_id.unwrap_or_default(),
+        partitions
+    })];
+    let machine = fault.machine;
+    damage(world, fault, &[file]);
+    world.send_unchecked(machine, &message!(FetchRequest { topics }));
+}
+
 /// Damages an index, producer snapshot or other small file of a partition. Bits flip only where the node can detect it.
 pub(super) fn of_derived_file(world: &mut World, mut fault: Active) {
     let ending = fault
@@ -94,7 +115,9 @@ fn damage(world: &mut World, mut fault: Active, files: &[LogFile]) {
         return;
     };
     match fault.planned.kind {
-        Fault::Rot | Fault::RotBeside => disk.rot(byte.root, &[byte.dir], byte.name, byte.at),
+        Fault::Rot | Fault::RotBeside | Fault::CorruptReplica => {
+            disk.rot(byte.root, &[byte.dir], byte.name, byte.at)
+        }
         _ => disk.spoil(byte.root, &[byte.dir], byte.name, byte.at),
     }
     record(world, &fault, &[(byte, tp)]);
@@ -131,7 +154,10 @@ fn node_files(disk: &Disk, fault: Fault) -> Vec<(usize, Option<String>, String, 
     let mut files = Vec::new();
     for root in 0..disk.roots() {
         let dirs = disk.list(root, &[]).unwrap_or_default();
-        let dirs = dirs.into_iter().filter(|name| name.starts_with("__"));
+        // The operator would not restore the copy that a move makes of a file.
+        let dirs = dirs.into_iter().filter(|name| {
+            name.starts_with("__") && !name.contains('.') && !has_future(disk, name)
+        });
         for dir in dirs.map(Some).chain([None]) {
             let path: Vec<&str> = dir.as_deref().into_iter().collect();
             let names = disk.list(root, &path).unwrap_or_default();
@@ -153,6 +179,12 @@ fn node_files(disk: &Disk, fault: Fault) -> Vec<(usize, Option<String>, String, 
         }
     }
     files
+}
+
+/// Whether a log directory has a future directory of the log `dir`.
+pub(super) fn has_future(disk: &Disk, dir: &str) -> bool {
+    let mut names = (0..disk.roots()).flat_map(|root| disk.list(root, &[]).unwrap_or_default());
+    names.any(|name| name.ends_with("-future") && name.starts_with(&format!("{dir}.")))
 }
 
 fn flip_start_offset(world: &mut World, machine: MachineId, bit: u8) -> Option<String> {

@@ -2,6 +2,7 @@
 
 mod cloned;
 mod corruption;
+mod directories;
 mod disasters;
 mod disk;
 mod network;
@@ -229,6 +230,9 @@ fn apply(world: &mut World, fault: Active) {
         DisksWiped | DisksRestored | DisksRolledBack => {
             |world, fault| world.plan_disaster(fault.machine, fault.planned.kind)
         }
+        DirectoryMove => directories::move_replicas,
+        CorruptReplica => corruption::of_fetched_segment,
+        DeathInRename => targeted::rename::arm,
         DisksReplaced => targeted::new_disks::arm,
         DuplicateLog => targeted::duplicate_log::arm,
         UnreadableLeftover => targeted::leftover::arm,

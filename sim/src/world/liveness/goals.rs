@@ -5,6 +5,7 @@ use trialog_core::metadata::{Image, Partition, Resource};
 use trialog_core::node::Node;
 
 use super::{Goal, Liveness, removes_node};
+use crate::check::replicas::is_beyond_repair;
 use crate::check::{About, TopicState, Tp};
 use crate::client::Client;
 use crate::client::probe::{PartitionId, Probe};
@@ -106,9 +107,14 @@ impl World {
         let Some(partition) = image.topics.partition(id.0, id.1) else {
             return false;
         };
-        // Probes commit offsets of the first topic. The end of the run checks the partitions that have a corrupt replica.
+        // A corrupt replica must return by itself if it can. The end of the run checks the other demands on its partition.
+        let is_exempt = |tp| match (state.goal, state.outage) {
+            (Goal::Converge, None) => is_beyond_repair(image, partition, tp, &self.checker),
+            _ => self.checker.is_rotten(tp),
+        };
+        // Probes commit offsets of the first topic.
         let exists = self.checker.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);
-        if !exists || tp.is_some_and(|tp| self.checker.is_rotten(tp)) {
+        if !exists || tp.is_some_and(is_exempt) {
             return false;
         }
         let works = |id: &i32| machine_of(*id).is_some_and(|at| !state.victims.contains(&at));

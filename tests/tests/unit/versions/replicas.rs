@@ -1,10 +1,13 @@
 //! What operators ask of the replicas of a partition, on a lone node: there is nothing to move, and each answer says so.
 
+use trialog_core::wire::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, ErrorCode, ListConfigResourcesRequest, ListPartitionReassignmentsRequest,
-    UnregisterBrokerRequest, alter_partition_reassignments_request, describe_log_dirs_request,
-    elect_leaders_request,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, DescribeLogDirsRequest,
+    DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, ListConfigResourcesRequest,
+    ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    alter_partition_reassignments_request, describe_log_dirs_request, elect_leaders_request,
 };
 
 use super::{Asker, made};
@@ -60,6 +63,7 @@ pub fn moved(asker: &mut Asker) {
             )
         },
     );
+    let log_dir = std::cell::RefCell::new(trialog_core::wire::Str::EMPTY);
     asker.each_of_ours(
         |version| DescribeLogDirsRequest {
             topics: (version > 1).then(|| {
@@ -73,11 +77,44 @@ pub fn moved(asker: &mut Asker) {
         },
         |version, answer| {
             let directory = &answer.results[0];
+            log_dir.replace(directory.log_dir.clone());
             assert_eq!(directory.error_code, ErrorCode::NONE);
             let found = directory.topics.iter().find(|topic| topic.name == "t");
             let partition = &found.expect("its log").partitions[0];
             assert!(partition.partition_size > 0, "it has a record");
             assert_eq!(version > 1, directory.topics.len() == 1);
+        },
+    );
+    let dir = |path, partitions| AlterReplicaLogDir {
+        path,
+        topics: vec![AlterReplicaLogDirTopic {
+            name: "t".into(),
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    asker.each_of_ours(
+        |_| AlterReplicaLogDirsRequest {
+            dirs: vec![
+                dir(log_dir.borrow().clone(), vec![0, 700]),
+                dir("/elsewhere".into(), vec![701]),
+            ],
+            ..Default::default()
+        },
+        |_, response| {
+            let results = response.results[0].partitions.iter();
+            let results: Vec<_> = results
+                .map(|result| (result.partition_index, result.error_code))
+                .collect();
+            assert_eq!(
+                results,
+                [
+                    (0, ErrorCode::NONE),
+                    (700, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                    (701, ErrorCode::LOG_DIR_NOT_FOUND)
+                ]
+            );
         },
     );
     asker.each_of_ours(

@@ -3,7 +3,7 @@
 
 use crate::event::{CleanerEvent, Event};
 use crate::ids::Offset;
-use crate::io::{Cx, Token};
+use crate::io::{Cx, DiskError, Token};
 use crate::log::disk::{DiskResult, Io, LogOp, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::partition::contents::Contents;
@@ -88,6 +88,8 @@ pub enum Outcome {
     Skipped,
     /// The log is intact. Holds the cause, for the operator.
     Failed(String),
+    /// A segment is corrupt or unreadable. Holds the cause.
+    Corrupt(String),
     /// The files no longer match the segments in memory. Holds the cause.
     SwapFailed(String),
 }
@@ -220,7 +222,11 @@ impl Pass {
     ) -> Step {
         match (input, self.waiting) {
             (CleaningInput::Disk(result), _) => {
-                (self.input().on_disk(cx, io, data, result)).map_err(Outcome::Failed)?;
+                let outcome = match result {
+                    Ok(_) | Err(DiskError::Failed | DiskError::NotFound) => Outcome::Corrupt,
+                    Err(_) => Outcome::Failed,
+                };
+                (self.input().on_disk(cx, io, data, result)).map_err(outcome)?;
                 self.resume(cx, io, data)
             }
             (CleaningInput::Plan(result), _) => self.on_plan(cx, io, data, result),
@@ -278,7 +284,9 @@ impl Pass {
             Outcome::Failed(format!("the batch at offset {offset} is invalid: {reason}"))
         };
         match result {
-            Facts::Scanned(scanned) => self.input().on_scanned(scanned).map_err(Outcome::Failed)?,
+            Facts::Scanned(scanned) => {
+                self.input().on_scanned(scanned).map_err(Outcome::Corrupt)?
+            }
             Facts::Mapped(mapped) => {
                 self.job = None;
                 self.mapper.on_mapped(cx, mapped.map_err(invalid)?);
@@ -305,7 +313,7 @@ impl Pass {
         let mut headers = block.batches.iter().map(|batch| &batch.header);
         if !headers.all(|header| data.is_plausible(header, &offsets)) {
             let defect = (self.input().reader).defect("a batch has an invalid offset or epoch");
-            return Err(Outcome::Failed(defect));
+            return Err(Outcome::Corrupt(defect));
         }
         let is_at_end = self.input().is_exhausted();
         let (Some(rules), Some(output)) = (&mut self.rules, &self.output) else {

@@ -174,6 +174,7 @@ impl Log {
         if self.is_serving()
             && self.truncations.is_empty()
             && self.writer.disk_full().is_none()
+            && !matches!(self.maintenance, Maintenance::Held)
             && !io.stopping
         {
             self.snapshotter.poll(cx, io, &mut self.data);

@@ -8,6 +8,7 @@ use crate::io::Cx;
 use crate::log::disk::{Io, LogPlan, Purpose, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::partition::cleaning::{CleaningInput, Outcome, Pass, dirty_section};
+use crate::log::types::LogEvent;
 use crate::mutant::Mutant;
 
 use super::state::{Cleanup, Log, Maintenance, State};
@@ -20,11 +21,12 @@ impl Log {
         matches!(self.maintenance, Maintenance::Cleaning(_))
     }
 
-    fn may_be_cleaned(&self, cx: &Cx<'_>, io: &Io) -> bool {
+    fn may_be_cleaned(&self, cx: &mut Cx<'_>, io: &Io) -> bool {
         self.state == State::Online
             && matches!(self.maintenance, Maintenance::Idle)
             && self.cleanup != Cleanup::Unconfigured
             && self.truncations.is_empty()
+            && (!self.is_moving || cx.mutants.has(Mutant::CleanDuringMove))
             && self.cleaning_retry.is_none_or(|at| at <= cx.now.mono)
             && !io.has_failed(self.dir())
             && !io.stopping
@@ -83,6 +85,10 @@ impl Log {
             progressed: matches!(outcome, Outcome::Cleaned(_)),
         });
         let path = self.data.identity.path(io);
+        if matches!(outcome, Outcome::Corrupt(_)) {
+            self.is_corrupt = true;
+            io.notify(LogEvent::StorageChanged(self.data.id()));
+        }
         match outcome {
             Outcome::Cleaned(end) => {
                 self.cleaning_retry = None;
@@ -90,7 +96,7 @@ impl Log {
                 checkpointed.set(CheckpointKind::CleanerOffsets, Some(end));
             }
             Outcome::Skipped => {}
-            Outcome::Failed(cause) => {
+            Outcome::Failed(cause) | Outcome::Corrupt(cause) => {
                 let delay_ms =
                     (io.config.cleaner.backoff_ms).saturating_mul(BACKOFFS_AFTER_FAILURE);
                 let retry = Duration::from_millis(delay_ms.min(3_600_000));

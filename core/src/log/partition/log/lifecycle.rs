@@ -6,7 +6,9 @@ use crate::io::{Cx, DiskError, Name};
 use crate::log::config::LogConfig;
 use crate::log::disk::{Io, LogOp, LogPlan, Signal};
 use crate::log::format::checkpoint::CheckpointKind;
-use crate::log::format::names::{DELETE_SUFFIX, STRAY_SUFFIX, name, retired_log_name};
+use crate::log::format::names::{
+    DELETE_SUFFIX, STRAY_SUFFIX, name, repairing_name, retired_log_name,
+};
 use crate::log::partition::checkpointed::Checkpointed;
 use crate::log::partition::cleaning::CleaningInput;
 use crate::log::partition::contents::{Contents, Identity};
@@ -249,6 +251,11 @@ impl Log {
         }
     }
 
+    pub fn on_corruption(&mut self, cx: &mut Cx<'_>, io: &mut Io, message: String) {
+        self.is_corrupt = true;
+        self.take_offline(cx, io, message);
+    }
+
     pub fn on_access_denied(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let error = DiskError::Denied;
         let message = format!(
@@ -293,7 +300,7 @@ impl Log {
             && !data.epochs.is_writing()
             && !matches!(
                 self.maintenance,
-                Maintenance::DeletingSegment | Maintenance::Cleaning(_)
+                Maintenance::DeletingSegment | Maintenance::Cleaning(_) | Maintenance::Held
             )
             && data
                 .segments
@@ -313,12 +320,12 @@ impl Log {
         let random = cx
             .rng
             .bits(Purpose::DeletedDirectory, u64::from(self.data.id().0), 0);
-        let suffix = if disposal == Disposal::Keep {
-            STRAY_SUFFIX
-        } else {
-            DELETE_SUFFIX
-        };
-        retired_log_name(&self.data.identity.name(), random, suffix)
+        let identity = &self.data.identity;
+        match disposal {
+            Disposal::Remove => retired_log_name(&identity.name(), random, DELETE_SUFFIX),
+            Disposal::Keep => retired_log_name(&identity.name(), random, STRAY_SUFFIX),
+            Disposal::Repair => repairing_name(&identity.name(), identity.topic_id, random),
+        }
     }
 
     /// Renames the log's directory. Returns false if the log is already deleted, or closed: then the next startup deletes it.

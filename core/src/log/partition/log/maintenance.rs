@@ -17,10 +17,12 @@ use super::state::{Cleanup, Log, Maintenance, State};
 
 impl Log {
     pub fn recover(&mut self, cx: &mut Cx<'_>, io: &mut Io, input: RecoveryInput) {
+        let is_obstructed = input.is_obstructed();
         if !io.has_failed(self.dir())
             && let Maintenance::Recovering(recovery) = &mut self.maintenance
             && let Err(message) = recovery.advance(cx, io, &mut self.data, input)
         {
+            self.is_corrupt |= !is_obstructed;
             self.take_offline(cx, io, message);
         }
     }
@@ -89,6 +91,7 @@ impl Log {
         };
         let is_idle = self.writer.is_idle()
             && !self.is_cleaning()
+            && !matches!(self.maintenance, Maintenance::Held)
             && !io.ops.is_busy(self.data.id())
             && self.reads.are_all_parked();
         (self.is_serving() && is_idle && !io.stopping).then_some(target)
@@ -111,6 +114,10 @@ impl Log {
             Target::All(start) => format!("{path} is truncated fully and starts at offset {start}"),
         };
         io.report(cx, Level::Info, message);
+        let kept = self.data.segment_at(Offset(target.offset().0 - 1));
+        let kept = kept.filter(|_| matches!(target, Target::To(_)));
+        let base = kept.map_or(Offset(0), |index| self.data.segments[index].base);
+        self.truncated_from = Some(self.truncated_from.map_or(base, |other| other.min(base)));
         self.drop_cached(io);
         self.sync.reset();
         self.snapshotter.discard_unsynced();

@@ -4,6 +4,7 @@ mod appending;
 mod cleaning;
 mod lifecycle;
 mod maintenance;
+mod moving;
 mod reading;
 mod state;
 

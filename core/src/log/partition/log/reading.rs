@@ -136,7 +136,7 @@ impl Log {
                     io.signal(Signal::IndexRebuilt(id));
                 }
             }
-            Progress::Corrupt(message) => self.take_offline(cx, io, message),
+            Progress::Corrupt(message) => self.on_corruption(cx, io, message),
             Progress::AccessDenied => self.on_access_denied(cx, io),
         }
     }

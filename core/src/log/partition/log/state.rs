@@ -36,6 +36,12 @@ pub struct Log {
     pub(super) cleaning_retry: Option<Instant>,
     /// The oldest segment that was sealed since files were last released.
     pub(super) newly_sealed: Option<Offset>,
+    /// The log's files have lost or changed synced data.
+    pub(super) is_corrupt: bool,
+    /// The log is being copied to another log directory.
+    pub(super) is_moving: bool,
+    /// The base of the oldest segment that was truncated since the copier last looked.
+    pub(super) truncated_from: Option<Offset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +78,8 @@ pub enum Disposal {
     Remove,
     /// They are left to the operator, in a `-stray` directory.
     Keep,
+    /// The same, under a name that marks the start of a repair.
+    Repair,
 }
 
 /// The work that changes a log's existing segments. At most one is in progress.
@@ -85,6 +93,8 @@ pub(super) enum Maintenance {
     DeletingSegment,
     /// As in Kafka, retention waits for the end of the pass. A truncation cancels it.
     Cleaning(Box<Pass>),
+    /// The files stand still for the end of a move.
+    Held,
 }
 
 /// What may be deleted.
@@ -112,6 +122,9 @@ impl Log {
             cleanup,
             cleaning_retry: None,
             newly_sealed: None,
+            is_corrupt: false,
+            is_moving: false,
+            truncated_from: None,
         }
     }
 
@@ -170,6 +183,7 @@ impl Log {
     /// Whether new reads from disk must wait, because the files are about to change.
     pub(super) fn parks_reads(&self) -> bool {
         !self.truncations.is_empty()
+            || matches!(self.maintenance, Maintenance::Held)
             || matches!(&self.maintenance, Maintenance::Cleaning(pass) if pass.blocks_reads())
     }
 
@@ -231,6 +245,7 @@ impl Log {
             segments: segments.len(),
             producers: self.data.producers.len(),
             is_uncleanable: config.compact && self.cleaning_retry.is_some(),
+            is_corrupt: self.is_corrupt,
             online: matches!(self.state, State::Online),
             offline: if let State::Offline { message, .. } = &self.state {
                 Some(message)

@@ -250,7 +250,7 @@ impl Reads {
             .map_or(wanted, |rebuild| rebuild.expected);
         let (path, file) = (data.identity.path(io), file_name(base, LOG));
         let message = format!(
-            "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. If another broker leads the partition, move the directory away and restart to replicate it again. Otherwise restore it from a backup and restart, or discard the records: move it away and recreate the topic"
+            "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup and restart, or discard the records: move it away and recreate the topic"
         );
         cx.out.mark(Mark::RotDetected);
         self.fail(io, id, &ReadError::Damaged(message.clone()));

@@ -6,8 +6,8 @@ use crate::ids::{FileId, Offset, Uuid};
 use crate::io::{Entry, Name};
 use crate::log::format::index::{OFFSET_ENTRY, TIME_ENTRY};
 use crate::log::format::names::{
-    LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name, name,
-    parse_file_name, parse_topic_marker,
+    LEFTOVER_SUFFIXES, LOG, OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX,
+    file_name, name, parse_file_name, parse_topic_marker,
 };
 use crate::log::format::{gaps, recovery_snapshot, truncation};
 use crate::log::partition::segment::Segment;
@@ -83,7 +83,7 @@ impl Listing {
             self.topic_marker = parse_topic_marker(text).or(self.topic_marker);
             if text.contains(".checkpoint") {
                 self.metadata_snapshots.push(entry.name.clone());
-            } else if [".swap", ".deleted", ".cleaned", ".tmp"]
+            } else if LEFTOVER_SUFFIXES
                 .iter()
                 .any(|suffix| text.ends_with(suffix))
             {

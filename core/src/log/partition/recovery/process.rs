@@ -69,6 +69,21 @@ pub enum RecoveryInput {
     CheckpointWritten(CheckpointKind),
 }
 
+impl RecoveryInput {
+    /// Whether it is an error that says nothing about the contents of the files.
+    pub fn is_obstructed(&self) -> bool {
+        let (RecoveryInput::Disk(Err(error)) | RecoveryInput::File(_, Err(FileError::Disk(error)))) =
+            self
+        else {
+            return false;
+        };
+        matches!(
+            error,
+            DiskError::Denied | DiskError::TooManyOpen | DiskError::Full
+        )
+    }
+}
+
 impl Recovery {
     pub fn new(evidence: Evidence) -> Box<Recovery> {
         Box::new(Recovery {

@@ -518,8 +518,8 @@ impl Scanner {
     }
 }
 
-/// What the operator does about a log that has lost records.
-pub(super) const REMEDY: &str = "If another broker leads the partition, move the directory away and restart to replicate it again. Otherwise restore it from a backup, or discard the records: move it away and recreate the topic";
+/// What happens to a log that has lost records.
+pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
 
 fn issue(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, op: DiskOp) -> ScanStatus {
     io.ops.issue_for_log(cx, data.id(), LogOp::Recovery, op);

@@ -9,6 +9,7 @@ use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::trace::Injection;
 use crate::world::World;
+use crate::world::inject::corruption::has_future;
 use crate::world::node::newest;
 
 /// The synced files of a log.
@@ -51,7 +52,9 @@ impl Targeted for Duplicate {
             1 - self.root,
         );
         let is_free = disk.list(other, &[dir]).is_none() && disk.lasting(other, dir).is_empty();
+        // During a move the metadata may name the other directory.
         if is_free
+            && !has_future(disk, dir)
             && disk
                 .content(self.root, &[dir], "partition.metadata")
                 .is_some()

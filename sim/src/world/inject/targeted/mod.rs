@@ -6,6 +6,7 @@ pub mod late_verification;
 pub mod later_batch;
 pub mod leftover;
 pub mod new_disks;
+pub mod rename;
 pub mod trigger;
 pub mod two_elections;
 pub mod voter_changes;

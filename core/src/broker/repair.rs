@@ -1,0 +1,70 @@
+//! Decides when a corrupt replica is replicated again.
+//!
+//! 1. The broker reports the replica as lost (KIP-858). The controller removes it from the ISR, and elects it no more.
+//! 2. Once the metadata shows that, and another replica leads, the store sets the files aside and the broker creates an empty log.
+//! 3. The replica stays lost until it has caught up with the leader, and then joins the ISR like any other.
+//!
+//! A Kafka controller may keep a lost replica in the ELR. It elects no lost replica, so step 3 protects it too.
+
+use crate::ids::{NodeId, Uuid};
+use crate::metadata::{Image, Partition};
+
+/// Whether the replica of `node` may give up its log: the controller counts on it no more, and a replica with all committed records leads.
+pub(super) fn may_start(image: &Image, state: &Partition, node: NodeId) -> bool {
+    state.directory(node) == Some(Uuid::LOST)
+        && !state.isr.contains(&node.0)
+        && state.isr.contains(&state.leader.0)
+        && state.leader_recovery_state == 0
+        && state.directory(state.leader) != Some(Uuid::LOST)
+        && image.is_unfenced(state.leader.0)
+}
+
+/// Whether a replica that still serves, although the cleaner has found a corrupt batch, should be reported as lost. It keeps serving its
+/// other records as long as no other replica could.
+pub(super) fn can_be_spared(state: &Partition, node: NodeId) -> bool {
+    state.leader != NodeId::NONE && state.isr.iter().any(|id| *id != node.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::LeaderEpoch;
+    use crate::wire::RegisterBrokerRecord;
+
+    #[test]
+    fn a_repair_needs_a_lost_replica_outside_the_isr_and_a_healthy_leader() {
+        let mut image = Image::default();
+        let leader = RegisterBrokerRecord {
+            fenced: false,
+            ..Default::default()
+        };
+        image.brokers.insert(1, leader);
+        let ready = Partition {
+            replicas: vec![1, 2],
+            directories: vec![Uuid([7; 16]), Uuid::LOST],
+            isr: vec![1],
+            leader: NodeId(1),
+            leader_recovery_state: 0,
+            leader_epoch: LeaderEpoch(1),
+            partition_epoch: 2,
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            elr: Vec::new(),
+            last_known_elr: Vec::new(),
+        };
+        assert!(may_start(&image, &ready, NodeId(2)));
+        let obstacles: [fn(&mut Partition); 5] = [
+            |state| state.directories[1] = Uuid([8; 16]),
+            |state| state.directories[0] = Uuid::LOST,
+            |state| state.isr.push(2),
+            |state| state.leader = NodeId::NONE,
+            |state| state.leader_recovery_state = 1,
+        ];
+        for obstacle in obstacles {
+            let mut state = ready.clone();
+            obstacle(&mut state);
+            assert!(!may_start(&image, &state, NodeId(2)), "{state:?}");
+        }
+        assert!(!may_start(&Image::default(), &ready, NodeId(2)));
+    }
+}

@@ -1,0 +1,60 @@
+//! Holds back the disk operations of one log, so that its files stand still while it accepts appends.
+//!
+//! The operations are issued in order when the hold ends. If the log has moved meanwhile, they go to its new files.
+
+use std::collections::VecDeque;
+
+use crate::ids::{FileId, LogId, Offset};
+use crate::io::{Cx, DiskOp};
+use crate::log::format::checkpoint::CheckpointKind;
+
+use super::io::Io;
+use super::step::{Folder, Stage};
+use super::waiter::{LogOp, Purpose, Signal};
+
+#[derive(Clone, Debug, Default)]
+pub struct Held {
+    pub plans: Vec<(VecDeque<Stage>, Purpose)>,
+    /// The writes of batches, each with its last offset.
+    pub writes: Vec<(Offset, DiskOp)>,
+    /// The checkpoint files that the log waits for.
+    pub checkpoints: Vec<CheckpointKind>,
+}
+
+impl Held {
+    /// Points the operations at another folder. `files` pairs each open segment with its copy there.
+    pub fn redirect(&mut self, to: Folder, files: &[(FileId, FileId)]) {
+        let stages = self.plans.iter_mut().flat_map(|(stages, _)| stages);
+        let steps = stages.flatten().map(|step| &mut step.op);
+        for op in steps.chain(self.writes.iter_mut().map(|(_, op)| op)) {
+            match op {
+                DiskOp::Create { dir, .. }
+                | DiskOp::Rename { dir, .. }
+                | DiskOp::Unlink { dir, .. }
+                | DiskOp::SyncDir { dir } => *dir = to.handle,
+                DiskOp::Sync { root, .. } => *root = to.root,
+                DiskOp::Write { file, .. } => {
+                    if let Some((_, copy)) = files.iter().find(|(old, _)| old == file) {
+                        *file = *copy;
+                    }
+                }
+                // Appends and rolls only close files that they have created.
+                DiskOp::Close { .. } => {}
+                other => unreachable!("a held log has no maintenance in progress: {other:?}"),
+            }
+        }
+    }
+
+    /// Issues the operations of log `id`, which is in the log directory `dir`.
+    pub fn issue(self, cx: &mut Cx<'_>, io: &mut Io, id: LogId, dir: usize) {
+        for (last, write) in self.writes {
+            io.ops.issue_for_log(cx, id, LogOp::Append(last), write);
+        }
+        for (stages, purpose) in self.plans {
+            io.run(cx, dir, stages, purpose);
+        }
+        for kind in self.checkpoints {
+            io.signal(Signal::WriteCheckpoint(dir, kind, id));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Sets the files of a corrupt log aside, so that the replica can be replicated again. The store's caller decides when that is safe.
+//!
+//! The directory is renamed to `-stray` with the tag `repairing`, which marks the partition's next log as incomplete, also after a restart.
+//! When that log has caught up, the tag becomes `corrupt` and the files of the previous repair are removed. A log that is corrupt before it
+//! has caught up is deleted. So a partition has at most two such directories.
+
+use std::collections::BTreeMap;
+
+use crate::event::{Event, StorageEvent};
+use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
+use crate::io::{Cx, Name};
+use crate::log::format::frontier::LogKey;
+use crate::log::format::names::{parse_set_aside_name, repaired_name};
+use crate::log::partition::Disposal;
+use crate::mark::Mark;
+
+use super::state::LogStore;
+
+/// The directories that were set aside, each with its index in `log.dirs`.
+#[derive(Clone, Debug, Default)]
+pub struct Repairs {
+    unfinished: BTreeMap<LogKey, Vec<(usize, Name)>>,
+    finished: BTreeMap<LogKey, Vec<(usize, Name)>>,
+}
+
+impl Repairs {
+    /// Remembers a directory, if its name is that of a corrupt log.
+    pub(super) fn add(&mut self, dir: usize, name: Name) {
+        let (key, repairs) = match parse_set_aside_name(name.as_str()) {
+            Some((key, true)) => (key, &mut self.finished),
+            Some((key, false)) => (key, &mut self.unfinished),
+            None => return,
+        };
+        repairs.entry(key).or_default().push((dir, name));
+    }
+}
+
+impl LogStore {
+    /// Removes a corrupt log from service, to be replicated again from `leader`. An offline log is set aside, and
+    /// [`Deleted`](crate::log::LogEvent::Deleted) follows. An online log only goes offline, and needs another call.
+    pub fn start_repair(&mut self, cx: &mut Cx<'_>, id: LogId, leader: NodeId) {
+        let Some(view) = self.view(id).filter(|_| !self.io.stopping) else {
+            return;
+        };
+        let (dir, key) = (view.dir, (view.topic_id, view.partition));
+        let log = format!("{}-{}", view.topic, view.partition);
+        if view.offline.is_none() {
+            let message = format!("{} has a corrupt batch", self.path_of(id));
+            self.with_log(cx, id, |log, cx, io| log.take_offline(cx, io, message));
+            return;
+        }
+        let disposal = match self.repairs.unfinished.contains_key(&key) {
+            true => Disposal::Remove,
+            false => Disposal::Repair,
+        };
+        if let Some((_, name)) = self.retire_replica(cx, id, disposal) {
+            self.repairs.add(dir, name);
+        }
+        if let Some((dir, name)) = self
+            .repairs
+            .unfinished
+            .get(&key)
+            .and_then(|all| all.first())
+        {
+            let kept = format!("{}/{name}", self.io.path(*dir));
+            let started = StorageEvent::RepairStarted { log, leader, kept };
+            cx.out.event(Event::Storage(started));
+        }
+    }
+
+    /// The log directory of a partition's corrupt files, while their replacement is incomplete.
+    #[must_use]
+    pub fn repair_directory(&self, topic_id: Uuid, partition: PartitionIndex) -> Option<usize> {
+        let directories = self.repairs.unfinished.get(&(topic_id, partition))?;
+        directories.first().map(|(dir, _)| *dir)
+    }
+
+    /// Whether a log replaces a corrupt one, and may be incomplete.
+    #[must_use]
+    pub fn is_repairing(&self, id: LogId) -> bool {
+        let unfinished = &self.repairs.unfinished;
+        !unfinished.is_empty()
+            && (self.logs.get(id)).is_some_and(|log| unfinished.contains_key(&log.identity().key()))
+    }
+
+    /// Records that a log has caught up, if it replaces a corrupt one.
+    pub fn finish_repair(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        let Some(identity) = self.logs.get(id).map(|log| log.identity()) else {
+            return;
+        };
+        let (io, repairs, key) = (&mut self.io, &mut self.repairs, identity.key());
+        let Some(directories) = repairs.unfinished.remove(&key) else {
+            return;
+        };
+        for (dir, name) in repairs.finished.remove(&key).unwrap_or_default() {
+            self.removals.discard(cx, io, dir, name);
+        }
+        for (dir, from) in directories {
+            let to = repaired_name(from.as_str());
+            let kept = format!("{}/{to}", io.path(dir));
+            // If the rename is lost, the next startup repeats it.
+            if !io.has_failed(dir) && !io.stopping {
+                let rename = io.volumes[dir].root.rename(from, to.clone());
+                io.ops.detach(cx, rename.op);
+            }
+            repairs.add(dir, to);
+            let log = identity.name();
+            cx.out.mark(Mark::ReplicaRepaired);
+            cx.out
+                .event(Event::Storage(StorageEvent::Repaired { log, kept }));
+        }
+    }
+}
