@@ -37,6 +37,10 @@ fn format(disk: &mut disk::Disk, root: DirId, config: &Config) {
 fn format_as(disk: &mut disk::Disk, root: DirId, config: &Config, directory: Uuid) {
     let directory_ids = [directory];
     let format = Format::new(config, "AAAAAAAAQACAAAAAAAAAAQ", &directory_ids);
+    write_format(disk, root, &format);
+}
+
+fn write_format(disk: &mut disk::Disk, root: DirId, format: &Format) {
     for file in format.files().expect("a good configuration").remove(0) {
         let dir = file.dir.map(|dir| format!("{dir}/")).unwrap_or_default();
         disk.put(

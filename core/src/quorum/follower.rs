@@ -196,7 +196,12 @@ impl Quorum {
         }
     }
 
-    fn on_reply<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, reply: &Reply<Asked>) {
+    pub(super) fn on_reply<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        reply: &Reply<Asked>,
+    ) {
         let from = reply.from;
         let answer = reply.outcome.as_ref().ok();
         match reply.waiter {
@@ -270,7 +275,7 @@ impl Quorum {
     }
 
     /// The leader has answered a fetch, or has not.
-    fn fetched<L: MetadataLog>(
+    pub(super) fn fetched<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,

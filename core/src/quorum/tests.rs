@@ -1,6 +1,7 @@
 //! Stories of the metadata log: bytes that Apache Kafka 4.3.1 wrote and what they say; a voter that starts, commits and crashes over a log
 //! that the test holds. Touches no disk.
 
+mod interop;
 mod snapshots;
 
 use std::collections::BTreeMap;

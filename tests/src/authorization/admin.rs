@@ -159,6 +159,18 @@ fn replicas(cases: &mut Cases) {
         "unknown broker",
         message!(UnregisterBrokerRequest { broker_id: 99 }),
     );
+    cases.fixed(
+        "unknown controller",
+        message!(UnregisterControllerRequest { controller_id: 99 }),
+    );
+    cases.fixed(
+        "no directory",
+        message!(AddRaftVoterRequest { cluster_id: None }),
+    );
+    cases.fixed(
+        "no directory",
+        message!(RemoveRaftVoterRequest { cluster_id: None }),
+    );
     let feature_updates = vec![message!(update_features_request::FeatureUpdateKey {
         feature: "unknown".into(),
         max_version_level: 1

@@ -166,6 +166,16 @@ fn quorum(cases: &mut Cases) {
             cluster_id: cluster_id()
         }),
     );
+    cases.fixed(
+        "another cluster",
+        message!(UpdateRaftVoterRequest {
+            cluster_id: cluster_id()
+        }),
+    );
+    cases.fixed(
+        "no listeners",
+        message!(ControllerRegistrationRequest { controller_id: 98 }),
+    );
     let topics = vec![message!(fetch_request::FetchTopic {
         topic: METADATA_TOPIC.into(),
         topic_id: Uuid::METADATA_TOPIC,

@@ -12,3 +12,4 @@ mod groups;
 mod status;
 mod transaction_coordinator;
 mod transactions;
+mod voters;

@@ -11,6 +11,7 @@ mod dev_cluster;
 mod docs;
 mod hostile;
 mod identity;
+mod initial_controllers;
 mod joining;
 mod logs;
 mod many_partitions;

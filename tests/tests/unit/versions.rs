@@ -163,6 +163,7 @@ fn every_version_that_is_advertised_does_its_work() {
     quotas::set_and_described(&mut asker);
     acls::disabled(&mut asker);
     replicas::moved(&mut asker);
+    replicas::voters(&mut asker);
     transactions::ended(&mut asker);
     transactions::coordinated(&mut asker);
     delete_records(&mut asker);

@@ -393,6 +393,7 @@ fn deny_administration(all: &mut Denials) {
         DescribeQuorumRequest EnvelopeRequest BrokerRegistrationRequest BrokerHeartbeatRequest AllocateProducerIdsRequest
         DescribeClientQuotasRequest DescribeUserScramCredentialsRequest
         AlterPartitionRequest AssignReplicasToDirsRequest VoteRequest BeginQuorumEpochRequest EndQuorumEpochRequest FetchSnapshotRequest
+        AddRaftVoterRequest RemoveRaftVoterRequest UpdateRaftVoterRequest ControllerRegistrationRequest UnregisterControllerRequest
     }
     let conn = all.world.connect();
     assert_eq!(

@@ -3,6 +3,7 @@
 
 mod controllers;
 mod operators;
+mod voters;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,12 +1,14 @@
 //! What operators ask of the replicas of a partition, on a lone node: there is nothing to move, and each answer says so.
 
+use trialog_core::ids::Uuid;
 use trialog_core::wire::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
 use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, DescribeLogDirsRequest,
-    DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode, ListConfigResourcesRequest,
-    ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    AddRaftVoterRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
+    DescribeLogDirsRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode,
+    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    UnregisterBrokerRequest, UnregisterControllerRequest, add_raft_voter_request,
     alter_partition_reassignments_request, describe_log_dirs_request, elect_leaders_request,
 };
 
@@ -144,5 +146,39 @@ pub fn moved(asker: &mut Asker) {
             ..Default::default()
         },
         |_, answer| assert_eq!(answer.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED),
+    );
+}
+
+/// The quorum of this node is static, so its voters cannot change.
+pub fn voters(asker: &mut Asker) {
+    asker.each_of_ours(
+        |_| AddRaftVoterRequest {
+            cluster_id: None,
+            voter_id: 7,
+            voter_directory_id: Uuid([7; 16]),
+            listeners: vec![add_raft_voter_request::Listener {
+                name: "CONTROLLER".into(),
+                host: "127.0.0.1".into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        },
+        |_, response| assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION),
+    );
+    asker.each_of_ours(
+        |_| RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: 7,
+            voter_directory_id: Uuid([7; 16]),
+            ..Default::default()
+        },
+        |_, response| assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION),
+    );
+    asker.each_of_ours(
+        |_| UnregisterControllerRequest {
+            controller_id: 7,
+            ..Default::default()
+        },
+        |_, response| assert_eq!(response.error_code, ErrorCode::CONTROLLER_ID_NOT_REGISTERED),
     );
 }
