@@ -58,6 +58,8 @@ fn a_move_avoids_a_cordon_waits_for_its_throttle_and_attracts_the_consumers_of_i
     // A rate of 0 holds the new replica, but not the one that is in sync.
     cli.text("cluster config --broker 1 -X leader.replication.throttled.rate=0");
     cli.text("cluster config --broker 2 -X follower.replication.throttled.rate=0");
+    let shown = cli.json("cluster config --broker 1");
+    assert_eq!(shown["leader.replication.throttled.rate"], "0");
     produce(&mut leader);
     assert_eq!(reassign(&mut leader, &[1, 2, 3]), 0);
     for _ in 0..20 {

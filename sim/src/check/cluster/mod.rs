@@ -168,6 +168,11 @@ impl ClusterChecker {
         {
             alarm.report(checker);
         }
+        if let Some(cx) = Context::new(at, machines, checker.now)
+            && let Some(process) = self.processes.get_mut(&at)
+        {
+            checker.set_leader_credit(at, process.throttles.leader_has_credit_since(cx));
+        }
     }
 
     /// Whether a replica outside the ISR may be waiting for a replication throttle.

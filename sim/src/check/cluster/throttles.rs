@@ -41,6 +41,8 @@ struct Meter {
     overflow: i128,
     /// When `credit_max` was last positive.
     had_credit_at: u64,
+    /// When `credit_min` was last at most half a window.
+    was_low_at: u64,
     /// The last transfer of each partition to each follower.
     transfers: BTreeMap<(PartitionId, i32), Transfer>,
 }
@@ -100,6 +102,13 @@ impl ThrottleModel {
         }
     }
 
+    /// Since when the leader's throttle has certainly had credit to spare.
+    pub fn leader_has_credit_since(&mut self, cx: Context<'_>) -> Option<u64> {
+        self.leader.config.rate?;
+        self.leader.advance(cx);
+        Some(self.leader.was_low_at)
+    }
+
     /// Whether a replica outside the ISR may be waiting for credit on this broker.
     pub fn may_delay(&mut self, cx: Context<'_>) -> bool {
         let lags_here = |replica: &Partition| {
@@ -138,6 +147,9 @@ impl Meter {
         let accrued = i128::from(self.config.rate.unwrap_or(0)) * i128::from(cx.now - self.at);
         // Clocks drift by less than a thousandth.
         let (drift, window) = (accrued / 1000, self.window(cx));
+        if self.credit_min <= window / 2 {
+            self.was_low_at = cx.now;
+        }
         self.credit_min = window.min(self.credit_min + accrued - drift);
         self.credit_max += accrued + drift;
         self.overflow += (self.credit_max - window).max(0);
@@ -166,7 +178,7 @@ impl Meter {
                 if self.config.replicas.contains(&id)
                     && let Some(replica) = replica(cx, id)
                 {
-                    self.count_partition(cx, replica, follower, data)
+                    self.count_partition(cx, replica, follower, data, reply.call.at)
                         .map_err(|alarm| alarm.in_partition(&replica.topic, id.1))?;
                 }
             }
@@ -185,6 +197,7 @@ impl Meter {
         replica: &Partition,
         follower: i32,
         data: &PartitionData,
+        requested_at: u64,
     ) -> Checked {
         let records = data.records.clone().unwrap_or_default().to_bytes();
         let Some(Ok(first)) = batch::batches(&records).next() else {
@@ -201,6 +214,17 @@ impl Meter {
         };
         let key = ((replica.topic_id, replica.index.0), follower);
         let (bytes, window) = (records.len() as i128 * BYTE, self.window(cx));
+        let rate = self.config.rate.unwrap_or(0);
+        let is_leader_limited = follower != cx.id
+            && requested_at > self.configured_at
+            && Some(first.header.last_offset().0) < transfer.committed;
+        ensure!(
+            !is_leader_limited || records.len() == first.bytes.len() || bytes <= window,
+            Throttle,
+            "broker {} sent {} bytes in several batches, more than one window of its throttle of {rate} B/s",
+            cx.id,
+            records.len()
+        );
         // Kafka forgets traffic after its windows. That bounds the debt that in-sync replicas cause.
         let debt_max = window * i128::from(cx.machine.property("replication.quota.window.num"));
         let charged = |credit: i128, bytes: i128| (credit - bytes).max(credit.min(-debt_max));
@@ -220,7 +244,6 @@ impl Meter {
             self.credit_max = charged(self.credit_max, unpaid);
             return Ok(());
         }
-        let rate = self.config.rate.unwrap_or(0);
         ensure!(
             self.had_credit_at > previous.at
                 || self.credit_max > 0
@@ -231,13 +254,6 @@ impl Meter {
             records.len(),
             (cx.now - previous.at) / MILLISECOND,
             -self.credit_max / BYTE
-        );
-        ensure!(
-            follower == cx.id || records.len() == first.bytes.len() || bytes <= window,
-            Throttle,
-            "broker {} sent {} bytes in several batches, more than one window of its throttle of {rate} B/s",
-            cx.id,
-            records.len()
         );
         self.credit_max -= unpaid;
         Ok(())

@@ -223,6 +223,10 @@ impl Checker {
                 self.is_due(asked, ask, *log, *want, sight);
                 self.is_left_out(asked, ask, *log, *want, sight);
             }
+            if ask.follower.is_some() {
+                let waits = has_room(want) && !want.is_named && !told_of.contains(log);
+                self.check_throttle_resumes(asked, *log, waits.then_some(want.offset), sight);
+            }
             if let Some((node, broker_epoch)) = ask.follower.filter(|_| !rejected.contains(log)) {
                 let fetched = Fetched {
                     node,

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::NodeId;
+use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
 use super::{Checker, Log, Sight, Waiting};
 use crate::check::Invariant;
 use crate::check::moves::{LEADER, ThrottleConfig};
+use crate::client::MILLISECOND;
 use crate::net::MachineId;
 
 /// What the image of each broker has said.
@@ -16,6 +17,10 @@ use crate::net::MachineId;
 pub(super) struct Selection {
     /// Until when the leader's throttle applied to a partition; `u64::MAX` while it does.
     throttled_until: BTreeMap<MachineId, BTreeMap<Log, u64>>,
+    /// Since when the throttle of each leader has had credit to spare.
+    credit_since: BTreeMap<MachineId, u64>,
+    /// Since when the responses on a connection have had no records of a throttled partition, although they could have.
+    omitted_since: BTreeMap<(ConnId, Log), u64>,
     /// When the image last changed.
     changed_at: BTreeMap<MachineId, u64>,
 }
@@ -48,6 +53,51 @@ impl Sight<'_> {
 }
 
 impl Checker {
+    /// The leader's throttle on `machine` has had credit to spare since this time; `None` if it has no rate.
+    pub(in crate::check) fn set_leader_credit(&mut self, machine: MachineId, since: Option<u64>) {
+        let known = &mut self.door.selection.credit_since;
+        match since {
+            Some(since) => known.insert(machine, since),
+            None => known.remove(&machine),
+        };
+    }
+
+    /// A throttle with credit to spare serves the partitions that wait in a follower's session. `waits_at` is the offset of one that
+    /// the request did not name, and that got no records although they would have fit.
+    pub(super) fn check_throttle_resumes(
+        &mut self,
+        request: &Waiting,
+        log: Log,
+        waits_at: Option<i64>,
+        sight: &Sight<'_>,
+    ) {
+        let is_held = |offset: &i64| {
+            self.may_be_held(request, log, *offset, sight)
+                && self.term(request, log, sight).is_some()
+        };
+        let credit_since = self
+            .door
+            .selection
+            .credit_since
+            .get(&sight.machine)
+            .copied();
+        let held = credit_since.and_then(|since| Some((since, waits_at.filter(is_held)?)));
+        let omitted = &mut self.door.selection.omitted_since;
+        let Some((credit_since, offset)) = held else {
+            omitted.remove(&(request.conn, log));
+            return;
+        };
+        let omitted_since = *omitted.entry((request.conn, log)).or_insert(self.now);
+        let since = omitted_since.max(credit_since).max(sight.local_calm_since);
+        if self.now.saturating_sub(since) > sight.local_slack() {
+            let waited = (self.now - since) / MILLISECOND;
+            let message = format!(
+                "a follower has waited at {offset} for {waited} ms, although the throttle has credit"
+            );
+            self.violate_at(log, offset, Invariant::Late, &message, sight);
+        }
+    }
+
     /// Whether the throttle may have kept records from a follower that fetched from `offset`. One that has all committed records, as
     /// every member of the ISR does, is never held back (Kafka's `ReplicaManager.shouldLeaderThrottle`).
     pub(super) fn may_be_held(
