@@ -329,6 +329,21 @@ fn problems_of_nodes(
             to_do: "Start the controllers that are down: the quorum needs a majority of them.".into(),
         });
     }
+    if let Ok(quorum) = &responses.quorum {
+        for voter in &quorum.current_voters {
+            let id = voter.replica_id;
+            // Apache Kafka lists the previous disk as an observer for a while after the replacement.
+            if quorum.observers.iter().any(|observer| {
+                observer.replica_id == id
+                    && observer.last_fetch_timestamp > voter.last_fetch_timestamp
+            }) {
+                problems.push(Problem {
+                    what: format!("Controller {id} has a new metadata directory, so it does not vote."),
+                    to_do: format!("Run `trialog cluster remove-controller {id}`, then `trialog cluster add-controller {id}`."),
+                });
+            }
+        }
+    }
     for node in nodes.values() {
         let id = node.id;
         let lag_ms = node.metadata_lag_ms.unwrap_or(0);

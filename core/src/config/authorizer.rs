@@ -110,7 +110,7 @@ impl Config {
         Ok(users)
     }
 
-    fn early_listeners(&self) -> Result<Vec<String>, ConfigError> {
+    fn early_listeners(&mut self) -> Result<Vec<String>, ConfigError> {
         let Value::List(names) = self.value(EARLY_LISTENERS) else {
             return Ok(self.controller_listeners.clone());
         };
@@ -127,13 +127,20 @@ impl Config {
         }
         if let Some(quorum) = self.controller_listeners.first()
             && self.roles.controller
-            && self.voters.len() > 1
+            && self.voters.len() != 1
             && !names.iter().any(|name| name.eq_ignore_ascii_case(quorum))
         {
             let message = format!(
                 "{EARLY_LISTENERS} must include {quorum}: the controllers need it to elect a leader before they can load the ACLs"
             );
-            return Err(ConfigError::new(EARLY_LISTENERS, message));
+            if !self.voters.is_empty() {
+                return Err(ConfigError::new(EARLY_LISTENERS, message));
+            }
+            // A dynamic quorum may have one voter.
+            let names = names.clone();
+            self.notes
+                .push(format!("once the quorum has several voters, {message}"));
+            return Ok(names);
         }
         Ok(names.clone())
     }

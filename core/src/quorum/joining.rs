@@ -17,6 +17,9 @@ use crate::wire::{
 /// The pause after a response, in which the log may bring the result.
 const BACKOFF: Duration = Duration::from_millis(500);
 
+/// The rejection that is logged. Earlier ones are normal while the node catches up or another node joins.
+const LOGGED_REJECTION: u32 = 5;
+
 /// The state of these requests to one leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Joining {
@@ -24,8 +27,8 @@ pub(super) struct Joining {
     next_at: Instant,
     /// The leader has taken an UpdateRaftVoter, or does not serve it.
     has_updated: bool,
-    /// The last rejection that was logged.
-    reported: Option<ErrorCode>,
+    /// The rejections in a row that may need an operator.
+    rejections: u32,
 }
 
 impl Quorum {
@@ -141,7 +144,11 @@ impl Quorum {
         };
         joining.has_updated |=
             is_update && matches!(code, ErrorCode::NONE | ErrorCode::UNSUPPORTED_VERSION);
-        if !is_routine && joining.reported.replace(code) != Some(code) {
+        joining.rejections = match is_routine {
+            true => 0,
+            false => joining.rejections.saturating_add(1),
+        };
+        if joining.rejections == LOGGED_REJECTION {
             let reason = message.unwrap_or_default();
             let message = format!(
                 "The active controller rejected this node's {api:?} with {code}, so the node retries. {reason}"
