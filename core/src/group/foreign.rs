@@ -1,6 +1,8 @@
 //! Share and streams groups that Apache Kafka left in this partition. They are not served, and their records are kept for a way back.
 
-use bytes::{BufMut, Bytes};
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 
 use super::{Groups, Turn};
 use crate::coordinator::Record;
@@ -8,9 +10,11 @@ use crate::event::{Event, Level};
 
 /// The record types that exist once for each share group and each streams group.
 const GROUP_RECORDS: [(i16, &str); 2] = [(11, "share"), (17, "streams")];
-/// All record types of share groups, then of streams groups. Kafka replays their tombstones only in this order: current assignments, target
-/// assignments, members, the group.
-const TOMBSTONE_ORDER: [i16; 12] = [14, 13, 12, 10, 15, 11, 22, 21, 20, 19, 17, 23];
+/// The record types of share groups and of streams groups, in the only order in which Kafka replays their tombstones: current assignments,
+/// target assignments, members, the group. It needs each tombstone, even if the record was never written.
+const TOMBSTONE_ORDER: [[i16; 6]; 2] = [[14, 13, 12, 10, 15, 11], [22, 21, 20, 19, 17, 23]];
+/// The record types whose key has a member id after the group id.
+const MEMBER_RECORDS: [i16; 6] = [10, 13, 14, 19, 21, 22];
 /// A key begins with its record type and the length of the group id.
 const GROUP_ID_AT: usize = 4;
 const NAMED_MAX: usize = 5;
@@ -52,17 +56,40 @@ impl Groups {
 
     /// Deletes the share or streams group `id`, but not its committed offsets. True if there was one.
     pub(super) fn delete_foreign_group(&mut self, turn: &mut Turn, id: &str) -> bool {
-        let Ok(length) = i16::try_from(id.len()) else {
+        let (Ok(length), false) = (i16::try_from(id.len()), self.foreign.is_empty()) else {
             return false;
         };
+        let key = |record_type: i16, member: &[u8]| {
+            [
+                &record_type.to_be_bytes(),
+                &length.to_be_bytes(),
+                id.as_bytes(),
+                member,
+            ]
+            .concat()
+        };
         let known = self.foreign.len();
-        for record_type in TOMBSTONE_ORDER.into_iter().take_while(|_| known > 0) {
-            let mut prefix = record_type.to_be_bytes().to_vec();
-            prefix.put_i16(length);
-            prefix.put_slice(id.as_bytes());
-            for key in self.foreign_keys(prefix) {
-                self.foreign.remove(&key);
-                turn.records.push(Record { key, value: None });
+        for record_types in TOMBSTONE_ORDER {
+            let keys = record_types
+                .iter()
+                .flat_map(|record_type| self.foreign_keys(key(*record_type, &[])));
+            // The encoded member ids, and the empty suffix of the group's own keys.
+            let mut suffixes =
+                BTreeSet::from_iter(keys.map(|key| key.slice(GROUP_ID_AT + id.len()..)));
+            if suffixes.is_empty() {
+                continue;
+            }
+            suffixes.insert(Bytes::new());
+            for record_type in record_types {
+                let has_member = MEMBER_RECORDS.contains(&record_type);
+                for suffix in suffixes
+                    .iter()
+                    .filter(|suffix| suffix.is_empty() != has_member)
+                {
+                    let key = Bytes::from(key(record_type, suffix));
+                    self.foreign.remove(&key);
+                    turn.records.push(Record { key, value: None });
+                }
             }
         }
         self.foreign.len() < known
@@ -88,7 +115,7 @@ mod tests {
         ErrorCode, GroupRecordKey, StreamsGroupMemberMetadataKey, StreamsGroupMetadataKey,
     };
 
-    /// The keys of a streams group with one member, in the order of their tombstones.
+    /// The keys of a streams group with one member and no assignment yet.
     fn streams_group(id: &'static str) -> [Bytes; 2] {
         let member = StreamsGroupMemberMetadataKey {
             group_id: id.into(),
@@ -119,11 +146,17 @@ mod tests {
         }
         bench.restart();
         commit(&mut bench, "app", &[("orders", 0, 5)]);
-        let tombstones = |id| streams_group(id).map(|key| Record { key, value: None });
+        // The types of the six records from `start` on, which must be tombstones.
+        let tombstones = |log: &[Record], start: usize| {
+            let records = log[start..start + 6]
+                .iter()
+                .filter(|record| record.value.is_none());
+            Vec::from_iter(records.map(|record| record.key[1]))
+        };
 
         let end = bench.log.len();
         beat(&mut bench, "app", "member", 0, "orders");
-        assert_eq!(bench.log[end..end + 2], tombstones("app"));
+        assert_eq!(tombstones(&bench.log, end), [22, 21, 20, 19, 17, 23]);
         assert!(bench.groups.offsets.has_group("app"));
 
         let end = bench.log.len();
@@ -134,7 +167,7 @@ mod tests {
             "orders",
             Duration::from_secs(10),
         );
-        assert_eq!(bench.log[end..end + 2], tombstones("other"));
+        assert_eq!(tombstones(&bench.log, end), [22, 21, 20, 19, 17, 23]);
         assert_eq!(bench.groups.foreign.len(), 2, "app2 stays");
 
         let Response::DeleteGroup(result) =

@@ -1,17 +1,21 @@
 //! `trialog cluster check` finds the groups and features of a real Kafka that block a migration, and its commands clear them.
+//! Groups that are left over do not keep Kafka from coming back.
+
+use std::path::Path;
 
 use serde_json::Value;
 use trialog_core::wire::streams_group_heartbeat_request::{Subtopology, Topology};
 use trialog_core::wire::{
-    ErrorCode, FindCoordinatorRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatRequest, ErrorCode, FindCoordinatorRequest, ShareGroupHeartbeatRequest,
+    StreamsGroupHeartbeatRequest,
 };
 use trialog_tests::broker::{Broker, Kind, Setup, finish};
 use trialog_tests::cluster::{PATIENCE, until};
 use trialog_tests::guide;
 use trialog_tests::transactional::call;
 
-/// A member joins and leaves the share group "queue", and one the streams group "app".
-fn create_groups(kafka: &Broker) {
+/// A member of the share group "queue" and one of the streams group "app" send heartbeats with these epochs: 0 joins, and -1 leaves.
+fn create_groups(kafka: &Broker, member_epochs: &[i32]) {
     let client = &mut kafka.client();
     call(
         client,
@@ -21,7 +25,7 @@ fn create_groups(kafka: &Broker) {
             ..Default::default()
         },
     );
-    for member_epoch in [0, -1] {
+    for &member_epoch in member_epochs {
         let joins = member_epoch == 0;
         let share = ShareGroupHeartbeatRequest {
             group_id: "queue".into(),
@@ -73,29 +77,69 @@ fn check(kafka: &Broker, flags: &str) -> (Option<i32>, Vec<Value>) {
     )
 }
 
+fn setup(home: &Path, kind: Kind, name: &str) -> Setup {
+    Setup::new(kind, &home.join(name), &home.join(name).join("data"))
+}
+
+/// Starts Kafka with its default features and the topic "t".
+fn start_kafka(home: &Path) -> (Setup, Broker) {
+    let setup = setup(home, Kind::Kafka, "kafka")
+        .with_default_features()
+        .with("offsets.topic.num.partitions", "1")
+        .with("share.coordinator.state.topic.replication.factor", "1")
+        .with("share.coordinator.state.topic.min.isr", "1");
+    setup.format();
+    let kafka = setup.start();
+    kafka.client().create_topic("t", 1, &[]).expect("a topic");
+    (setup, kafka)
+}
+
+#[test]
+fn apache_kafka_loads_consumer_groups_that_replaced_share_and_streams_groups() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (setup, mut kafka) = start_kafka(home.path());
+    create_groups(&kafka, &[0]);
+    guide::execute(&guide::line(
+        "migration.md",
+        "kafka-features.sh",
+        &kafka.bootstrap(),
+    ));
+    kafka.stop();
+    for kind in [Kind::Trialog, Kind::Kafka] {
+        let mut broker = setup.clone().as_kind(kind).start();
+        for group in ["queue", "app"] {
+            let join = ConsumerGroupHeartbeatRequest {
+                group_id: group.into(),
+                member_id: "consumer".into(),
+                rebalance_timeout_ms: 60_000,
+                subscribed_topic_names: Some(vec!["t".into()]),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            };
+            until("the consumer joins", || {
+                call(&mut broker.client(), 1, &join).error_code == ErrorCode::NONE
+            });
+        }
+        if kind == Kind::Trialog {
+            let log = broker.log_tail();
+            assert!(
+                log.contains("does not serve share groups")
+                    && log.contains("does not serve streams groups"),
+                "{log}"
+            );
+            broker.stop();
+        }
+    }
+}
+
 #[test]
 fn the_commands_of_cluster_check_prepare_apache_kafka() {
     let home = tempfile::tempdir().expect("a directory");
-    let setup = |kind, name: &str| {
-        Setup::new(
-            kind,
-            &home.path().join(name),
-            &home.path().join(name).join("data"),
-        )
-    };
-    let kafka = setup(Kind::Kafka, "kafka")
-        .with_default_features()
-        .with("offsets.topic.num.partitions", "1");
-    let kafka = kafka
-        .with("share.coordinator.state.topic.replication.factor", "1")
-        .with("share.coordinator.state.topic.min.isr", "1");
-    kafka.format();
-    let kafka = kafka.start();
-    kafka.client().create_topic("t", 1, &[]).expect("a topic");
-    create_groups(&kafka);
+    let (_, kafka) = start_kafka(home.path());
+    create_groups(&kafka, &[0, -1]);
 
     let voters = format!("1@{}", kafka.controllers());
-    let trialog = setup(Kind::Trialog, "trialog")
+    let trialog = setup(home.path(), Kind::Trialog, "trialog")
         .only_broker()
         .with("node.id", "2")
         .with("controller.quorum.voters", &voters);
