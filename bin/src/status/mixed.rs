@@ -6,9 +6,11 @@ use super::cluster::{Cluster, Problem};
 use crate::client::Connection;
 use crate::output::joined;
 
-/// The protocol does not name a broker's software. Every Kafka broker serves this API itself, and Trialog has no delegation tokens.
+/// The protocol does not name a broker's software. But Trialog has no delegation tokens, and the Kafka releases that lack them in KRaft mode
+/// have only an older DescribeCluster.
 pub fn is_kafka(broker: &Connection) -> bool {
     broker.version(ApiKey::DescribeDelegationToken).is_some()
+        || broker.version(ApiKey::DescribeCluster) < Some(2)
 }
 
 /// The note for a cluster with both kinds of broker. It is no problem, because a migration waits for a healthy status.

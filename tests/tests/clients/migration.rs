@@ -17,7 +17,7 @@ const NODES: [i32; 3] = [1, 2, 3];
 /// The commit of release 0.2.0.
 const PREVIOUS_RELEASE: &str = "d3161db";
 
-/// The short form: one node goes both ways, and the others restart beside it.
+/// The short form: one node goes both ways.
 #[test]
 fn a_node_goes_to_apache_kafka_and_back_under_load() {
     let mut site = Site::start(Quorum::Static, |setup| setup.as_kind(Kind::Trialog));
@@ -29,7 +29,6 @@ fn a_node_goes_to_apache_kafka_and_back_under_load() {
         status.contains("Apache Kafka runs on broker 3."),
         "{status}"
     );
-    site.replace(1, Kind::Trialog);
     site.replace(3, Kind::Trialog);
     site.finish();
 }

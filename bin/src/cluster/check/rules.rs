@@ -8,6 +8,8 @@ use crate::output::counted;
 
 /// The smallest quorum that keeps a majority while one voter is down.
 const VOTERS_MIN: usize = 3;
+/// 3.6-IV0. The coordinators of earlier releases cannot verify the transactions of other brokers (KIP-890).
+const VERIFICATION_FROM: i16 = 12;
 
 /// `is_rolling`: the nodes will be replaced one at a time, while the cluster serves.
 pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
@@ -166,6 +168,14 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
         report
             .blockers
             .push(finding.with_command(format!("trialog status --bootstrap-server {bootstrap}")));
+    }
+    let mut levels = cluster.features.iter();
+    if levels.any(|(name, level)| *name == METADATA_VERSION && *level < VERIFICATION_FROM) {
+        report.warnings.push(Finding::new(
+            Kind::Feature,
+            "The brokers may be older than Kafka 3.6. Then transactional writes to Trialog brokers fail while the cluster is mixed.",
+            "Upgrade Kafka first, or start Trialog with transaction.partition.verification.enable=false until the last broker is replaced.",
+        ));
     }
     if (1..VOTERS_MIN).contains(&cluster.voters.len()) {
         report.warnings.push(Finding::new(

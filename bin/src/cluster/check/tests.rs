@@ -1,3 +1,5 @@
+//! The rules and the validation of settings, on inventories that the tests build.
+
 use trialog_core::config::log::Source;
 use trialog_core::wire::list_groups_response::ListedGroup;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
@@ -112,6 +114,11 @@ fn zookeeper_and_old_metadata_versions_block() {
     let mut cluster = cluster(&[]);
     cluster.features.insert("metadata.version".into(), 5);
     assert_blockers(&cluster, &["upgrade --feature metadata.version=7"]);
+    assert!(
+        rules::check(&cluster, true)
+            .text()
+            .contains("older than Kafka 3.6")
+    );
     cluster.features.clear();
     assert_blockers(&cluster, &["ZooKeeper"]);
 }
@@ -135,7 +142,7 @@ fn all_rejected_broker_properties_are_listed_at_once() {
             "com.example.Handler",
         ),
         ("ssl.engine.factory.class", "com.example.Factory"),
-        ("ssl.keystore.location", "/only/on/the/broker.jks"),
+        ("ssl.keystore.location", "only-on-the-broker.jks"),
         ("ssl.keystore.password", ""),
     ]);
     assert_blockers(
