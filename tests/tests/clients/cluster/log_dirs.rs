@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use kafka_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{
-    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest, TopicName,
+    AlterReplicaLogDirsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
+    IncrementalAlterConfigsRequest, TopicName,
 };
 use kafka_protocol::records::Compression;
 use serde_json::{Value, json};
@@ -20,6 +22,8 @@ use trialog_tests::cluster::{Cluster, NODES, until};
 
 use super::repair::create_replicated_topic;
 use super::tool;
+
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 fn start() -> Cluster {
     let cluster = Cluster::start_with(broker::target(), &[], |setup| {
@@ -74,7 +78,7 @@ fn alter(client: &mut Client, dir: &std::path::Path) -> i16 {
 
 fn limit_first_broker(client: &mut Client, bytes_per_second: &str) {
     let config = AlterableConfig::default()
-        .with_name(text("replica.alter.log.dirs.io.max.bytes.per.second"))
+        .with_name(text(RATE))
         .with_value(Some(text(bytes_per_second)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(4)
@@ -85,6 +89,18 @@ fn limit_first_broker(client: &mut Client, bytes_per_second: &str) {
         client.call(1, &request).expect("a response").responses[0].error_code,
         0
     );
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(4)
+        .with_resource_name(text("1"))
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    until("the broker has the limit", || {
+        let response = client.call(4, &request).expect("a response");
+        let mut configs = response.results[0].configs.iter();
+        configs.any(|config| {
+            config.name.as_str() == RATE && config.value == Some(text(bytes_per_second))
+        })
+    });
 }
 
 fn has_future(dir: &std::path::Path) -> bool {
@@ -110,8 +126,6 @@ fn replicas_move_between_log_directories_without_a_failed_write() {
 
     let (mut leader, [from, to]) = (connect(&cluster, 0), directories(&cluster, 0));
     limit_first_broker(&mut leader, "1");
-    // The broker applies metadata in order, so it has the limit once it has this topic.
-    leader.create_topic("later", 1, &[]).expect("a topic");
     assert_eq!(alter(&mut leader, &to), 0);
     assert_eq!(
         describe(&mut leader),
