@@ -274,7 +274,8 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         command += &format!(" -X {}", quoted(&shown));
     }
     if needs_voters_flag(config) {
-        command += match has_other_nodes(config) {
+        // A node with a formatted directory belongs to a cluster, which may have grown since its properties were written.
+        command += match has_other_nodes(config) || stored_cluster_id(config).is_some() {
             true => " --no-initial-controllers",
             false => " --standalone",
         };
@@ -335,6 +336,15 @@ fn format(
             dir.display()
         )));
     }
+    if matches!(voters, InitialVoters::Standalone | InitialVoters::Listed(_))
+        && !is_formatted(dirs[config.metadata_log_dir()])
+        && let Some(dir) = dirs.iter().find(|dir| has_partitions(dir))
+    {
+        return Err(Failure::failed(format_args!(
+            "{} holds partitions of an existing cluster, so this node must not start a new quorum. Format it with --no-initial-controllers, and list the other controllers in controller.quorum.bootstrap.servers.",
+            dir.display()
+        )));
+    }
     // A directory beside formatted ones belongs to their cluster.
     let cluster_id = cluster_id
         .map(str::to_owned)
@@ -376,6 +386,11 @@ fn format(
         outcomes.push(format!("Formatted {shown} for cluster {cluster_id}."));
     }
     Ok(outcomes)
+}
+
+fn has_partitions(dir: &Path) -> bool {
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    is_formatted(dir) && entries.any(|entry| entry.path().join("partition.metadata").exists())
 }
 
 fn write_all(dir: &Path, files: &[FormatFile]) -> io::Result<()> {

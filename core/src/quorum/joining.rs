@@ -43,7 +43,11 @@ impl Quorum {
         if !is_due || !self.config.is_controller {
             return;
         }
-        let Some(request) = self.membership_request(joining.has_updated) else {
+        let has_updated = joining.has_updated;
+        if self.voters().is_empty() && !std::mem::replace(&mut self.warned, true) {
+            super::note(cx, "The quorum is static (kraft.version 0), but controller.quorum.voters is not set, so this controller never votes. If it is a voter, set the property again until the quorum is upgraded.".to_owned());
+        }
+        let Some(request) = self.membership_request(has_updated) else {
             return;
         };
         let (epoch, api) = (self.state.epoch, request.api());

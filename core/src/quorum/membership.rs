@@ -105,10 +105,12 @@ impl Quorum {
     pub fn leader_endpoint(&self, listener: ListenerId) -> Option<(NodeId, Address)> {
         let listener = self.config.listener_names.get(usize::from(listener.0))?;
         let leader = self.leader()?;
-        let address = if listener.eq_ignore_ascii_case(&self.config.listener) {
+        let is_local = leader == self.config.node_id;
+        let is_default = listener.eq_ignore_ascii_case(&self.config.listener);
+        let address = if is_default && !(is_local && self.kraft_version() > 0) {
             let (host, port) = self.address(leader)?;
             (host.to_owned(), port)
-        } else if leader == self.config.node_id {
+        } else if is_local {
             self.local_endpoints().get(listener)?.clone()
         } else {
             self.voters().get(leader)?.endpoints.get(listener)?.clone()
@@ -123,7 +125,8 @@ impl Quorum {
     pub fn advertised_listeners(&self) -> Vec<Listener> {
         let config = &self.config;
         let voter = self.voters().get(config.node_id);
-        let voter = voter.filter(|_| self.is_voter());
+        // The only voter's recorded host may be its own earlier choice, which nobody else could correct.
+        let voter = voter.filter(|_| self.is_voter() && !self.is_alone());
         let resolve = |(listener, bound_host): &(Listener, String)| {
             let mut listener = listener.clone();
             if listener.has_host() {

@@ -175,7 +175,7 @@ pub struct Quorum {
     directory_id: Uuid,
     cluster_id: Option<Str>,
     state: QuorumState,
-    /// A static voter has no `quorum-state`: it has never taken part, or its disk was replaced and it has not copied everything yet.
+    /// A static voter or a restored backup has no `quorum-state`: it has never taken part, or its disk was replaced and it has not copied everything yet.
     blank: bool,
     role: Role,
     /// The operator was told what that means.

@@ -108,8 +108,8 @@ impl Quorum {
             return self.fail(message);
         }
         let is_dynamic = self.kraft_version() > 0;
-        // In a dynamic quorum the directory id tells a replaced disk from the voter.
-        self.blank &= !is_dynamic && !self.voters().is_empty();
+        // In a dynamic quorum the directory id tells a new disk from the voter. A restored backup keeps that id, but it has records.
+        self.blank &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
         if is_dynamic && !self.config.static_voters.is_empty() {
             super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
         }

@@ -449,7 +449,7 @@ impl Quorum {
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
-                    "cannot vote for controller {candidate}: this node's metadata log is empty and the candidate's is not. Start a majority of the controllers that have metadata. To grow from one controller to three, stop it and copy __cluster_metadata-0 to the others before their first start"
+                    "cannot vote for controller {candidate}: this node's metadata log is new or restored, and has not caught up. Start a majority of the controllers that have metadata. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`"
                 );
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });
