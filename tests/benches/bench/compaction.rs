@@ -27,7 +27,9 @@ const LIVE_TOPIC: &str = "live";
 /// The producer sends 16 records of 1,000 bytes this often, with `acks=all`.
 const SEND_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the producer is measured before the cleaner starts.
-const BASELINE: Duration = Duration::from_secs(8);
+const BASELINE: Duration = Duration::from_secs(4);
+/// Each figure is the median of this many passes.
+const ROUNDS: usize = 3;
 
 /// A log to clean. It has two full segments.
 #[derive(Clone, Copy)]
@@ -58,7 +60,7 @@ const WARM_UP: Shape = Shape {
     keys: 100_000,
 };
 
-const FIGURES: [(&str, &str); 10] = [
+const FIGURES: [(&str, &str); 11] = [
     ("rate", "MB/s"),
     ("size afterwards", "%"),
     ("broker CPU", "s/GB"),
@@ -68,6 +70,7 @@ const FIGURES: [(&str, &str); 10] = [
     ("producer p50 meanwhile", "ms"),
     ("producer p99 before", "ms"),
     ("producer p99 meanwhile", "ms"),
+    ("producer p99 meanwhile and before", "ratio"),
     ("producer maximum meanwhile", "ms"),
 ];
 
@@ -99,13 +102,20 @@ fn measure_broker(kind: Kind) -> [Measured; SHAPES.len()] {
     let broker = setup.start();
     let created = broker.client().create_topic(LIVE_TOPIC, 1, &[]);
     created.expect("a topic");
-    clean(&broker, &data, WARM_UP);
-    SHAPES.map(|shape| clean(&broker, &data, shape))
+    clean(&broker, &data, WARM_UP, 0);
+    SHAPES.map(|shape| {
+        let rounds = Vec::from_iter((0..ROUNDS).map(|round| clean(&broker, &data, shape, round)));
+        eprintln!("        {kind:?} {rounds:.1?}");
+        std::array::from_fn(|index| {
+            let values = rounds.iter().map(|round| round[index]);
+            quantile(&Vec::from_iter(values), 0.5)
+        })
+    })
 }
 
 /// Fills a topic, and measures from the change of its `cleanup.policy` until the cleaner's checkpoint reaches the active segment.
-fn clean(broker: &Broker, data: &Path, shape: Shape) -> Measured {
-    let topic = format!("keys-{}", shape.keys);
+fn clean(broker: &Broker, data: &Path, shape: Shape, round: usize) -> Measured {
+    let topic = format!("keys-{}-{round}", shape.keys);
     fill(broker, &topic, shape);
     // The writeback of the topic must not compete with the measurement.
     rustix::fs::sync();
@@ -134,6 +144,7 @@ fn clean(broker: &Broker, data: &Path, shape: Shape) -> Measured {
         quantile(&meanwhile, 0.5),
         quantile(&before, 0.99),
         quantile(&meanwhile, 0.99),
+        quantile(&meanwhile, 0.99) / quantile(&before, 0.99),
         quantile(&meanwhile, 1.0),
     ]
 }

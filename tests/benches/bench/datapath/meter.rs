@@ -41,7 +41,8 @@ impl<'a> Meter<'a> {
     pub fn start(brokers: &[&'a Broker], page_cache_bytes: u64) -> Meter<'a> {
         // The writeback of earlier rounds must not compete with this one.
         rustix::fs::sync();
-        generator::warm_memory(page_cache_bytes);
+        // Socket buffers and the broker take some of the warm pages.
+        generator::warm_memory(page_cache_bytes * 3 / 2);
         for broker in brokers {
             std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5")
                 .expect("the peak RSS is reset");
