@@ -76,7 +76,8 @@ pub enum Message {
         line: String,
     },
     /// Several messages, in order, for one wakeup of the driver. None of them is a batch.
-    Batch(Vec<Message>),
+    /// The sender may pass on another batch when the driver drops the permit.
+    Batch(Vec<Message>, OwnedSemaphorePermit),
     /// The connection has ended. This is the last message of its task.
     Ended {
         /// Which connection.

@@ -380,7 +380,9 @@ impl<M: Machine> Driver<M> {
                 }
                 self.event_log.warn(kind, format_args!("{line}"));
             }
-            Message::Batch(batch) => batch.into_iter().for_each(|message| self.receive(message)),
+            Message::Batch(batch, _permit) => {
+                batch.into_iter().for_each(|message| self.receive(message));
+            }
             Message::Ended { conn, reason } => {
                 // These frames arrived before the end, and a produce with acks=0 needs no response.
                 while let Some(frame) = self.connections.next_frame_even_if_paused(conn) {
@@ -461,7 +463,7 @@ async fn drain(connections: &mut Connections, inbox: &mut Receiver<Message>) {
             && let Some(message) = inbox.recv().await
         {
             let messages = match &message {
-                Message::Batch(batch) => batch,
+                Message::Batch(batch, _) => batch,
                 single => std::slice::from_ref(single),
             };
             for message in messages {
