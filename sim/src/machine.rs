@@ -35,6 +35,8 @@ use crate::trace::node_id;
 pub const CLUSTER_ID: &str = "c2ltdWxhdGlvbi1jbHVzdA";
 /// The name of the controller listener.
 pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
+/// The property that makes controllers add themselves to the voters.
+pub const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 const STATIC_VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The listeners of a node, in the order of their ports.
@@ -236,6 +238,11 @@ impl Identity<'_> {
             .map(|(name, value)| (name.to_owned(), value))
             .into_iter()
             .collect();
+        if self.dynamic_quorum.is_some_and(|quorum| quorum.auto_join)
+            && self.controllers.contains(&self.index)
+        {
+            all.insert(AUTO_JOIN.to_owned(), "true".to_owned());
+        }
         all.extend(properties.iter().map(|(k, v)| (k.clone(), v.clone())));
         Config::parse(&all)
     }

@@ -15,7 +15,7 @@ use trialog_core::wire::VotersRecord;
 
 use super::image::METADATA_LOG;
 use super::{Checker, Invariant};
-use crate::machine::{Machine, machine_of};
+use crate::machine::{AUTO_JOIN, Machine, machine_of};
 
 /// One replica of the metadata log. A node with a new disk is another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +71,8 @@ pub struct VoterHistory {
     records: Vec<Record>,
     /// The offset of each epoch's leader change record.
     epoch_starts: BTreeMap<LeaderEpoch, Offset>,
+    /// The epoch and log end of each node that led after its last step.
+    leaders: BTreeMap<i32, (LeaderEpoch, Offset)>,
     requested: BTreeSet<Change>,
 }
 
@@ -209,15 +211,40 @@ impl VoterHistory {
             .map_or(machine.initial_voters(), |record| &record.voters)
     }
 
+    /// The offset that had to be committed before the leader appended its latest change: the previous change, or its epoch's first record.
+    pub fn prerequisite(&self, leader: &Node) -> Option<Offset> {
+        let mut changes = self
+            .records_of(leader)
+            .filter(|record| record.change.is_some());
+        let start = self.epoch_starts.get(&changes.next()?.epoch).copied();
+        start.max(changes.next().map(|previous| previous.offset))
+    }
+
     /// The node of `machine` has made a step.
     pub fn stepped(&mut self, machine: &Machine, checker: &mut Checker) {
         let Some(node) = machine.node() else { return };
-        let mut checked = Ok(());
-        if node.quorum().is_leading() {
+        let (id, quorum, mut checked) = (machine.replica().id, node.quorum(), Ok(()));
+        let led = self.leaders.remove(&id);
+        if quorum.is_leading() {
+            self.leaders
+                .insert(id, (quorum.epoch(), quorum.next_offset()));
             checked = self.note_appends(machine, node, checker.now);
-            if self.note_commits(node, checker.now) {
-                checked = checked.and_then(|()| self.check_snapshots(machine));
-            }
+        } else if let Some((epoch, end)) = led
+            && let Some(offset) = quorum.voters_offset().filter(|offset| *offset >= end)
+        {
+            // It has appended a record and resigned in one step, which drops its uncommitted batches.
+            let voters = quorum.voters().to_record();
+            let change = self.in_force(machine).change_to(&VoterSet::of(&voters));
+            self.records.push(Record::new(
+                &voters,
+                (offset, epoch),
+                change.unwrap_or_default(),
+                checker.now,
+            ));
+        }
+        // A leader can also commit in the step in which it resigns.
+        if (quorum.is_leading() || led.is_some()) && self.note_commits(node, checker.now) {
+            checked = checked.and_then(|()| self.check_snapshots(machine));
         }
         report(
             machine,
@@ -262,22 +289,16 @@ impl VoterHistory {
                     }
                     Control::Voters(record) if !self.records.iter().any(is_known) => {
                         let voters = VoterSet::of(record);
-                        let hosts = record.voters.iter().filter_map(|voter| {
-                            Some((voter.voter_id, voter.endpoints.first()?.host.to_string()))
-                        });
                         let before = self.in_force(machine);
                         let change = self.check_change(node, before, &voters).map_err(|why| {
                             format!("changed the voters from {before} to {voters} at offset {offset}, but {why}")
                         });
-                        self.records.push(Record {
-                            offset,
-                            epoch: batch.epoch,
-                            voters,
-                            hosts: hosts.collect(),
-                            change: change.clone().unwrap_or_default(),
-                            appended_at: now,
-                            state: State::Pending,
-                        });
+                        self.records.push(Record::new(
+                            record,
+                            (offset, batch.epoch),
+                            change.clone().unwrap_or_default(),
+                            now,
+                        ));
                         change?;
                     }
                     _ => {}
@@ -302,7 +323,7 @@ impl VoterHistory {
             .find(|record| record.change.is_some());
         let is_requested = change == Change::Upgrade
             || self.requested.contains(&change)
-            || leader.config().flag("controller.quorum.auto.join.enable");
+            || leader.config().flag(AUTO_JOIN);
         if !self.has_committed_epoch(leader) {
             Err("no record of its epoch is committed yet")
         } else if previous.is_some_and(|record| record.offset >= high_watermark) {
@@ -347,7 +368,11 @@ impl VoterHistory {
             return Ok(());
         }
         let log = quorum.log().and_then(|log| node.store().view(log));
-        if !log.is_some_and(|log| log.online && log.end == quorum.next_offset()) {
+        // The high watermark is below the log's start while the node loads a snapshot of its leader. It takes no part meanwhile.
+        let is_stable = log.is_some_and(|log| {
+            log.online && log.end == quorum.next_offset() && log.start <= quorum.high_watermark()
+        });
+        if !is_stable {
             return Ok(());
         }
         let used = quorum.voters().keys().map(Replica::from);
@@ -394,6 +419,27 @@ impl VoterHistory {
 }
 
 impl Record {
+    fn new(
+        record: &VotersRecord,
+        (offset, epoch): (Offset, LeaderEpoch),
+        change: Option<Change>,
+        now: u64,
+    ) -> Record {
+        let hosts = record
+            .voters
+            .iter()
+            .filter_map(|voter| Some((voter.voter_id, voter.endpoints.first()?.host.to_string())));
+        Record {
+            offset,
+            epoch,
+            voters: VoterSet::of(record),
+            hosts: hosts.collect(),
+            change,
+            appended_at: now,
+            state: State::Pending,
+        }
+    }
+
     pub fn is_committed(&self) -> bool {
         matches!(self.state, State::Committed { .. })
     }

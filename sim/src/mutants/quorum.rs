@@ -90,7 +90,7 @@ bank! {
     CountVotersFromCommit: on 3 [Unsynced],
 
     /// A follower keeps a voter set whose record it has truncated, and counts its votes by that set.
-    KeepTruncatedVoters: on 3 [VoterSet, Election],
+    KeepTruncatedVoters: on 3 [VoterSet, Election, NodeInvariant],
 
     /// A snapshot holds the latest voter set instead of the one at its offset, so no truncation can undo that set after a restart.
     SnapshotLatestVoters: on 3 [VoterSet],

@@ -53,6 +53,8 @@ pub struct DynamicQuorum {
     pub starts_static: bool,
     /// The operator sends half of its requests to brokers, which forward them.
     pub via_brokers: bool,
+    /// Controllers add themselves, and replace the voter that had their previous disk.
+    pub auto_join: bool,
 }
 
 /// The simulated values of `metadata.version`.

@@ -351,6 +351,7 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
                 voters: machine(voters, nodes)? + 1,
                 starts_static: options[0] == "static",
                 via_brokers: false,
+                auto_join: false,
             };
             (Some(quorum), rest)
         }

@@ -16,7 +16,7 @@ use crate::choice::Draws;
 use crate::client::{MILLISECOND, SECOND, api_probe, voters};
 use crate::coverage::error_codes;
 use crate::faults::Fault;
-use crate::machine::{controller_host, machine_of};
+use crate::machine::{AUTO_JOIN, controller_host, machine_of};
 use crate::net::MachineId;
 use crate::trace::Injection;
 
@@ -210,8 +210,11 @@ impl World {
             .all(|task| task.attempt.is_none())
             && self.voters().pending().next().is_none()
             && !self.has_lost_voter();
+        let may_be_joining =
+            self.machines[machine].config().flag(AUTO_JOIN) && !voters.contains(victim);
         // An upgrade could record the old directory id.
         is_idle
+            && !may_be_joining
             && !may_repeat(Change::Add(victim))
             && (!voters.contains(victim)
                 || voters.is_dynamic() && voters.0.iter().filter(stays).count() >= 2)
@@ -239,6 +242,19 @@ impl World {
         }
         if let Some(record) = self.voters().pending().next() {
             return Some(format!("the change of the voters to {}", record.voters));
+        }
+        let voters = self.voters().committed();
+        let joining = self.machines.iter().find(|machine| {
+            machine.config().flag(AUTO_JOIN)
+                && machine.roles().controller
+                && voters.is_dynamic()
+                && !voters.contains(machine.replica())
+        });
+        if let Some(machine) = joining {
+            return Some(format!(
+                "the automatic addition of voter {}",
+                machine.replica()
+            ));
         }
         let mut hosts = self.voters().last_committed()?.hosts.iter();
         hosts.find_map(|(id, recorded)| {

@@ -173,19 +173,22 @@ impl VoterModel {
                 ..Role::default()
             };
         }
+        if quorum.is_leading()
+            && *voters != self.voters
+            && let Some(offset) = history.prerequisite(cx.node)
+        {
+            // The new set may have committed that offset in this very step, so the high watermark does not show it.
+            ensure!(
+                self.voters.is_majority(self.synced(cx, offset.next().0)),
+                VoterSet,
+                "node {id} changed the voters from {} to {voters} before a majority of the former had synced offset {offset}",
+                self.voters
+            );
+        }
         if leader == Some(id)
             && std::mem::replace(&mut self.role.high_watermark, high_watermark) < high_watermark
         {
-            let log = quorum.log().and_then(|log| cx.node.store().view(log));
-            let ends = self
-                .role
-                .followers
-                .iter()
-                .map(|(replica, follower)| (*replica, follower.offset))
-                .chain(log.map(|log| (own, log.durable.0)));
-            let synced = ends
-                .filter(|(_, end)| *end >= high_watermark)
-                .map(|(replica, _)| replica);
+            let synced = self.synced(cx, high_watermark);
             let copies = voters.count(synced.clone());
             // One step can commit by the old set, and then append a new one.
             ensure!(
@@ -195,6 +198,24 @@ impl VoterModel {
             );
         }
         Ok(())
+    }
+
+    /// The replicas that the leader knows to have synced everything below `end`, itself included.
+    fn synced(&self, cx: Context<'_>, end: i64) -> impl Iterator<Item = Replica> + Clone {
+        let log = cx
+            .node
+            .quorum()
+            .log()
+            .and_then(|log| cx.node.store().view(log));
+        let own = log
+            .filter(|log| log.durable.0 >= end)
+            .map(|_| cx.machine.replica());
+        let followers = self
+            .role
+            .followers
+            .iter()
+            .filter(move |(_, follower)| follower.offset >= end);
+        followers.map(|(replica, _)| *replica).chain(own)
     }
 
     fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) -> Checked {

@@ -172,6 +172,7 @@ fn dynamic_quorum(cx: &Context<'_>, controllers: usize, mut draws: Draws) -> Dyn
         voters: draws.pick(&[1, 1, 2, 3, 3, 3]).min(controllers),
         starts_static: draws.one_in(4) && !cx.root.is_written() && !cx.needs_dynamic_quorum,
         via_brokers: draws.one_in(3),
+        auto_join: draws.one_in(6) && !cx.root.is_written(),
     }
 }
 

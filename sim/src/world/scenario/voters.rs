@@ -61,8 +61,14 @@ impl World {
         self.until(|world| (epoch(world) > before).then(|| "elected".to_owned()))
     }
 
-    /// The voters that each node uses.
-    pub(crate) fn script_voters(&self) -> String {
+    /// The voters that each node uses. Scenarios have no periodic audit, so this also checks the snapshots.
+    pub(crate) fn script_voters(&mut self) -> String {
+        self.monitors
+            .voters()
+            .audit(&self.machines, &mut self.checker);
+        if let Some(violation) = self.broken() {
+            return violation;
+        }
         let lines = (1..).zip(&self.machines).map(|(id, machine)| {
             let Some(quorum) = machine.node().map(|node| node.quorum()) else {
                 return format!("node {id}: down");
