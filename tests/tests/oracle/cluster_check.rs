@@ -161,6 +161,10 @@ fn the_commands_of_cluster_check_prepare_apache_kafka() {
         (Some(1), vec!["group", "group", "feature", "availability"]),
         "{blockers:?}"
     );
+    guide::execute(&format!(
+        "kafka-streams-groups.sh --bootstrap-server {} --delete --group app",
+        kafka.bootstrap()
+    ));
     for command in blockers
         .iter()
         .flat_map(|blocker| blocker["commands"].as_array().expect("a list"))

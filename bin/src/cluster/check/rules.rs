@@ -1,5 +1,7 @@
 //! Decides which groups, features and partitions block a migration. Pure.
 
+use std::collections::BTreeMap;
+
 use trialog_core::metadata::features::{self, METADATA_VERSION, METADATA_VERSION_MIN};
 
 use super::inventory::{Inventory, Topic};
@@ -26,7 +28,7 @@ pub fn check(cluster: &Inventory, is_rolling: bool) -> Report {
 
 fn check_groups(cluster: &Inventory, report: &mut Report) {
     let share = "Move their applications to consumer groups. Then delete the groups, before you turn share.version off:";
-    let streams = "Stop each application, and start it with group.protocol=classic: it keeps its offsets. Delete only the groups that are no longer used, before you turn streams.version off:";
+    let streams = "Stop each application, and start it with group.protocol=classic: it keeps its offsets. Delete only the groups that are no longer used, with kafka-streams-groups.sh --delete, before you turn streams.version off.";
     for (kind, to_do) in [("share", share), ("streams", streams)] {
         let groups = cluster
             .groups
@@ -43,13 +45,14 @@ fn check_groups(cluster: &Inventory, report: &mut Report) {
         );
         let delete = |id: &&str| {
             format!(
-                "kafka-{kind}-groups.sh --bootstrap-server {} --delete --group {}",
+                "kafka-share-groups.sh --bootstrap-server {} --delete --group {}",
                 quoted(&cluster.bootstrap),
                 quoted(id)
             )
         };
         report.blockers.push(Finding {
-            commands: ids.iter().map(delete).collect(),
+            // Deleting a streams group loses its offsets, so only the operator can choose which to delete.
+            commands: ids.iter().filter(|_| kind == "share").map(delete).collect(),
             ..Finding::new(Kind::Group, what, to_do)
         });
     }
@@ -114,41 +117,13 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
         }
         (!names.is_empty()).then(|| (counted(names.len(), "partition"), some_of(&names)))
     };
-    let add_replicas = |what: String, factor: usize| match cluster.brokers.len() >= factor {
-        true => Finding::new(
-            Kind::Availability,
-            what,
-            "Add replicas, or accept the downtime and pass --offline:",
-        )
-        .with_command(format!(
-            "trialog cluster rebalance --bootstrap-server {bootstrap} --replication-factor {factor}"
-        )),
-        false => Finding::new(
-            Kind::Availability,
-            what,
-            format!(
-                "Grow the cluster to {factor} brokers and add replicas, or accept the downtime and pass --offline."
-            ),
-        ),
-    };
-    let is_tight = |topic: &&Topic| {
-        topic
-            .partitions
-            .iter()
-            .any(|partition| partition.replica_nodes.len() <= topic.min_isr.max(1))
-    };
-    let factor = cluster
-        .topics
-        .iter()
-        .filter(is_tight)
-        .map(|topic| topic.min_isr.max(1) + 1)
-        .max()
-        .unwrap_or(2);
     if let Some((count, names)) = partitions(|_, replicas, _| replicas == 1) {
         let what = format!(
             "Stopping a broker takes partitions with one replica offline ({count}): {names}."
         );
-        report.blockers.push(add_replicas(what, factor));
+        report
+            .blockers
+            .push(add_replicas(cluster, what, |_, replicas| replicas == 1));
     }
     if let Some((count, names)) =
         partitions(|topic, replicas, _| replicas > 1 && replicas <= topic.min_isr)
@@ -156,7 +131,11 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
         let what = format!(
             "Stopping a broker fails writes with acks=all where min.insync.replicas needs every replica ({count}): {names}."
         );
-        report.blockers.push(add_replicas(what, factor));
+        report
+            .blockers
+            .push(add_replicas(cluster, what, |topic, replicas| {
+                replicas > 1 && replicas <= topic.min_isr
+            }));
     }
     if let Some((count, names)) = partitions(|_, replicas, in_sync| in_sync < replicas) {
         let what = format!("Replicas are out of sync ({count}): {names}.");
@@ -183,5 +162,42 @@ fn check_availability(cluster: &Inventory, report: &mut Report) {
             format!("The quorum has {}, so no controller is active while one is replaced.", counted(cluster.voters.len(), "voter")),
             "Partitions get no new leaders and topics cannot change meanwhile. Three voters avoid that.",
         ));
+    }
+}
+
+/// The finding for the topics with a partition whose number of replicas `is_short`. Its commands never remove a replica.
+fn add_replicas(cluster: &Inventory, what: String, is_short: fn(&Topic, usize) -> bool) -> Finding {
+    let mut by_factor: BTreeMap<usize, String> = BTreeMap::new();
+    for topic in &cluster.topics {
+        let counts = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.replica_nodes.len());
+        if counts.clone().any(|replicas| is_short(topic, replicas)) {
+            let factor = counts.fold(topic.min_isr.max(1) + 1, usize::max);
+            *by_factor.entry(factor).or_default() += &format!(" --topic {}", quoted(&topic.name));
+        }
+    }
+    if let Some(factor) = by_factor
+        .keys()
+        .last()
+        .filter(|factor| **factor > cluster.brokers.len())
+    {
+        let to_do = format!(
+            "Grow the cluster to {factor} brokers and add replicas, or accept the downtime and pass --offline."
+        );
+        return Finding::new(Kind::Availability, what, to_do);
+    }
+    let bootstrap = quoted(&cluster.bootstrap);
+    let commands = by_factor.iter().map(|(factor, topics)| {
+        format!("trialog cluster rebalance --bootstrap-server {bootstrap} --replication-factor {factor}{topics}")
+    });
+    Finding {
+        commands: commands.collect(),
+        ..Finding::new(
+            Kind::Availability,
+            what,
+            "Add replicas, or accept the downtime and pass --offline:",
+        )
     }
 }

@@ -16,10 +16,11 @@ use crate::listeners;
 type Properties = BTreeMap<String, String>;
 
 const TIERED: &str = "remote.storage.enable";
+const REMOVE_FLUSH: &str = "Remove these properties from server.properties when you replace each broker, and dynamic ones after the migration.";
 
 pub fn check_topics(cluster: &Inventory, report: &mut Report) {
     let defaults = Config::single(1, &["/"], &[]).expect("the defaults are valid");
-    let mut relaxed = Vec::new();
+    let (mut relaxed, mut commands) = (Vec::new(), Vec::new());
     for topic in &cluster.topics {
         let alter = format!(
             "kafka-configs.sh --bootstrap-server {} --alter --topic {}",
@@ -48,6 +49,11 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
         }
         if relaxes_fsync(&defaults, &topic.overrides) {
             relaxed.push(&topic.name);
+            let names = topic
+                .overrides
+                .keys()
+                .filter(|name| name.starts_with("flush."));
+            commands.extend(names.map(|name| format!("{alter} --delete-config {}", quoted(name))));
         }
     }
     if !relaxed.is_empty() {
@@ -55,11 +61,15 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
             "Trialog does not sync before it acknowledges in topics with flush.ms or flush.messages: {}.",
             some_of(&relaxed)
         );
-        report.warnings.push(Finding::new(
+        let finding = Finding::new(
             Kind::TopicConfig,
             what,
-            "Delete these properties after the migration.",
-        ));
+            "Delete these properties after the migration:",
+        );
+        report.warnings.push(Finding {
+            commands,
+            ..finding
+        });
     }
 }
 
@@ -108,11 +118,19 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
         });
     }
     for ((message, to_do), ids) in warnings {
-        report.warnings.push(Finding::new(
-            Kind::BrokerConfig,
-            describe(&ids, &message),
-            to_do,
-        ));
+        let mut finding = Finding::new(Kind::BrokerConfig, describe(&ids, &message), to_do);
+        for id in ids.iter().filter(|_| to_do == REMOVE_FLUSH) {
+            let names = cluster.brokers[id]
+                .properties
+                .keys()
+                .filter(|name| name.starts_with("log.flush.interval."));
+            finding
+                .commands
+                .extend(names.filter_map(|name| delete_dynamic(cluster, *id, name)));
+        }
+        finding.commands.sort();
+        finding.commands.dedup();
+        report.warnings.push(finding);
     }
     let controllers = Vec::from_iter(
         cluster
@@ -136,6 +154,10 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
 /// Every reason why a node would reject the broker's properties, and the configuration without those that can simply be removed.
 fn validate(broker: &Broker) -> (Option<Config>, Vec<ConfigError>) {
     let visible = broker.properties.iter().filter_map(|(name, property)| {
+        // Throttle rates exist only as dynamic properties, so the validation of a file does not know them.
+        if property.source != Source::StaticBroker && Config::is_unknown(name) {
+            return None;
+        }
         let is_secret = table::broker_position(name)
             .is_some_and(|at| table::BROKER[at].kind == ValueKind::Password);
         // Kafka hides a secret's value, and that of any property whose type it does not know.
@@ -208,11 +230,31 @@ fn check_java_class(name: &str, value: &str) -> Option<ConfigError> {
 
 /// Kafka binds a listener without a host to all interfaces, and Trialog to loopback unless it is secured.
 fn unreachable_listeners(config: &Config, broker: &Broker) -> Vec<ConfigError> {
-    let is_local =
-        broker.host == "localhost" || broker.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let voter = config
+        .voters()
+        .iter()
+        .find(|voter| voter.id == config.node_id());
+    let is_local = |name: &str| {
+        let advertised = config
+            .advertised_listeners()
+            .iter()
+            .chain(config.advertised_controller_listeners());
+        let advertised = advertised
+            .filter(|listener| listener.name == name)
+            .map(|listener| &listener.host);
+        let as_voter = voter
+            .filter(|_| config.is_controller_listener(name))
+            .map(|voter| &voter.host);
+        let host = as_voter
+            .into_iter()
+            .chain(advertised)
+            .find(|host| !host.is_empty());
+        let host = host.unwrap_or(&broker.host);
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
     let on_loopback = listeners::to_bind(config, false)
         .into_iter()
-        .filter(|listen| listen.host.is_empty() && !is_local);
+        .filter(|listen| listen.host.is_empty() && !is_local(&listen.name));
     let error = |name: &str, port| ConfigError {
         name: "listeners".to_owned(),
         message: format!(
@@ -236,10 +278,7 @@ fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
     }));
     if relaxes_fsync(config, &Properties::new()) {
         let what = "with log.flush.* set, Trialog does not sync before it acknowledges".to_owned();
-        changes.push((
-            what,
-            "Remove these properties when you replace each broker.",
-        ));
+        changes.push((what, REMOVE_FLUSH));
     }
     changes
 }

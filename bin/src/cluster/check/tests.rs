@@ -103,7 +103,6 @@ fn groups_come_before_the_features_that_are_needed_to_delete_them() {
         Vec::from_iter(blockers.iter().flat_map(|blocker| &blocker.commands)),
         [
             r#"kafka-share-groups.sh --bootstrap-server kafka:9092 --delete --group 'it'"'"'s; $x'"#,
-            "kafka-streams-groups.sh --bootstrap-server kafka:9092 --delete --group app",
             "kafka-features.sh --bootstrap-server kafka:9092 downgrade --feature share.version=0 --feature streams.version=0",
         ]
     );
@@ -188,6 +187,32 @@ fn a_listener_that_would_move_to_loopback_blocks_unless_clients_are_local() {
 }
 
 #[test]
+fn each_listener_is_judged_by_its_own_advertised_host() {
+    let mut cluster = cluster(&[
+        (
+            "listeners",
+            "PLAINTEXT://:19092,HOST://:9092,CONTROLLER://:9093",
+        ),
+        (
+            "advertised.listeners",
+            "PLAINTEXT://kafka:19092,HOST://localhost:9092",
+        ),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+    ]);
+    cluster
+        .brokers
+        .values_mut()
+        .for_each(|broker| broker.host = "localhost".to_owned());
+    assert_blockers(
+        &cluster,
+        &["PLAINTEXT://0.0.0.0:19092", "CONTROLLER://0.0.0.0:9093"],
+    );
+}
+
+#[test]
 fn tiered_topics_block_and_flush_settings_warn() {
     let mut cluster = cluster(&[("log.flush.interval.ms", "1000")]);
     let overrides = [
@@ -222,10 +247,15 @@ fn partitions_that_need_every_broker_block_only_a_rolling_migration() {
         topic("fine", 2, 2, 1),
     ];
     assert_blockers(&cluster, &["): single-0.", "): tight-0.", "): lagging-0."]);
-    assert!(
-        rules::check(&cluster, true)
-            .text()
-            .contains("--replication-factor 3")
+    let blockers = rules::check(&cluster, true).blockers;
+    let rebalance = "trialog cluster rebalance --bootstrap-server kafka:9092 --replication-factor";
+    assert_eq!(
+        blockers[0].commands,
+        [format!("{rebalance} 2 --topic single")]
+    );
+    assert_eq!(
+        blockers[1].commands,
+        [format!("{rebalance} 3 --topic tight")]
     );
     assert!(rules::check(&cluster, false).blockers.is_empty());
 }
