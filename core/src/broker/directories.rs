@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::disk_space::DiskSpace;
+use super::disk_space::{DiskSpace, min_isr};
 use super::repair;
 use crate::ids::{LogId, NodeId, Uuid};
 use crate::io::Cx;
@@ -140,6 +140,7 @@ impl DirectoryReports {
         let known = logs.image.topics.partition(topic, index)?;
         let assigned = known.directory(node)?;
         let unconfirmed = self.unconfirmed.get(&log).copied();
+        let is_newly_confirmed = unconfirmed == Some(assigned);
         let unconfirmed = unconfirmed.filter(|id| *id != assigned && is_online(logs, *id));
         if unconfirmed.is_none() {
             self.unconfirmed.remove(&log);
@@ -156,7 +157,11 @@ impl DirectoryReports {
         // An outdated report is repeated until the metadata shows it. Otherwise it could take effect after the irreversible step.
         let Some(reported) = (actual != assigned).then_some(actual).or(unconfirmed) else {
             self.on_confirmed(cx, logs, log, known, assigned);
-            return None;
+            // A Kafka controller elects by the directory that the replica had before the report, so it needs a second one.
+            let awaits_election = is_newly_confirmed
+                && known.leader == NodeId::NONE
+                && repair::is_counted_on(known, node);
+            return awaits_election.then_some((assigned, topic, index));
         };
         match reported {
             Uuid::LOST => self.unconfirmed.remove(&log),
@@ -193,20 +198,21 @@ impl DirectoryReports {
         if logs.image.brokers.get(&node.0)?.log_dirs.is_empty() {
             return None;
         }
-        if assigned == Uuid::LOST
+        // The controller gives a lost replica a directory when its broker gets a new disk.
+        if (assigned == Uuid::LOST || !repair::is_counted_on(known, node))
             && store.is_repairing(log)
             && !self.repaired.contains(&log)
             && !cx.mutants.has(Mutant::ReportRepairEarly)
         {
             return Some(Uuid::LOST);
         }
-        if view.is_corrupt && repair::can_be_spared(known, node) {
+        let topic = &logs.partitions.of(log)?.topic;
+        if view.is_corrupt && repair::can_be_spared(known, node, min_isr(logs, topic)) {
             return lost;
         }
         if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
             return store.directory_id(future.dir);
         }
-        let topic = &logs.partitions.of(log)?.topic;
         if store.is_full(view.dir)
             && self
                 .disk_space
@@ -231,11 +237,11 @@ impl DirectoryReports {
             self.repaired.remove(&log);
             logs.store.finish_repair(cx, log);
             logs.store.commit_move(cx, log);
-        } else if is_corrupt(logs, log)
-            && repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
-            && !cx.mutants.has(Mutant::NeverRepair)
-        {
-            logs.store.start_repair(cx, log, known.leader);
+        } else if repair::may_start(logs.image, known, NodeId(logs.config.node_id())) {
+            logs.store.free_space_for_repair(cx, log);
+            if is_corrupt(logs, log) && !cx.mutants.has(Mutant::NeverRepair) {
+                logs.store.start_repair(cx, log, known.leader);
+            }
         }
     }
 

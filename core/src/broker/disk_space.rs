@@ -91,12 +91,7 @@ impl DiskSpace {
         if partition.leader == NodeId::NONE {
             return false;
         }
-        let configs = logs.image.config(&Resource::topic(topic.clone()));
-        let min_isr = configs
-            .get(MIN_ISR)
-            .and_then(|value| value.trim().parse().ok());
-        let min_isr = min_isr.unwrap_or_else(|| logs.config.int(MIN_ISR));
-        let min_isr = usize::try_from(min_isr).unwrap_or(1);
+        let min_isr = min_isr(logs, topic);
         if partition.directory(node) == Some(Uuid::LOST) {
             return partition.isr.len() >= min_isr;
         }
@@ -109,6 +104,15 @@ impl DiskSpace {
         };
         partition.isr.contains(&node.0) && partition.isr.len() > min_isr && !cx.mutants.has(mutant)
     }
+}
+
+/// The `min.insync.replicas` of a topic.
+pub(super) fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
+    let configs = logs.image.config(&Resource::topic(topic.clone()));
+    let own = configs
+        .get(MIN_ISR)
+        .and_then(|value| value.trim().parse().ok());
+    usize::try_from(own.unwrap_or_else(|| logs.config.int(MIN_ISR))).unwrap_or(1)
 }
 
 /// Resigns the quorum leadership if the metadata log cannot be written. True if the broker must also suspend its heartbeats.

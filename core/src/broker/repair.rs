@@ -19,10 +19,17 @@ pub(super) fn may_start(image: &Image, state: &Partition, node: NodeId) -> bool 
         && image.is_unfenced(state.leader.0)
 }
 
-/// Whether a replica that still serves, although the cleaner has found a corrupt batch, should be reported as lost. It keeps serving its
-/// other records as long as no other replica could.
-pub(super) fn can_be_spared(state: &Partition, node: NodeId) -> bool {
-    state.leader != NodeId::NONE && state.isr.iter().any(|id| *id != node.0)
+/// Whether a replica that still serves, although the cleaner has found a corrupt batch, should be reported as lost. It leaves only an ISR
+/// that keeps `min_isr` members, so that writes continue.
+pub(super) fn can_be_spared(state: &Partition, node: NodeId, min_isr: usize) -> bool {
+    state.leader != NodeId::NONE
+        && (!state.isr.contains(&node.0) || state.isr.len() > min_isr.max(1))
+}
+
+/// Whether the controller may elect the replica of `node` as it is.
+pub(super) fn is_counted_on(state: &Partition, node: NodeId) -> bool {
+    let sets = [&state.isr, &state.elr, &state.last_known_elr];
+    sets.iter().any(|set| set.contains(&node.0))
 }
 
 #[cfg(test)]

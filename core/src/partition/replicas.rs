@@ -318,6 +318,9 @@ impl Replicas {
                 log
             }
             Source::Create(dir) => {
+                if dir.is_none_or(|dir| store.directory_online(dir)) {
+                    store.set_aside_idle_futures(cx, &topic.name, index);
+                }
                 placement::warn_if_records_lost(cx, topic, index, state);
                 let new = NewLog {
                     topic: topic.name.to_string(),

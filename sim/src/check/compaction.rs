@@ -87,7 +87,8 @@ impl Checker {
     fn has_history(&self, tp: Tp) -> bool {
         self.rules(tp.topic).compact
             && !self.is_rolled_back(tp)
-            && !self.is_rotten(tp)
+            // The history misses the records that were written and compacted while a replica was corrupt.
+            && !self.once_rotten.contains(&tp)
             && !self.is_gone(tp.topic)
     }
 

@@ -5,7 +5,8 @@ bank! {
     RepairLastCopy: on 3 [Lost, Damaged],
 
     /// A repaired replica is reported as online while it is empty. The leader remembers the old log's fetch offset, and adds it to the ISR.
-    ReportRepairEarly: on 3 [Lost, Damaged],
+    ReportRepairEarly: on 3 [Lost, Damaged]
+        missed "needs a follower that finds corruption while its partition is idle: see cluster_repair.txt",
 
     /// A corrupt replica stays offline until an operator acts.
     NeverRepair: on 3 [Progress],
@@ -23,7 +24,8 @@ bank! {
     TrustNameOfMovedLog: on 1 [Unsynced],
 
     /// A move keeps the records that it copied before a truncation.
-    MoveTruncatedRecords: on 3 [Unsynced],
+    MoveTruncatedRecords: on 3 [Unsynced]
+        missed "needs a follower that truncates records which its move has already copied",
 
     /// A move keeps an index that it copied before the log rewrote it.
     MoveOutdatedIndex: on 1 [Unsynced],

@@ -4,13 +4,12 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{FileId, LogId, Offset};
-use crate::io::{Cx, DiskOp};
+use crate::ids::{FileId, Offset};
+use crate::io::DiskOp;
 use crate::log::format::checkpoint::CheckpointKind;
 
-use super::io::Io;
 use super::step::{Folder, Stage};
-use super::waiter::{LogOp, Purpose, Signal};
+use super::waiter::Purpose;
 
 #[derive(Clone, Debug, Default)]
 pub struct Held {
@@ -40,21 +39,19 @@ impl Held {
                 }
                 // Appends and rolls only close files that they have created.
                 DiskOp::Close { .. } => {}
-                other => unreachable!("a held log has no maintenance in progress: {other:?}"),
+                DiskOp::MakeDir { .. }
+                | DiskOp::OpenDir { .. }
+                | DiskOp::CloseDir { .. }
+                | DiskOp::RemoveDir { .. }
+                | DiskOp::List { .. }
+                | DiskOp::Open { .. }
+                | DiskOp::Read { .. }
+                | DiskOp::Truncate { .. }
+                | DiskOp::Allocate { .. }
+                | DiskOp::SetModified { .. } => {
+                    unreachable!("a held log has no maintenance in progress: {op:?}")
+                }
             }
-        }
-    }
-
-    /// Issues the operations of log `id`, which is in the log directory `dir`.
-    pub fn issue(self, cx: &mut Cx<'_>, io: &mut Io, id: LogId, dir: usize) {
-        for (last, write) in self.writes {
-            io.ops.issue_for_log(cx, id, LogOp::Append(last), write);
-        }
-        for (stages, purpose) in self.plans {
-            io.run(cx, dir, stages, purpose);
-        }
-        for kind in self.checkpoints {
-            io.signal(Signal::WriteCheckpoint(dir, kind, id));
         }
     }
 }

@@ -17,7 +17,7 @@ use super::schedule::Schedule;
 use super::step::{Folder, Stage};
 use super::throttle::Throttle;
 use super::volume::Volume;
-use super::waiter::{DirectoryPlan, DiskResult, FileUse, PlanId, Purpose, Signal};
+use super::waiter::{DirectoryPlan, DiskResult, FileUse, LogOp, PlanId, Purpose, Signal};
 
 #[derive(Clone, Debug)]
 pub struct Io {
@@ -154,6 +154,19 @@ impl Io {
         self.plans
             .insert(id, Plan::new(id, dir, purpose, stages.into()));
         self.advance_plan(cx, id);
+    }
+
+    /// Issues the held operations of log `id`, which is in the log directory `dir`.
+    pub fn issue_held(&mut self, cx: &mut Cx<'_>, held: Held, id: LogId, dir: usize) {
+        for (last, write) in held.writes {
+            self.ops.issue_for_log(cx, id, LogOp::Append(last), write);
+        }
+        for (stages, purpose) in held.plans {
+            self.run(cx, dir, stages, purpose);
+        }
+        for kind in held.checkpoints {
+            self.signal(Signal::WriteCheckpoint(dir, kind, id));
+        }
     }
 
     pub fn run_for_directory(

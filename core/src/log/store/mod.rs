@@ -2,6 +2,8 @@
 
 mod cleaner;
 mod commands;
+mod copier;
+mod move_state;
 mod moves;
 mod opener;
 mod plans;
@@ -9,9 +11,10 @@ mod queries;
 mod repairs;
 mod retention_check;
 mod routing;
+mod set_aside;
 mod shutdown;
 mod state;
 mod truncations;
 
-pub use moves::{IdleFuture, MoveView};
+pub use move_state::{IdleFuture, MoveView};
 pub use state::LogStore;

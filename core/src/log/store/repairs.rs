@@ -4,36 +4,14 @@
 //! When that log has caught up, the tag becomes `corrupt` and the files of the previous repair are removed. A log that is corrupt before it
 //! has caught up is deleted. So a partition has at most two such directories.
 
-use std::collections::BTreeMap;
-
-use crate::event::{Event, StorageEvent};
+use crate::event::{Event, Level, StorageEvent};
 use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
 use crate::io::{Cx, Name};
-use crate::log::format::frontier::LogKey;
-use crate::log::format::names::{parse_set_aside_name, repaired_name};
+use crate::log::format::names::repaired_name;
 use crate::log::partition::Disposal;
 use crate::mark::Mark;
 
 use super::state::LogStore;
-
-/// The directories that were set aside, each with its index in `log.dirs`.
-#[derive(Clone, Debug, Default)]
-pub struct Repairs {
-    unfinished: BTreeMap<LogKey, Vec<(usize, Name)>>,
-    finished: BTreeMap<LogKey, Vec<(usize, Name)>>,
-}
-
-impl Repairs {
-    /// Remembers a directory, if its name is that of a corrupt log.
-    pub(super) fn add(&mut self, dir: usize, name: Name) {
-        let (key, repairs) = match parse_set_aside_name(name.as_str()) {
-            Some((key, true)) => (key, &mut self.finished),
-            Some((key, false)) => (key, &mut self.unfinished),
-            None => return,
-        };
-        repairs.entry(key).or_default().push((dir, name));
-    }
-}
 
 impl LogStore {
     /// Removes a corrupt log from service, to be replicated again from `leader`. An offline log is set aside, and
@@ -83,6 +61,29 @@ impl LogStore {
             && (self.logs.get(id)).is_some_and(|log| unfinished.contains_key(&log.identity().key()))
     }
 
+    /// Removes the corrupt files that a log replaces, if they have filled their disk. Their directory stays, as the marker of the repair.
+    pub fn free_space_for_repair(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        let Some(key) = self.logs.get(id).map(|log| log.identity().key()) else {
+            return;
+        };
+        let directories = self.repairs.unfinished.get(&key).into_iter().flatten();
+        let full: Vec<(usize, Name)> = directories
+            .filter(|(dir, _)| self.is_full(*dir))
+            .cloned()
+            .collect();
+        if full.is_empty() || !self.repairs.emptied.insert(key) {
+            return;
+        }
+        for (dir, name) in full {
+            let path = self.io.path(dir);
+            let message = format!(
+                "{path} is full, so the corrupt files in {name} are removed to make space for the repair. The partition's leader has its records"
+            );
+            self.io.report(cx, Level::Warn, message);
+            self.removals.empty(cx, &mut self.io, dir, name);
+        }
+    }
+
     /// Records that a log has caught up, if it replaces a corrupt one.
     pub fn finish_repair(&mut self, cx: &mut Cx<'_>, id: LogId) {
         let Some(identity) = self.logs.get(id).map(|log| log.identity()) else {
@@ -92,6 +93,7 @@ impl LogStore {
         let Some(directories) = repairs.unfinished.remove(&key) else {
             return;
         };
+        repairs.emptied.remove(&key);
         for (dir, name) in repairs.finished.remove(&key).unwrap_or_default() {
             self.removals.discard(cx, io, dir, name);
         }

@@ -7,10 +7,10 @@ use crate::log::disk::Io;
 use crate::log::partition::Logs;
 
 use super::cleaner::Cleaner;
-use super::moves::Moves;
+use super::move_state::Moves;
 use super::opener::Opener;
-use super::repairs::Repairs;
 use super::retention_check::RetentionCheck;
+use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
 use super::truncations::Truncations;
 

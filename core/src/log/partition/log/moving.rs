@@ -135,7 +135,7 @@ impl Log {
         };
         self.maintenance = Maintenance::Idle;
         if self.is_serving() && !io.has_failed(self.dir()) {
-            held.issue(cx, io, self.data.id(), self.dir());
+            io.issue_held(cx, held, self.data.id(), self.dir());
             self.unpark_reads(cx, io);
             self.apply_retention(cx, io);
         }

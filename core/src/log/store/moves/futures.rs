@@ -3,33 +3,13 @@
 //! A future directory never replaces its log at startup, because it may lack the newest records. While the metadata may assign the replica
 //! to its log directory, it is the evidence that the records are elsewhere, so only the store's caller decides when it is removed.
 
+use crate::event::Level;
 use crate::ids::{LogId, PartitionIndex, Uuid};
 use crate::io::{Cx, Name};
 use crate::log::format::checkpoint::Key;
-use crate::log::format::names::{FUTURE_SUFFIX, is_future_of, parse_tagged_name};
+use crate::log::format::names::{FUTURE_SUFFIX, STRAY_SUFFIX, name, parse_tagged_name};
+use crate::log::store::move_state::IdleFuture;
 use crate::log::store::state::LogStore;
-
-/// A future directory that no move is using.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IdleFuture {
-    /// Index in `log.dirs`.
-    pub dir: usize,
-    pub(super) name: Name,
-}
-
-impl IdleFuture {
-    /// Whether it may belong to this topic, and not to a deleted one of the same name.
-    #[must_use]
-    pub fn is_of(&self, topic_id: Uuid) -> bool {
-        is_future_of(self.name.as_str(), topic_id)
-    }
-
-    /// Its name in the log directory.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        self.name.as_str()
-    }
-}
 
 impl LogStore {
     /// The unused future directories of a partition.
@@ -62,6 +42,33 @@ impl LogStore {
         for future in self.moves.idle.remove(&key).unwrap_or_default() {
             self.removals
                 .discard(cx, &mut self.io, future.dir, future.name);
+        }
+    }
+
+    /// Renames to `-stray` the future directories of a partition whose log is lost. They may hold the only copy of its records.
+    pub fn set_aside_idle_futures(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topic: &str,
+        partition: PartitionIndex,
+    ) {
+        if self.moves.idle.is_empty() || self.io.stopping {
+            return;
+        }
+        let futures = self.moves.idle.remove(&(topic.to_owned(), partition));
+        for future in futures.unwrap_or_default() {
+            if self.io.has_failed(future.dir) {
+                continue;
+            }
+            let stem = future.name().trim_end_matches(FUTURE_SUFFIX);
+            let to = name(format!("{stem}{STRAY_SUFFIX}"));
+            let message = format!(
+                "{topic}-{partition} was being moved from a log directory that no longer has it, and gets an empty log. The incomplete copy is kept as {}/{to}: remove it if you do not need it",
+                self.io.path(future.dir)
+            );
+            self.io.report(cx, Level::Warn, message);
+            let rename = self.io.volumes[future.dir].root.rename(future.name, to);
+            self.io.ops.detach(cx, rename.op);
         }
     }
 

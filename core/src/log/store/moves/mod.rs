@@ -6,115 +6,30 @@
 //!
 //! The log keeps its id and its state, so its readers and writers notice only a short delay.
 
-mod copier;
 mod futures;
 mod swap;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::event::{Event, StorageEvent};
 use crate::ids::{LogId, Offset};
 use crate::io::{Cx, DiskError};
-use crate::log::directory::Versions;
 use crate::log::disk::{DiskResult, Throttle, Timer, Waiter};
-use crate::log::format::checkpoint::Key;
 use crate::log::format::names::future_name;
-use crate::log::partition::Checkpointed;
 use crate::log::types::LogEvent;
 use crate::mutant::Mutant;
 use crate::rng::Purpose;
 use crate::time::Instant;
 
+use super::copier::{Copier, Failure};
+use super::move_state::{Move, MoveView, Phase};
 use super::state::LogStore;
-use copier::{Copier, Failure};
-pub use futures::IdleFuture;
 
 /// The most bytes in one read. A rate limit lowers this to a tenth of a second's worth.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// A move has caught up when this many bytes are left to copy, or a second's worth of the rate limit if that is less.
 const BACKLOG_BYTES_MAX: u64 = 4 << 20;
 const PASS_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The progress of a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MoveView {
-    /// The destination's index in `log.dirs`.
-    pub dir: usize,
-    /// The bytes of segments that are copied.
-    pub size_bytes: u64,
-    /// So little is left that the move can be committed.
-    pub is_caught_up: bool,
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct Moves {
-    /// An abandoned move stays until its last operation has completed.
-    all: BTreeMap<u64, Move>,
-    current: BTreeMap<LogId, u64>,
-    idle: BTreeMap<Key, Vec<IdleFuture>>,
-    /// The moves that are copying and have not caught up: at most one per log directory.
-    running: BTreeSet<u64>,
-    /// The moves that wait to join `running`.
-    waiting: BTreeSet<u64>,
-    throttle: Throttle,
-    bytes_per_second: Option<u64>,
-}
-
-#[derive(Clone, Debug)]
-struct Move {
-    log: LogId,
-    key: Key,
-    /// The index in `log.dirs` that the log comes from.
-    source: usize,
-    phase: Phase,
-    copier: Copier,
-    is_caught_up: bool,
-    is_committed: bool,
-    /// The pass must end when the operation in flight has completed.
-    must_interrupt: bool,
-    /// When the next read may start, once it is charged to the rate limit.
-    reads_at: Option<Instant>,
-    /// The deadline of the move's timer.
-    wakes_at: Instant,
-    /// The log directory whose checkpoint files list the log although it is not there.
-    pinned_in: Option<usize>,
-    /// A destination that was requested too late to abandon this move.
-    next: Option<usize>,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Phase {
-    /// The future directory is created or listed.
-    Preparing,
-    /// The next pass starts at this time.
-    Resting(Instant),
-    Copying,
-    /// The log is held, at most until this time.
-    Holding(Instant, Hold),
-    /// The log uses the copy, whose directory is being renamed. There is no way back.
-    Promoting,
-    /// That rename has failed. The original stays for the next startup.
-    Stranded,
-    /// The log runs again, and its old directory is being renamed.
-    Retiring,
-    /// Holds whether the future directory may be removed at once.
-    Abandoned(bool),
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Hold {
-    Draining,
-    Copying,
-    /// The destination's checkpoint files get the log's entries in these versions.
-    Checkpointing(Checkpointed, Versions),
-}
-
-impl Phase {
-    fn is_reversible(self) -> bool {
-        !matches!(self, Phase::Promoting | Phase::Stranded | Phase::Retiring)
-    }
-}
 
 impl LogStore {
     /// Starts to move a log to `dir`, in place of any move elsewhere. The log's own directory cancels a move.
@@ -360,11 +275,16 @@ impl LogStore {
 
     fn on_pass_ended(&mut self, cx: &mut Cx<'_>, number: u64) {
         let rate = self.moves.bytes_per_second;
+        // A log that is being repaired is short only for now.
+        let is_repairing = self.is_repairing(self.moves.all[&number].log);
         let current = self.moves.get(number);
         let size = (self.logs.get(current.log)).map_or(0, |log| log.view().size_bytes());
         let backlog = size.saturating_sub(current.copier.segment_bytes);
         if backlog > BACKLOG_BYTES_MAX.min(rate.unwrap_or(u64::MAX)) {
             return self.rest(cx, number, Duration::ZERO);
+        }
+        if is_repairing {
+            return self.rest(cx, number, PASS_INTERVAL);
         }
         if !std::mem::replace(&mut current.is_caught_up, true) {
             self.io.notify(LogEvent::StorageChanged(current.log));
@@ -473,24 +393,5 @@ impl LogStore {
                 self.drop_move(cx, number, false);
             }
         }
-    }
-}
-
-impl Moves {
-    fn get(&mut self, number: u64) -> &mut Move {
-        let found = self.all.get_mut(&number);
-        found.expect("a move exists until its last operation has completed")
-    }
-
-    /// Whether a move is renaming directories, which a shutdown waits for.
-    pub(super) fn is_swapping(&self) -> bool {
-        let mut phases = self.all.values().map(|current| current.phase);
-        phases.any(|phase| matches!(phase, Phase::Promoting | Phase::Retiring))
-    }
-}
-
-impl Move {
-    fn log_name(&self) -> String {
-        format!("{}-{}", self.key.0, self.key.1)
     }
 }

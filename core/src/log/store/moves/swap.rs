@@ -15,14 +15,13 @@ use crate::log::disk::{DirectoryPlan, Timer};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::format::names::{DELETE_SUFFIX, name, retired_log_name};
 use crate::log::partition::Checkpointed;
+use crate::log::store::move_state::{Hold, Phase};
 use crate::log::store::state::LogStore;
 use crate::log::types::LogEvent;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
 use crate::rng::Purpose;
 use crate::time::Instant;
-
-use super::{Hold, Phase};
 
 /// A log whose swap has not begun after this time is released, and the move tries again later.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
