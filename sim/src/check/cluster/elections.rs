@@ -69,14 +69,14 @@ impl VoterModel {
                 .or_default()
                 .insert(voter);
         }
-        // A follower ignores the response to a fetch from before it last changed its role.
+        // A follower ignores the response to a fetch from before it last changed its role, and to one that only searched for the leader.
         let quorum = cx.node.quorum();
         if reply.call.at >= self.role.since
             && !reply.call.is_queued
             && !quorum.is_saving()
-            && self
-                .replica_fetch(&reply.call)
-                .is_some_and(|(_, fetch)| fetch.fetch_offset == quorum.next_offset().0)
+            && self.replica_fetch(&reply.call).is_some_and(|(_, fetch)| {
+                fetch.fetch_offset == quorum.next_offset().0 && fetch.partition_max_bytes > 0
+            })
             && successful_fetch(reply).is_some()
         {
             self.role.fetched_at = Some(cx.now);
