@@ -274,8 +274,10 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         command += &format!(" -X {}", quoted(&shown));
     }
     if needs_voters_flag(config) {
-        // A node with a formatted directory belongs to a cluster, which may have grown since its properties were written.
-        command += match has_other_nodes(config) || stored_cluster_id(config).is_some() {
+        // A node that has lost only its metadata belongs to a cluster, which may have grown since its properties were written.
+        let metadata = Path::new(&config.log_dirs()[config.metadata_log_dir()]);
+        let has_lost_metadata = stored_cluster_id(config).is_some() && !is_formatted(metadata);
+        command += match has_other_nodes(config) || has_lost_metadata {
             true => " --no-initial-controllers",
             false => " --standalone",
         };
