@@ -36,6 +36,11 @@ impl Reassignment {
     pub fn added(&self) -> impl Iterator<Item = i32> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
     }
+
+    /// Whether a cancellation keeps a replica that has all acknowledged records.
+    pub fn can_revert(&self, isr: &[i32]) -> bool {
+        self.from.iter().any(|id| isr.contains(id))
+    }
 }
 
 /// The reassignments in progress, according to the controller. Does not retry.

@@ -43,6 +43,27 @@ pub fn run(
     Ok(elect_leaders(client, snapshot, &assignments)?)
 }
 
+/// Reads each ISR again first, because it may have changed while the plan waited for its confirmation.
+fn cancel(client: &mut Client, plan: &Plan) -> Result<(), Error> {
+    if plan.cancelled.is_empty() {
+        return Ok(());
+    }
+    let in_progress = client.retry(reassignments::list)?;
+    for (name, metadata) in client.retry(reassignments::assignments)? {
+        if let Some(moving) = in_progress.get(&name)
+            && !moving.can_revert(&metadata.isr_nodes)
+            && plan.cancelled.contains(&name)
+        {
+            return Err(Error::retriable(format!(
+                "the move of {name} cannot be cancelled, because none of its original replicas is in sync"
+            )));
+        }
+    }
+    let cancellations = plan.cancelled.iter().map(|name| (name.clone(), None));
+    reassignments::alter(client, &cancellations.collect(), true)?;
+    Ok(())
+}
+
 fn move_replicas(
     client: &mut Client,
     plan: &Plan,
@@ -50,8 +71,7 @@ fn move_replicas(
     parallel: usize,
     interrupts: &Receiver<()>,
 ) -> Result<(), Error> {
-    let cancellations = plan.cancelled.iter().map(|name| (name.clone(), None));
-    reassignments::alter(client, &cancellations.collect(), true)?;
+    cancel(client, plan)?;
     let all = Vec::from_iter(&plan.moves);
     throttle.begin(client, &all)?;
     let (mut running, queue): (Vec<&Move>, Vec<&Move>) =

@@ -43,6 +43,8 @@ pub struct Plan {
     pub cancelled: Vec<TopicPartition>,
     /// The partitions that cannot move, although the goal requires it.
     pub blocked: Vec<TopicPartition>,
+    /// The fenced brokers that keep some of them from getting fewer replicas.
+    blockers: BTreeSet<i32>,
     /// The partitions whose leader will be a different broker.
     leader_changes: usize,
     brokers: Vec<BrokerChange>,
@@ -74,6 +76,7 @@ impl Plan {
             moves: Vec::new(),
             cancelled: snapshot.cancelled.clone(),
             blocked: Vec::new(),
+            blockers: BTreeSet::new(),
             leader_changes: 0,
             brokers: broker_changes(snapshot, targets, goal),
             rate: throttle.rate,
@@ -97,6 +100,11 @@ impl Plan {
             }
             if !goal.is_met_by(target) {
                 plan.blocked.push(partition.name.clone());
+                if partition.can_move(&snapshot.brokers, goal) {
+                    let kept = target.iter().copied().filter(|id| !goal.drains(*id));
+                    plan.blockers
+                        .extend(kept.filter(|id| snapshot.brokers[id].state == State::Fenced));
+                }
             }
             let can_lead = snapshot.brokers[&target[0]].state < State::Fenced;
             if can_lead && partition.leader.is_some_and(|leader| leader != target[0]) {
@@ -227,11 +235,16 @@ impl Plan {
     /// Explains the partitions that cannot move, if there are any.
     pub fn blocked_message(&self) -> Option<String> {
         (!self.blocked.is_empty()).then(|| {
-            format!(
-                "{} cannot move without a leader, or with a replica on a cordoned or unregistered broker that is not drained too: {}. See `trialog status`.",
-                counted(self.blocked.len(), "partition"),
-                named(&self.blocked)
-            )
+            let (count, names) = (counted(self.blocked.len(), "partition"), named(&self.blocked));
+            match self.blockers.is_empty() {
+                true => format!(
+                    "{count} cannot move without a leader, or with a replica on a cordoned or unregistered broker that is not drained too: {names}. See `trialog status`."
+                ),
+                false => format!(
+                    "{count} cannot move: {names}. A partition gets fewer replicas only while the remaining ones are up. Start or drain the fenced brokers: {}.",
+                    named(&Vec::from_iter(&self.blockers))
+                ),
+            }
         })
     }
 

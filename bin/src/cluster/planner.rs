@@ -200,6 +200,11 @@ impl<'a> Planner<'a> {
             });
         }
         item.count = item.count.min(available);
+        // A reassignment to fewer replicas ends only when all of them are in sync.
+        let is_fenced = |broker: &usize| self.brokers[&self.ids[*broker]].state == State::Fenced;
+        if item.count < current.len() && item.fixed.iter().any(is_fenced) {
+            (item.count, item.fixed) = (current.len(), current.clone());
+        }
         Ok(item)
     }
 

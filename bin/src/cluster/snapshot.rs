@@ -19,7 +19,7 @@ pub struct Snapshot {
     pub partitions: Vec<Partition>,
     /// The reassignments in progress that continue.
     pub adopted: BTreeMap<TopicPartition, Reassignment>,
-    /// Those that add a broker which is to be drained. It may be down, and then they would never end.
+    /// Those that [`cancels`] selects.
     pub cancelled: Vec<TopicPartition>,
 }
 
@@ -55,7 +55,7 @@ impl Snapshot {
         let (mut partitions, mut cancelled) = (Vec::new(), Vec::new());
         for (name, metadata) in reassignments::assignments(client)? {
             let replicas = match adopted.get(&name).cloned() {
-                Some(unwanted) if unwanted.added().any(|id| goal.drains(id)) => {
+                Some(unwanted) if cancels(goal, &unwanted, &metadata.isr_nodes) => {
                     adopted.remove(&name);
                     cancelled.push(name.clone());
                     unwanted.from
@@ -115,5 +115,32 @@ impl Snapshot {
             });
         }
         Ok(())
+    }
+}
+
+/// A drain cancels a move that adds a drained broker, which may be down. It lets the move end instead if a cancellation is unsafe.
+fn cancels(goal: &Goal, moving: &Reassignment, isr: &[i32]) -> bool {
+    moving.added().any(|id| goal.drains(id)) && moving.can_revert(isr)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_cancels_a_move_only_if_an_original_replica_is_in_sync() {
+        let moving = Reassignment {
+            from: vec![1],
+            to: vec![3, 4],
+        };
+        let drain = |id| Goal::Drain {
+            brokers: [id].into(),
+            may_lower: false,
+        };
+        assert!(cancels(&drain(3), &moving, &[1, 3]));
+        assert!(!cancels(&drain(1), &moving, &[1, 3]));
+        for isr in [&[3][..], &[4], &[]] {
+            assert!(!cancels(&drain(3), &moving, isr), "{isr:?}");
+        }
     }
 }

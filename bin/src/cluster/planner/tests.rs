@@ -82,8 +82,9 @@ impl Case {
 
     /// Every replica set that the documented rules allow for a partition.
     fn allowed(&self, old: &[i32]) -> Vec<Vec<i32>> {
+        let unchanged = vec![Vec::from_iter(BTreeSet::from_iter(old.iter().copied()))];
         if self.is_pinned(old) {
-            return vec![Vec::from_iter(BTreeSet::from_iter(old.iter().copied()))];
+            return unchanged;
         }
         let ids = 0..self.brokers.len() as i32;
         let subset = |bits: u32| Vec::from_iter(ids.clone().filter(|id| (bits >> id) & 1 == 1));
@@ -113,7 +114,13 @@ impl Case {
                 });
             }
         }
-        sets
+        let is_fenced = |id: &i32| self.brokers[id].state == State::Fenced;
+        let never_ends = |set: &Vec<i32>| set.len() < old.len() && set.iter().any(is_fenced);
+        if sets.iter().any(never_ends) {
+            unchanged
+        } else {
+            sets
+        }
     }
 
     /// Every preferred leader that the rules allow among the `new` replicas.
@@ -242,4 +249,21 @@ fn partitions_without_a_leader_or_on_an_unregistered_broker_stay() {
         may_lower: false,
     };
     assert_eq!(case.assign().unwrap(), [vec![0], vec![0, 1]]);
+}
+
+#[test]
+fn a_partition_does_not_shrink_to_replicas_that_include_a_fenced_one() {
+    let states = [State::Active, State::Active, State::Fenced];
+    let drain = |brokers: &[i32]| Goal::Drain {
+        brokers: brokers.iter().copied().collect(),
+        may_lower: true,
+    };
+    let mut case = Case {
+        brokers: (0..).zip(states.map(|state| broker(None, state))).collect(),
+        partitions: vec![partition("t", 0, vec![0, 1, 2])],
+        goal: drain(&[0]),
+    };
+    assert_eq!(case.assign().unwrap(), [[0, 1, 2]]);
+    case.goal = drain(&[0, 2]);
+    assert_eq!(case.assign().unwrap(), [[1]]);
 }
