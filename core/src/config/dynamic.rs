@@ -175,6 +175,8 @@ impl Config {
     #[must_use]
     pub fn overlaid(&self, dynamic: Dynamic<'_>) -> Config {
         let mut config = self.clone();
+        // As in Kafka, the rates count only as dynamic properties.
+        config.set.retain(|name, _| !RATES.contains(&name.as_str()));
         let all = fit(Level::AllBrokers, dynamic.all);
         for (name, text) in all.into_iter().chain(fit(Level::OneBroker, dynamic.own)) {
             if let Some(at) = table::position(&table::BROKER, &name)
