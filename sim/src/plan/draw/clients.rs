@@ -74,11 +74,8 @@ pub(in crate::plan) fn clients(
         "quota_admins",
         if cx.is_custom() { &[0] } else { &[0, 0, 0, 1] },
     )?;
-    let can_throttle = !cx.is_custom() && cluster.brokers > 1;
-    let replication_admins = list(
-        "replication_admins",
-        if can_throttle { &[0, 0, 1] } else { &[0] },
-    )?;
+    let has_throttles = cx.has_throttles(cluster);
+    let replication_admins = list("replication_admins", &[usize::from(has_throttles)])?;
     // A copier would repeat its input after its offsets have expired.
     let has_pipeline = !cx.is_custom() && !offsets_expire(config);
     let pipelines = list("pipelines", if has_pipeline { &[0, 1] } else { &[0] })?;
@@ -105,7 +102,9 @@ pub(in crate::plan) fn clients(
         .iter()
         .flat_map(|topic| topic.all_partitions())
         .collect();
-    let admin = field.get("admin").over(draw_admin(cx, config), &[])?;
+    let admin = field
+        .get("admin")
+        .over(draw_admin(cx, config, has_throttles), &[])?;
     let all: Vec<TopicNo> = shared.iter().map(|topic| topic.id).collect();
     let kept: Vec<TopicNo> = all
         .iter()
@@ -180,7 +179,7 @@ pub(in crate::plan) fn clients(
             let drawn = replication_admin::Settings {
                 id: id as usize,
                 interval: Nanos(draws.pick(&[700, 2000, 5000]) * MILLISECOND),
-                cordons: draws.one_in(2) && cluster.metadata_version == MetadataVersion::Latest,
+                cordons: !draws.one_in(4) && cluster.metadata_version == MetadataVersion::Latest,
                 connection: connection(&mut draws, AGE_MAX),
             };
             item.over(drawn, &[])
@@ -200,7 +199,7 @@ fn each<'a, T>(
     items.iter().map(draw).collect()
 }
 
-fn draw_admin(cx: &Context<'_>, config: &Config) -> admin::Settings {
+fn draw_admin(cx: &Context<'_>, config: &Config, has_throttles: bool) -> admin::Settings {
     let mut draws = cx.draws("client", 0);
     let is_active = !cx.has_clients() && !cx.root.get("topics").is_written();
     let tasks = [
@@ -213,8 +212,10 @@ fn draw_admin(cx: &Context<'_>, config: &Config) -> admin::Settings {
         (TaskKind::Reassign, !cx.is_custom()),
         (TaskKind::RollOffsets, draws.one_in(2) && !cx.is_custom()),
     ];
+    // A throttle limits nothing without moves.
+    let slowest = if has_throttles { 400 } else { 3000 };
     admin::Settings {
-        interval: draws.pick(&[200, 800, 3000]) * MILLISECOND,
+        interval: draws.pick(&[200, 800, slowest]) * MILLISECOND,
         tasks: BTreeSet::from_iter(
             tasks
                 .into_iter()

@@ -61,6 +61,15 @@ impl Context<'_> {
     fn fixes_any(&self, prefix: &str) -> bool {
         self.fixed.keys().any(|name| name.starts_with(prefix))
     }
+
+    /// Whether the seed throttles replication. Such a seed has lagging replicas, so it also gets the features whose bugs need them.
+    fn has_throttles(&self, cluster: &Cluster) -> bool {
+        !self.is_custom()
+            && cluster.brokers > 1
+            && self
+                .draws("replication_admins", 0)
+                .pick(&[false, false, true])
+    }
 }
 
 /// Assigns ids to the elements of a plan that have none.

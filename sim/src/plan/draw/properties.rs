@@ -42,7 +42,7 @@ pub(in crate::plan) fn properties(cx: &Context<'_>, cluster: &Cluster) -> Proper
         drawn.coordinator();
         drawn.cleaner();
         if cx.nodes > 1 {
-            drawn.replication();
+            drawn.replication(cluster);
         }
     }
     drawn.properties
@@ -134,7 +134,7 @@ impl Drawn<'_> {
         }
     }
 
-    fn replication(&mut self) {
+    fn replication(&mut self, cluster: &Cluster) {
         // Few faults outlast the default session. With a short one, leaders change more often.
         if self.one_in(2, "short session") && !self.cx.fixes_any("broker.") {
             self.set("broker.session.timeout.ms", &[3000]);
@@ -144,7 +144,13 @@ impl Drawn<'_> {
         if self.one_in(4, "short lag") && !self.cx.fixes_any("replica.") {
             self.set("replica.lag.time.max.ms", &[2000]);
         }
-        if self.one_in(3, "replica selector") {
+        // The selector needs racks, and chooses wrongly only if a replica lags.
+        let odds = match cluster.racks {
+            0 => 8,
+            _ if self.cx.has_throttles(cluster) => 1,
+            _ => 3,
+        };
+        if self.one_in(odds, "replica selector") {
             self.set(
                 "replica.selector.class",
                 &["org.apache.kafka.common.replica.RackAwareReplicaSelector"],
