@@ -471,7 +471,7 @@ impl Node {
                 Room::Api => {
                     self.api
                         .fetch
-                        .on_read(cx, &mut self.conns, &logs!(self), read, outcome)
+                        .on_read(cx, &mut self.conns, &mut logs!(self), read, outcome)
                 }
                 // The quorum has taken its reads above, and the log completes its own without an event.
                 Room::Quorum | Room::Log | Room::Broker | Room::Forward | Room::Follow => {}

@@ -268,6 +268,7 @@ define! {
     ExemptInSyncBytes,
     ForgetHeldPartition,
     HoldAfterThrottleEnds,
+    HoldJoiningFollower,
     RedirectOutsideIsr,
     IgnoreClientRack,
     DelayFollowerHighWatermark,

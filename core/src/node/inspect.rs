@@ -23,6 +23,12 @@ impl Node {
         ]
     }
 
+    /// Whether the follower's throttle holds this replica.
+    #[must_use]
+    pub fn is_held(&self, log: crate::ids::LogId) -> bool {
+        self.followers.is_held(log)
+    }
+
     /// The controller, active or not.
     #[must_use]
     pub fn controller(&self) -> &Controller {

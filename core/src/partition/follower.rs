@@ -16,7 +16,7 @@ use std::time::Duration;
 use append::{Check, append, awaits_gap, begins_within};
 pub use catch_up::CatchUp;
 use fetcher_id::FetcherId;
-use throttling::FollowerThrottle;
+use throttling::{FollowerThrottle, SyncState};
 pub use truncation_guard::TruncationGuard;
 
 use super::{Partition, Partitions};
@@ -142,8 +142,7 @@ struct Copy {
     epoch: LeaderEpoch,
     /// The leader's log start offset. A fetch session tells it once, perhaps before the copy reaches that far.
     leader_start: Offset,
-    /// The leader's high watermark, once a response has reported it.
-    leader_high_watermark: Option<Offset>,
+    sync: SyncState,
     /// The smallest grant of the throttle that may fit the next batch.
     grant_min: u64,
     phase: Phase,
@@ -230,7 +229,7 @@ impl Followers {
                 ),
                 epoch: partition.assignment().leader_epoch,
                 leader_start: Offset(0),
-                leader_high_watermark: None,
+                sync: SyncState::default(),
                 grant_min: 0,
                 phase: if partition.is_truncating() {
                     Phase::Truncating
@@ -561,8 +560,9 @@ impl Followers {
                         .as_ref()
                         .is_some_and(|records| !records.is_empty())
                 });
+                let is_lost = answer.is_none();
                 self.fetched(cx, store, partitions, reply.from, answer, moved);
-                self.settle_grants(reply.from, has_records);
+                self.settle_grants(reply.from, has_records, is_lost);
             }
             Asked::Place(log, epoch, bound) => {
                 let answer = answer.and_then(|answer| answer.read::<ListOffsetsRequest>());
@@ -649,9 +649,14 @@ impl Followers {
         ) else {
             return;
         };
-        let is_current = (copy.fetcher, copy.epoch) == (id, known.epoch)
-            && copy.phase == Phase::Ready
-            && known.from == next_offset(&self.within, log, &view);
+        if (copy.fetcher, copy.epoch) != (id, known.epoch) {
+            return;
+        }
+        if told.error_code == ErrorCode::NONE && told.diverging_epoch.epoch < 0 {
+            self.note_high_watermark(cx, log, view.end, Offset(told.high_watermark));
+        }
+        let is_current =
+            copy.phase == Phase::Ready && known.from == next_offset(&self.within, log, &view);
         if !is_current {
             return;
         }
@@ -702,7 +707,6 @@ impl Followers {
         }
         if let Some(copy) = self.copies.get_mut(&log) {
             copy.leader_start = Offset(told.log_start_offset);
-            copy.leader_high_watermark = Some(Offset(told.high_watermark));
             follow_start(cx, store, partition, copy.leader_start);
         }
         let block = told.records.unwrap_or_default();

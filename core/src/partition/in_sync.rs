@@ -25,7 +25,7 @@ pub struct Told {
 struct Seen {
     told: Told,
     at: Instant,
-    /// Where the leader's log ended then.
+    /// Where the leader's log ended then, or the high watermark of a later response if that is higher.
     leader_end: Offset,
     /// When it last had everything that the leader had.
     caught_up_at: Instant,
@@ -80,9 +80,10 @@ impl InSync {
             None => self.since,
         };
         let same_incarnation = before.filter(|seen| seen.told.broker_epoch == told.broker_epoch);
+        // A replica that was emptied for a repair must catch up again too.
+        let same_log = same_incarnation.filter(|seen| seen.told.end <= told.end);
         let has_caught_up = told.end >= end
-            || same_incarnation
-                .is_some_and(|seen| seen.has_caught_up || told.end >= seen.leader_end);
+            || same_log.is_some_and(|seen| seen.has_caught_up || told.end >= seen.leader_end);
         let seen = Seen {
             told,
             at: now,
@@ -92,6 +93,18 @@ impl InSync {
             is_joining: false,
         };
         self.seen.insert(from, seen);
+    }
+
+    /// A response reports `high_watermark` to a follower, which must reach it to begin joining. So a joining follower has had all
+    /// committed records that it knew of, and its own throttle exempts it.
+    pub(super) fn reported(&mut self, follower: NodeId, high_watermark: Offset) {
+        if let Some(seen) = self.seen.get_mut(&follower)
+            && !seen.is_joining
+            && seen.told.end < high_watermark
+        {
+            seen.leader_end = seen.leader_end.max(high_watermark);
+            seen.has_caught_up = false;
+        }
     }
 
     /// Decides which followers the high watermark waits for besides the ISR. `may_join` takes a follower and its broker epoch.
@@ -123,9 +136,10 @@ impl InSync {
         self.seen.values().any(|seen| seen.is_joining)
     }
 
-    /// True if the high watermark waits for `follower`, which is outside the ISR.
-    pub(super) fn is_joining(&self, follower: NodeId) -> bool {
-        self.seen.get(&follower).is_some_and(|seen| seen.is_joining)
+    /// When `follower` was last caught up, if it is outside the ISR and the high watermark waits for it.
+    pub(super) fn joining_since(&self, follower: NodeId) -> Option<Instant> {
+        let seen = self.seen.get(&follower)?;
+        seen.is_joining.then_some(seen.caught_up_at)
     }
 
     /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.
@@ -318,6 +332,22 @@ mod tests {
         };
         followers.fetched(NodeId(2), wiped, Offset(15), at(34));
         assert_eq!(limit(&mut followers, 34, true), None, "restarted empty");
+    }
+
+    #[test]
+    fn a_follower_joins_only_after_it_has_reached_a_reported_high_watermark() {
+        let mut followers = InSync::default();
+        let mut joins = |offset, end, high_watermark| {
+            followers.fetched(NodeId(2), told(offset), Offset(end), at(1));
+            followers.update_joining(at(1), LAG, |_, _| true);
+            followers.reported(NodeId(2), Offset(high_watermark));
+            followers.joining_since(NodeId(2)).is_some()
+        };
+        assert!(!joins(0, 10, 15), "the response is read later");
+        assert!(!joins(12, 20, 20), "it knows that it is behind");
+        assert!(joins(20, 30, 30));
+        assert!(joins(21, 35, 30), "it may be slower than the ISR");
+        assert!(!joins(0, 35, 35), "its log was emptied");
     }
 
     #[test]

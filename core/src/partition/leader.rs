@@ -458,7 +458,18 @@ impl Partition {
     /// True if the high watermark waits for `follower`, although it is outside the ISR.
     #[must_use]
     pub fn is_joining(&self, follower: NodeId) -> bool {
-        self.in_sync.is_joining(follower)
+        self.joining_since(follower).is_some()
+    }
+
+    /// When a joining follower was last caught up. The high watermark waits for it for `replica.lag.time.max.ms` from then.
+    #[must_use]
+    pub fn joining_since(&self, follower: NodeId) -> Option<Instant> {
+        self.in_sync.joining_since(follower)
+    }
+
+    /// Records the high watermark in a response to `follower`.
+    pub fn on_reported(&mut self, follower: NodeId, high_watermark: Offset) {
+        self.in_sync.reported(follower, high_watermark);
     }
 
     /// What this leader knows of its followers.

@@ -28,6 +28,9 @@ bank! {
     /// A follower keeps holding its replicas after their throttle is removed.
     HoldAfterThrottleEnds: on 3 [Throttle, Progress],
 
+    /// A follower holds a replica that has caught up and fallen behind again, while the leader's high watermark waits for it.
+    HoldJoiningFollower: on 3 [Throttle],
+
     /// A leader sends consumers to a follower outside the ISR, which may lag for ever. (KAFKA-14372.)
     RedirectOutsideIsr: on 3 [Protocol],
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{FetcherId, Followers, Phase};
 use crate::config::Config;
 use crate::event::{Event, Flow};
-use crate::ids::LogId;
+use crate::ids::{LogId, Offset};
 use crate::io::Cx;
 use crate::log::LogStore;
 use crate::metadata::{Delta, Image};
@@ -22,6 +22,8 @@ const SHARE_BYTES_MIN: u64 = 16 << 10;
 #[derive(Clone, Debug)]
 pub(super) struct FollowerThrottle {
     throttle: Throttle,
+    /// `replica.lag.time.max.ms`.
+    lag: Duration,
     /// Exactly the replicas in [`Phase::Held`].
     pub held: WaitQueue<LogId>,
     grants: BTreeMap<LogId, Grant>,
@@ -34,9 +36,25 @@ struct Grant {
     sent_by: Option<FetcherId>,
 }
 
+/// What a replica knows of its position in the present leader epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SyncState {
+    /// The leader's high watermark, once a response has reported it.
+    high_watermark: Option<Offset>,
+    /// Until then the leader's high watermark may wait for the replica, which has had all committed records.
+    awaited_until: Instant,
+}
+
+impl SyncState {
+    fn has_committed(&self, end: Offset) -> bool {
+        self.high_watermark.is_some_and(|offset| end >= offset)
+    }
+}
+
 impl FollowerThrottle {
     pub fn new(config: &Config) -> FollowerThrottle {
         FollowerThrottle {
+            lag: Duration::from_millis(config.int("replica.lag.time.max.ms").unsigned_abs()),
             throttle: Throttle::new(Side::Follower, config),
             held: WaitQueue::new(),
             grants: BTreeMap::new(),
@@ -54,7 +72,7 @@ impl FollowerThrottle {
     pub fn send_grant(&mut self, log: LogId, id: FetcherId) -> Option<i32> {
         let grant = self.grants.get_mut(&log)?;
         grant.sent_by = Some(id);
-        Some(i32::try_from(grant.bytes).unwrap_or(i32::MAX))
+        Some(i32::try_from(grant.bytes.max(1)).unwrap_or(i32::MAX))
     }
 
     pub fn next_wakeup(&self) -> Option<Instant> {
@@ -92,12 +110,33 @@ impl Followers {
         }
     }
 
-    /// True for a member of the ISR, and for a replica that has all committed records: the leader's high watermark may wait for it.
-    fn is_in_sync(&self, store: &LogStore, partition: &Partition) -> bool {
-        let replica = self.copies.get(&partition.log);
-        let committed = replica.and_then(|replica| replica.leader_high_watermark);
-        let end = store.view(partition.log).map(|view| view.end);
-        partition.assignment().isr.contains(&self.node) || (committed.is_some() && end >= committed)
+    /// True if the replica waits for a grant.
+    #[must_use]
+    pub fn is_held(&self, log: LogId) -> bool {
+        let replica = self.copies.get(&log);
+        replica.is_some_and(|replica| replica.phase == Phase::Held)
+    }
+
+    /// Records the high watermark of a response to a replica that ends at `end`. If the replica had reached the previous one, the leader
+    /// may have counted it as caught up at any time until now.
+    pub(super) fn note_high_watermark(&mut self, cx: &Cx, log: LogId, end: Offset, new: Offset) {
+        if let Some(replica) = self.copies.get_mut(&log) {
+            if replica.sync.has_committed(end) {
+                replica.sync.awaited_until = cx.now.mono + self.throttling.lag;
+            }
+            replica.sync.high_watermark = Some(new);
+        }
+    }
+
+    /// True if the leader's high watermark may wait for the replica: it is in the ISR, has all committed records, or recently had them.
+    fn is_in_sync(&self, cx: &mut Cx, store: &LogStore, partition: &Partition) -> bool {
+        let (replica, view) = (self.copies.get(&partition.log), store.view(partition.log));
+        partition.assignment().isr.contains(&self.node)
+            || replica.zip(view).is_some_and(|(replica, view)| {
+                replica.sync.has_committed(view.end)
+                    || (cx.now.mono < replica.sync.awaited_until
+                        && !cx.mutants.has(Mutant::HoldJoiningFollower))
+            })
     }
 
     /// Holds the replicas that fetcher `id` would add to its next request without a grant.
@@ -120,7 +159,7 @@ impl Followers {
                 && !grants.contains_key(log)
                 && partitions.of(*log).is_some_and(|partition| {
                     throttle.applies_to(partition)
-                        && match self.is_in_sync(store, partition) {
+                        && match self.is_in_sync(cx, store, partition) {
                             true => cx.mutants.has(Mutant::ThrottleInSyncOnFollower),
                             false => !cx.mutants.has(Mutant::IgnoreFollowerThrottle),
                         }
@@ -165,7 +204,7 @@ impl Followers {
             return;
         }
         let has_grant = self.throttling.grants.contains_key(&partition.log);
-        match !has_grant && self.is_in_sync(store, partition) {
+        match !has_grant && self.is_in_sync(cx, store, partition) {
             true => self.throttling.throttle.charge_in_sync(cx.now.mono, bytes),
             false => self.throttling.throttle.charge(cx.now.mono, bytes),
         }
@@ -181,10 +220,18 @@ impl Followers {
     }
 
     /// The request of fetcher `id` has ended and its records are charged, so its grants are refunded.
-    pub(super) fn settle_grants(&mut self, id: FetcherId, has_records: bool) {
+    pub(super) fn settle_grants(&mut self, id: FetcherId, has_records: bool, is_lost: bool) {
         let FollowerThrottle {
             throttle, grants, ..
         } = &mut self.throttling;
+        // A replica without any response cannot know whether its fetch made the leader wait for it. It retries with an empty grant.
+        for (log, grant) in grants.iter_mut().filter(|_| is_lost) {
+            let replica = self.copies.get(log).filter(|_| grant.sent_by == Some(id));
+            if replica.is_some_and(|replica| replica.sync.high_watermark.is_none()) {
+                throttle.refund(std::mem::take(&mut grant.bytes));
+                grant.sent_by = None;
+            }
+        }
         for (log, grant) in grants.extract_if(.., |_, grant| grant.sent_by == Some(id)) {
             throttle.refund(grant.bytes);
             if let Some(replica) = self.copies.get_mut(&log)

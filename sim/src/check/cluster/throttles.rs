@@ -6,18 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use trialog_core::ids::{NodeId, Offset, PartitionIndex};
+use trialog_core::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
 use trialog_core::partition::Partition;
 use trialog_core::wire::fetch_response::PartitionData;
-use trialog_core::wire::{FetchRequest, batch};
+use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
 
 use super::{Checked, Context, PartitionId, ensure};
 use crate::check::moves::{FOLLOWER, LEADER, ThrottleConfig};
 use crate::check::traffic::Reply;
 use crate::client::{MILLISECOND, SECOND};
+use crate::machine::machine_of;
 
 /// The credit of one byte. A rate times nanoseconds has this scale.
 const BYTE: i128 = SECOND as i128;
+const LAG: &str = "replica.lag.time.max.ms";
 
 /// The throttles of one broker.
 #[derive(Debug, Default)]
@@ -45,6 +47,17 @@ struct Meter {
     was_low_at: u64,
     /// The last transfer of each partition to each follower.
     transfers: BTreeMap<(PartitionId, i32), Transfer>,
+    /// The replicas that have received a response. Empty on the leader's side.
+    positions: BTreeMap<PartitionId, Position>,
+}
+
+/// What the responses of one leader epoch have shown a follower.
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    term: (LogId, LeaderEpoch),
+    high_watermark: i64,
+    /// `replica.lag.time.max.ms` after the last response that found the replica at the previous high watermark.
+    exempt_until: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +65,7 @@ struct Transfer {
     at: u64,
     overflow: i128,
     partition_epoch: i32,
-    /// The high watermark in the response, unless the follower was in the ISR or joining it.
+    /// The high watermark in the response, unless the follower was in the ISR or may have been joining it.
     committed: Option<i64>,
 }
 
@@ -79,6 +92,15 @@ impl ThrottleModel {
                 "broker {} holds back {held} replicas, but only {lagging} are throttled and outside the ISR",
                 cx.id
             );
+            for id in &self.follower.config.replicas {
+                if let Some(replica) = replica(cx, *id)
+                    && cx.node.is_held(replica.log)
+                    && self.follower.position(replica).is_some()
+                {
+                    check_not_awaited(cx, replica)
+                        .map_err(|alarm| alarm.in_partition(&replica.topic, id.1))?;
+                }
+            }
         }
         Ok(())
     }
@@ -87,18 +109,22 @@ impl ThrottleModel {
         if self.leader.config.replicas.is_empty() || reply.call.is_from_client() {
             return Ok(());
         }
-        match reply.call.decode::<FetchRequest>() {
-            Some(request) => self
-                .leader
-                .count(cx, reply, request.replica_state.replica_id),
-            None => Ok(()),
-        }
+        let request = reply.call.decode::<FetchRequest>();
+        let Some((request, response)) = request.zip(reply.decode::<FetchRequest>()) else {
+            return Ok(());
+        };
+        let follower = request.replica_state.replica_id;
+        self.leader.count(cx, reply, &response, follower)
     }
 
     pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+        let Some(response) = reply.decode::<FetchRequest>() else {
+            return Ok(());
+        };
+        self.follower.update_positions(cx, &response);
         match self.follower.config.replicas.is_empty() {
             true => Ok(()),
-            false => self.follower.count(cx, reply, cx.id),
+            false => self.follower.count(cx, reply, &response, cx.id),
         }
     }
 
@@ -167,10 +193,46 @@ impl Meter {
             && throttled.filter_map(|id| replica(cx, *id)).any(lags)
     }
 
-    fn count(&mut self, cx: Context<'_>, reply: &Reply, follower: i32) -> Checked {
-        let Some(response) = reply.decode::<FetchRequest>() else {
-            return Ok(());
-        };
+    fn position(&self, replica: &Partition) -> Option<Position> {
+        let position = self.positions.get(&(replica.topic_id, replica.index.0))?;
+        (position.term == term(replica)).then_some(*position)
+    }
+
+    /// Follows all replicas, because a throttle may begin during an exemption. The response's records are not appended yet.
+    fn update_positions(&mut self, cx: Context<'_>, response: &FetchResponse) {
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                let id = (topic.topic_id, data.partition_index);
+                if data.error_code == ErrorCode::NONE
+                    && data.diverging_epoch.epoch < 0
+                    && let Some(replica) = replica(cx, id)
+                    && let Some(view) = cx.node.store().view(replica.log)
+                {
+                    let exempt_until = match self.position(replica) {
+                        Some(known) if view.end.0 >= known.high_watermark => {
+                            let lag = cx.duration(LAG);
+                            cx.now + lag + lag / 1000
+                        }
+                        known => known.map_or(0, |known| known.exempt_until),
+                    };
+                    let position = Position {
+                        term: term(replica),
+                        high_watermark: data.high_watermark,
+                        exempt_until,
+                    };
+                    self.positions.insert(id, position);
+                }
+            }
+        }
+    }
+
+    fn count(
+        &mut self,
+        cx: Context<'_>,
+        reply: &Reply,
+        response: &FetchResponse,
+        follower: i32,
+    ) -> Checked {
         self.advance(cx);
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -205,7 +267,11 @@ impl Meter {
         };
         let assignment = replica.assignment();
         let is_member = assignment.isr.contains(&NodeId(follower));
-        let is_exempt = is_member || replica.is_joining(NodeId(follower));
+        let is_exempt = is_member
+            || replica.is_joining(NodeId(follower))
+            || self
+                .position(replica)
+                .is_some_and(|position| cx.now < position.exempt_until);
         let transfer = Transfer {
             at: cx.now,
             overflow: self.overflow,
@@ -258,6 +324,31 @@ impl Meter {
         self.credit_max -= unpaid;
         Ok(())
     }
+}
+
+/// The leader's high watermark must not be waiting for a replica that its follower holds.
+fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
+    let machine = held.follows().and_then(|leader| machine_of(leader.0));
+    let Some(leader) = machine.and_then(|at| Context::new(at, cx.machines, cx.now)) else {
+        return Ok(());
+    };
+    let since = replica(leader, (held.topic_id, held.index.0))
+        .filter(|replica| replica.leads() && term(replica).1 == term(held).1)
+        .and_then(|replica| replica.joining_since(NodeId(cx.id)));
+    // Both clocks drift.
+    let lag = leader.duration(LAG);
+    ensure!(
+        since.is_none_or(|since| cx.now >= leader.machine.clock.simulated(since) + lag - lag / 500),
+        Throttle,
+        "broker {} holds back its replica, although the high watermark on broker {} waits for it",
+        cx.id,
+        leader.id
+    );
+    Ok(())
+}
+
+fn term(replica: &Partition) -> (LogId, LeaderEpoch) {
+    (replica.log, replica.assignment().leader_epoch)
 }
 
 fn replica<'a>(cx: Context<'a>, (topic, index): PartitionId) -> Option<&'a Partition> {

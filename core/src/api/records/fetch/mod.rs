@@ -266,7 +266,7 @@ impl Fetches {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
-        logs: &LocalLogs,
+        logs: &mut LocalLogs,
         read: ReadId,
         outcome: Result<Records, ReadError>,
     ) {
@@ -292,7 +292,7 @@ impl Fetches {
         &mut self,
         cx: &mut Cx,
         conns: &mut Connections,
-        logs: &LocalLogs,
+        logs: &mut LocalLogs,
         mut fetch: PendingFetch,
     ) {
         if fetch.reading > 0 {

@@ -90,13 +90,19 @@ impl LeaderThrottle {
         self.throttle.refund(std::mem::take(&mut slot.reserved));
     }
 
-    /// Charges the records of a response.
-    pub fn settle(&mut self, cx: &mut Cx, logs: &LocalLogs, fetch: &mut PendingFetch) {
-        if !fetch.reader.is_follower() {
+    /// Charges the records of a response, and records its high watermarks, which the follower's throttle depends on.
+    pub fn settle(&mut self, cx: &mut Cx, logs: &mut LocalLogs, fetch: &mut PendingFetch) {
+        let Reader::Follower(follower, _) = fetch.reader else {
             return;
-        }
+        };
         let now = cx.now.mono;
         for slot in &mut fetch.slots {
+            if let Some(log) = slot.log
+                && slot.result.ask.offset < slot.result.high_watermark
+                && let Some(partition) = logs.partitions.of_mut(log)
+            {
+                partition.on_reported(follower, slot.result.high_watermark);
+            }
             let bytes = slot.result.records.len() as u64;
             if bytes > 0
                 && self.throttle.rate().is_some()
