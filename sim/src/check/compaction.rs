@@ -23,6 +23,8 @@ use crate::net::MachineId;
 pub(super) struct History {
     /// By offset. Retention may have deleted some before the checker saw them.
     records: BTreeMap<i64, RecordId>,
+    /// Below this offset, a corrupt replica may have removed records before the checker saw them.
+    complete_from: i64,
     /// How far each replica has been copied.
     copied: BTreeMap<Instance, i64>,
     /// The latest offset of each key.
@@ -35,6 +37,19 @@ pub(super) struct History {
     cleaned_at: BTreeMap<i64, u64>,
     /// By replica, the delete horizon of each batch that it has cleaned.
     horizons: BTreeMap<Instance, BTreeMap<i64, i64>>,
+}
+
+impl History {
+    /// A replica has completed a pass that ends at `cleaned`. Returns the offsets of all tombstones.
+    fn note_pass(&mut self, cleaned: i64, now: u64) -> BTreeSet<i64> {
+        let tombstones: BTreeSet<i64> = (self.records.iter())
+            .filter_map(|(offset, id)| records::is_tombstone(*id).then_some(*offset))
+            .collect();
+        for offset in tombstones.range(..cleaned) {
+            self.cleaned_at.entry(*offset).or_insert(now);
+        }
+        tombstones
+    }
 }
 
 /// A machine, its incarnation, and a log in that process.
@@ -84,18 +99,24 @@ fn records_of(batch: &BatchView) -> impl Iterator<Item = (i64, Option<RecordId>)
 }
 
 impl Checker {
-    fn has_history(&self, tp: Tp) -> bool {
-        self.rules(tp.topic).compact
-            && !self.is_rolled_back(tp)
-            // The history misses the records that were written and compacted while a replica was corrupt.
-            && !self.once_rotten.contains(&tp)
-            && !self.is_gone(tp.topic)
+    fn records_history(&self, tp: Tp) -> bool {
+        self.rules(tp.topic).compact && !self.is_rolled_back(tp) && !self.is_gone(tp.topic)
     }
 
-    /// Copies the replica's committed records that the history lacks.
+    /// While a replica is corrupt, the history grows but nothing is compared with it.
+    fn has_history(&self, tp: Tp) -> bool {
+        self.records_history(tp) && !self.is_rotten(tp)
+    }
+
+    /// Copies the replica's committed records that the history lacks. A corrupt replica is not read, and may be about to remove some.
     pub fn learn_committed(&mut self, replica: &Replica<'_>) {
         let tp = replica.tp;
-        if !self.has_history(tp) {
+        if !self.records_history(tp) {
+            return;
+        }
+        if self.is_rotten_on(replica.host.0, tp) {
+            let history = self.compacted.entry(tp).or_default();
+            history.complete_from = history.complete_from.max(replica.view.high_watermark.0);
             return;
         }
         let copied = &self.compacted.entry(tp).or_default().copied;
@@ -123,6 +144,13 @@ impl Checker {
         history.new_at.insert(machine, self.now);
     }
 
+    /// A repair has replaced the replica with a new one, which has its leader's delete horizons.
+    pub(super) fn replica_is_replaced(&mut self, machine: MachineId, tp: Tp) {
+        self.replica_is_empty(machine, tp);
+        let history = self.compacted.entry(tp).or_default();
+        history.horizons.retain(|host, _| host.0 != machine);
+    }
+
     /// Notes the replicas that are new in an assignment. One that was removed and added again while its broker was down keeps its old log,
     /// and may have missed tombstones. So it does in Kafka, whose `LogManager.isStrayReplica` considers only the current assignment.
     pub(super) fn replicas_are(&mut self, tp: Tp, replicas: &[i32]) {
@@ -148,8 +176,9 @@ impl Checker {
             return self.rules(tp.topic).compact;
         }
         self.compacted.get(&tp).is_some_and(|history| {
-            history.records.get(&offset) == Some(&id)
-                && (records::is_tombstone(id) || history.latest[&Key::of(id)] > offset)
+            offset < history.complete_from
+                || (history.records.get(&offset) == Some(&id)
+                    && (records::is_tombstone(id) || history.latest[&Key::of(id)] > offset))
         })
     }
 
@@ -166,7 +195,8 @@ impl Checker {
         if !self.has_history(tp) {
             return;
         }
-        for offset in offsets {
+        let complete_from = self.compacted.get(&tp).map_or(0, |it| it.complete_from);
+        for offset in offsets.start.max(complete_from)..offsets.end {
             if let Some((invariant, what)) = self.wrongly_removed(tp, offset) {
                 let message = format!("{who} lacks offset {offset} of {tp}, {what}");
                 return self.violate_of(tp.at(offset), invariant, message);
@@ -210,8 +240,14 @@ impl Checker {
     /// Checks a replica's files. `cleaned` is the end of a cleaning pass that has just completed.
     pub fn check_compacted(&mut self, replica: &Replica<'_>, cleaned: Option<i64>) {
         let (tp, view) = (replica.tp, &replica.view);
-        self.learn_committed(replica);
+        // No swap follows, so a corrupt replica leaves the history as complete as it is.
+        if !self.is_rotten_on(replica.host.0, tp) {
+            self.learn_committed(replica);
+        }
         if !self.has_history(tp) {
+            if let Some((history, cleaned)) = self.compacted.get_mut(&tp).zip(cleaned) {
+                history.note_pass(cleaned, self.now);
+            }
             return;
         }
         let who = format!("node {}", replica.host.0 + 1);
@@ -258,6 +294,9 @@ impl Checker {
         let history = &self.compacted[&tp];
         let returned = present.iter().find_map(|(key, offset)| {
             let latest = *history.latest.get(key)?;
+            if latest < history.complete_from {
+                return None;
+            }
             // A replica that is added later may copy a value from one leader, and continue from another that has removed the tombstone.
             // Kafka's `Cleaner.shouldRetainRecord` has the same flaw, because it considers only the delete horizon.
             let is_newer = (history.cleaned_at.get(&latest))
@@ -277,12 +316,7 @@ impl Checker {
     fn check_horizons(&mut self, replica: &Replica<'_>, batches: &[BatchView], cleaned: i64) {
         let tp = replica.tp;
         let history = self.compacted.entry(tp).or_default();
-        let tombstones: BTreeSet<i64> = (history.records.iter())
-            .filter_map(|(offset, id)| records::is_tombstone(*id).then_some(*offset))
-            .collect();
-        for offset in tombstones.range(..cleaned) {
-            history.cleaned_at.entry(*offset).or_insert(self.now);
-        }
+        let tombstones = history.note_pass(cleaned, self.now);
         let known = history.horizons.entry(replica.host).or_default();
         let clean = batches
             .iter()

@@ -187,8 +187,6 @@ pub struct Checker {
     rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
     /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
     replaced: BTreeSet<(MachineId, Tp)>,
-    /// Partitions that have had a corrupt replica, repaired or not.
-    once_rotten: BTreeSet<Tp>,
     /// Partitions with a rotten time index: a lookup by time may pass over a segment.
     mistimed: BTreeSet<Tp>,
     leaders: leaders::Leaders,
@@ -225,7 +223,6 @@ impl Checker {
     pub fn rots(&mut self, machine: MachineId, tp: Tp) {
         self.rotten.entry(tp).or_default().insert(machine);
         self.replaced.remove(&(machine, tp));
-        self.once_rotten.insert(tp);
     }
 
     /// A broker sets the files of a corrupt replica aside. A power loss may still bring them back.
@@ -238,6 +235,7 @@ impl Checker {
         if self.replaced.remove(&(machine, tp)) {
             self.rotten.entry(tp).or_default().remove(&machine);
             self.rotten.retain(|_, machines| !machines.is_empty());
+            self.replica_is_replaced(machine, tp);
         }
     }
 

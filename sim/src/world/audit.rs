@@ -141,8 +141,11 @@ impl World {
             let leader = usize::try_from(own.assignment().leader.0 - 1).ok()?;
             let leader = self.machines.get(leader)?.node()?;
             let led = leader.partitions().find(topic, index)?;
-            // Retention stops at the high watermark, which stands still below min.insync.replicas.
-            Some(own.is_open() && led.is_open() && led.has_enough_replicas())
+            // Retention stops at the high watermark, which stands still below min.insync.replicas, and while a throttle holds the follower.
+            // Kafka's `UnifiedLog.deletableSegments` has the same bound.
+            let view = node.store().view(own.log)?;
+            let is_stalled = node.is_held(own.log) && view.high_watermark < view.end;
+            Some(own.is_open() && led.is_open() && led.has_enough_replicas() && !is_stalled)
         };
         let mut open = dirs.clone();
         open.retain(|(_, dir)| is_open(dir) == Some(true));
