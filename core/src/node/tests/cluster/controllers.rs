@@ -347,7 +347,7 @@ fn one_node_becomes_three_by_copies_of_its_metadata_log() {
         cluster.leader().is_some()
     });
     assert!(!elected, "{}", cluster.tell());
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("copy __cluster_metadata-0"));
+    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("cluster add-controller"));
     assert!((1..3).any(|at| cluster.members[at].events.iter().any(told)));
 
     (0..3).for_each(|at| cluster.kill(at));
