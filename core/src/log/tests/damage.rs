@@ -142,7 +142,7 @@ fn rot_in_an_old_segment_is_seen_before_it_is_served_and_takes_the_log_offline()
         "t-0/00000000000000000000.log is damaged at byte 0",
         "offset 0",
         "CRC mismatch",
-        "restore it from a backup",
+        "restore the directory from a backup",
     ] {
         assert!(message.contains(part), "{message}");
     }
