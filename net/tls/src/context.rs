@@ -225,12 +225,7 @@ impl fmt::Debug for Context {
     reason = "`ring` has no post-quantum key exchange, but it compiles much faster than the provider that has"
 )]
 pub(crate) fn provider() -> CryptoProvider {
-    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    CryptoProvider {
-        // The order of Java and OpenSSL. P-384 would more than double the cost of a handshake.
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..ring::default_provider()
-    }
+    ring::default_provider()
 }
 
 fn stores(settings: &Settings) -> [Option<Store<'_>>; 2] {

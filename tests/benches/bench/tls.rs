@@ -18,7 +18,7 @@ use crate::Line;
 use crate::datapath::meter;
 use crate::generator::{self, GIB, Load, Route, Workload, quantile};
 
-const LOGIN_ROUNDS: usize = 5;
+const LOGIN_ROUNDS: usize = 3;
 const TRAFFIC_ROUNDS: usize = 11;
 const IDLE_SOCKETS: usize = 5_000;
 const LOGINS_PER_SECOND: u32 = 200;
@@ -68,7 +68,7 @@ pub fn measure_traffic() -> Vec<Line> {
     lines
 }
 
-/// Takes about 90 s. The figures are medians of alternating rounds.
+/// Takes about 55 s. The figures are medians of alternating rounds.
 pub fn measure_logins() -> Vec<Line> {
     let jaas =
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"right\";";
@@ -286,8 +286,6 @@ fn idle_socket(address: &str) -> TcpStream {
 
 /// The load stands for other machines, so its thread takes only the CPU time that the broker and the measured client leave.
 fn yield_to_others() {
-    let parameters = libc::sched_param { sched_priority: 0 };
-    // SAFETY: the pointer is valid during the call. With a process id of 0, Linux changes only the calling thread.
-    let result = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) };
-    assert_eq!(result, 0, "cannot lower the thread's priority");
+    rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19)
+        .expect("a lower priority");
 }
