@@ -3,7 +3,7 @@
 //! A step of the node has to end in bounded time. glibc's allocator puts the merging of freed blocks off until a large one is freed, and with
 //! 100,000 partitions that one step takes tens of milliseconds; mimalloc's work a call is bounded. But mimalloc keeps what was freed for a
 //! while, and copies a block that grows: for the frames of strangers both would count twice. The system maps a large block by itself, grows
-//! it without a copy and takes it back at once.
+//! it without a copy and takes it back at once. But glibc may serve blocks below 32 MiB from its heap, unless `MALLOC_MMAP_THRESHOLD_` is set.
 
 mod thread_cache;
 

@@ -35,7 +35,9 @@ fn broker(properties: &[(&str, &str)]) -> (Home, Broker) {
     let setup = properties.iter().fold(
         // The allocator keeps freed memory for a while, so the RSS would depend on how fast connections are replaced.
         Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
-            .with_variable("MIMALLOC_PURGE_DELAY", "0"),
+            .with_variable("MIMALLOC_PURGE_DELAY", "0")
+            // Otherwise glibc serves blocks of up to 32 MiB from its heap once it has freed one, and fragmentation adds up to a third.
+            .with_variable("MALLOC_MMAP_THRESHOLD_", "2097152"),
         |setup, (name, value)| setup.with(name, value),
     );
     setup.format();
