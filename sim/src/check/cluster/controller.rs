@@ -200,6 +200,11 @@ impl Term {
                 if change.fenced > 0 {
                     self.broker_left(change.broker_id, true);
                 }
+                // A failed directory explains a removal now, because the broker may assign the replica back to the source of a move before
+                // the controller is idle. Kafka does both: ReplicationControlManager.handleDirectoriesOffline removes the replica from the
+                // ISR, and ReplicaAlterLogDirsThread.removePartitions reverts the assignment.
+                self.evicted
+                    .retain(|(broker, id)| !self.metadata.takes_offline(change, *broker, *id));
             }
             _ => {}
         }

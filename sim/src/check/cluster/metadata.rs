@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use trialog_core::ids::{LeaderEpoch, NodeId, Uuid};
 use trialog_core::metadata::{Image, Partition, Resource, features};
 use trialog_core::wire::{
-    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Str,
+    BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
+    RegisterBrokerRecord, Str,
 };
 
 use super::{Alarm, Checked, Context, PartitionId, ensure};
@@ -70,6 +71,25 @@ impl Metadata {
             broker.log_dirs.is_empty()
                 || directory.is_none_or(|directory| broker.log_dirs.contains(&directory))
         })
+    }
+
+    /// Whether `change`, which is not applied yet, removes the log directory that the replica on `broker` is assigned to.
+    pub fn takes_offline(
+        &self,
+        change: &BrokerRegistrationChangeRecord,
+        broker: i32,
+        id: PartitionId,
+    ) -> bool {
+        let (Some(registration), Some(state)) =
+            (self.brokers.get(&broker), self.partitions.get(&id))
+        else {
+            return false;
+        };
+        change.broker_id == broker
+            && !change.log_dirs.is_empty()
+            && state.directory(NodeId(broker)).is_some_and(|directory| {
+                registration.log_dirs.contains(&directory) && !change.log_dirs.contains(&directory)
+            })
     }
 
     /// Whether the replica may lead or join the ISR.

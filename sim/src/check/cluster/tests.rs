@@ -1,7 +1,8 @@
 //! The rules for single records, each with a change that passes and one that does not.
 
+use trialog_core::ids::Uuid;
 use trialog_core::metadata::Partition;
-use trialog_core::wire::{PartitionRecord, RegisterBrokerRecord};
+use trialog_core::wire::{BrokerRegistrationChangeRecord, PartitionRecord, RegisterBrokerRecord};
 
 use super::assignments::check_reassignment;
 use super::metadata::{Metadata, created};
@@ -93,6 +94,32 @@ fn removals_from_the_isr_and_elr_need_a_cause() {
     assert!(shrink.evicted().is_empty() && shrink.check().is_ok());
     shrink.min_isr = 1;
     assert!(shrink.check().is_err(), "at min ISR the ELR must be empty");
+}
+
+#[test]
+fn a_failed_directory_explains_only_the_removal_of_its_own_replicas() {
+    let [source, destination] = [1, 2].map(|byte| Uuid([byte; 16]));
+    let (mut metadata, id) = (cluster(), (Uuid::ZERO, 0));
+    for broker in metadata.brokers.values_mut() {
+        broker.log_dirs = vec![source, destination];
+    }
+    let state = Partition {
+        directories: vec![destination, source],
+        ..partition(&[1, 2], &[2], &[])
+    };
+    metadata.partitions.insert(id, state);
+    let explains = |broker_id: i32, online: &[Uuid]| {
+        let record = BrokerRegistrationChangeRecord {
+            broker_id,
+            log_dirs: online.to_vec(),
+            ..Default::default()
+        };
+        metadata.takes_offline(&record, 1, id)
+    };
+    assert!(explains(1, &[source]));
+    assert!(!explains(1, &[destination]), "another directory failed");
+    assert!(!explains(2, &[source]), "another broker's directory failed");
+    assert!(!explains(1, &[]), "the directories are unchanged");
 }
 
 #[test]
