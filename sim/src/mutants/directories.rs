@@ -25,7 +25,7 @@ bank! {
 
     /// A move keeps the records that it copied before a truncation.
     MoveTruncatedRecords: on 3 [Unsynced]
-        missed "needs a follower that truncates records which its move has already copied",
+        missed "needs a follower that truncates records which its move has already copied: see sim/examples/truncation-during-move.json",
 
     /// A move keeps an index that it copied before the log rewrote it.
     MoveOutdatedIndex: on 1 [Unsynced],

@@ -484,6 +484,17 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 }
 
 #[test]
+fn a_move_discards_the_records_that_its_log_truncates() {
+    let home = Home::new();
+    // The seed draws the destination and the timing. About three seeds in ten expose the mutant.
+    let run = "run --plan sim/examples/truncation-during-move.json --seeds 1..30";
+    home.json(0, run);
+    let broken = home.json(1, &format!("{run} --mutant MoveTruncatedRecords"));
+    let is_caught = |seed: &Value| seed["violation"]["invariant"] == "unsynced";
+    assert!(broken.iter().any(is_caught));
+}
+
+#[test]
 fn permitted_rollbacks_violate_no_invariant() {
     let home = Home::new();
     let size = full_or_smoke("--seeds 11..25", "--seed 21 --duration 25s");
