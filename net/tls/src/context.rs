@@ -4,17 +4,16 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{
-    ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection, SignatureScheme,
-};
+use rustls::{ClientConfig, ClientConnection, Error, ServerConfig, SignatureScheme};
 
 use crate::certificate::{Certificate, date};
 use crate::failure::{Failure, FailureKind, explain_certificate};
-use crate::session::Session;
+use crate::session::{ServerConfigs, Session};
 use crate::settings::{ClientAuth, ConfigError, Lookup, Settings};
 use crate::store::Store;
 use crate::verifier::Verifier;
@@ -63,7 +62,7 @@ struct Loaded {
     skipped_keys: Vec<ConfigError>,
     /// `None` for a listener that verifies no peer.
     verifier: Option<Arc<Verifier>>,
-    server: Option<Arc<ServerConfig>>,
+    server: Option<ServerConfigs>,
     client: Option<Arc<ClientConfig>>,
 }
 
@@ -153,13 +152,12 @@ impl Context {
     /// The server side of a new connection.
     pub fn accept(&self) -> Result<Session, Failure> {
         let current = self.current();
-        let config = current.server.clone().ok_or(Error::General(
+        let configs = current.server.clone().ok_or(Error::General(
             "these settings accept no connections".to_owned(),
         ));
-        let connection = config
-            .and_then(ServerConnection::new)
-            .map_err(|error| Failure::explain(&error, None))?;
-        Ok(Session::new(connection.into(), current.verifier.clone()))
+        configs
+            .and_then(|configs| Session::server(configs, current.verifier.clone()))
+            .map_err(|error| Failure::explain(&error, None))
     }
 
     /// The client side of a new connection to `host`, which is a name or an IP address.
@@ -225,7 +223,11 @@ impl fmt::Debug for Context {
     reason = "`ring` has no post-quantum key exchange, but it compiles much faster than the provider that has"
 )]
 pub(crate) fn provider() -> CryptoProvider {
-    ring::default_provider()
+    CryptoProvider {
+        // A client sends a key share for the first group. P-384 takes ten times the CPU of the others.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    }
 }
 
 fn stores(settings: &Settings) -> [Option<Store<'_>>; 2] {
@@ -285,19 +287,17 @@ impl Loaded {
             client: None,
         };
         if accepts {
-            let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-            let builder = builder
-                .with_protocol_versions(&settings.versions)
-                .map_err(no_suite)?;
-            let builder = match loaded.verifier.clone() {
-                Some(verifier) => builder.with_client_cert_verifier(verifier),
-                None => builder.with_no_client_auth(),
+            let config = |groups: &[_]| {
+                let provider = CryptoProvider {
+                    kx_groups: groups.to_vec(),
+                    ..CryptoProvider::clone(&provider)
+                };
+                loaded.server_config(settings, provider).map_err(no_suite)
             };
-            let mut config = builder.with_cert_resolver(loaded.keys.clone());
-            config.ignore_client_order = true;
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            loaded.server = Some(Arc::new(config));
+            loaded.server = Some(ServerConfigs {
+                preferred: config(&[X25519, SECP256R1])?,
+                fallback: config(&[SECP384R1])?,
+            });
         }
         if let Some(verifier) = loaded.verifier.clone().filter(|_| connects) {
             let builder = ClientConfig::builder_with_provider(provider);
@@ -312,6 +312,24 @@ impl Loaded {
             loaded.client = Some(Arc::new(config));
         }
         Ok(loaded)
+    }
+
+    fn server_config(
+        &self,
+        settings: &Settings,
+        provider: CryptoProvider,
+    ) -> Result<Arc<ServerConfig>, Error> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(provider))
+            .with_protocol_versions(&settings.versions)?;
+        let builder = match self.verifier.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(self.keys.clone());
+        config.ignore_client_order = true;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
     }
 
     fn check_trusts_itself(&self) -> Result<(), ConfigError> {

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IoSlice, Read, Write};
 use std::sync::Arc;
 
-use rustls::{Connection, Error};
+use rustls::{Connection, Error, PeerIncompatible, ServerConfig, ServerConnection};
 
 use crate::failure::{Failure, FailureKind};
 use crate::verifier::{REJECTED, Verifier};
@@ -11,12 +11,28 @@ use crate::verifier::{REJECTED, Verifier};
 /// The first byte of a connection is the type of a handshake or alert record.
 const FIRST_BYTES: [u8; 2] = [22, 21];
 
+/// A longer ClientHello gets no second attempt.
+const HELLO_BYTES_MAX: usize = 16 << 10;
+
+/// A server's configuration, once for each set of key exchange groups.
+///
+/// rustls picks P-384 whenever both sides support it. Java and OpenSSL send no key share for that group, so their handshakes would take
+/// another round trip, and twice the CPU time.
+#[derive(Clone)]
+pub(crate) struct ServerConfigs {
+    pub(crate) preferred: Arc<ServerConfig>,
+    /// For a client that supports none of the preferred groups.
+    pub(crate) fallback: Arc<ServerConfig>,
+}
+
 /// The state of a TLS connection. After a [`Failure`], the output holds an alert for the peer.
 pub struct Session {
     connection: Connection,
     /// Set if this is a server that asks for client certificates.
     clients: Option<Arc<Verifier>>,
     has_received: bool,
+    /// [`ServerConfigs::fallback`] and the input so far, until the server has processed the ClientHello.
+    fallback: Option<(Arc<ServerConfig>, Vec<u8>)>,
 }
 
 impl Session {
@@ -27,7 +43,19 @@ impl Session {
             connection,
             clients,
             has_received: false,
+            fallback: None,
         }
+    }
+
+    pub(crate) fn server(
+        configs: ServerConfigs,
+        clients: Option<Arc<Verifier>>,
+    ) -> Result<Session, Error> {
+        let connection = ServerConnection::new(configs.preferred)?;
+        Ok(Session {
+            fallback: Some((configs.fallback, Vec::new())),
+            ..Session::new(connection.into(), clients)
+        })
     }
 
     /// Whether the handshake needs more input.
@@ -77,10 +105,36 @@ impl Session {
     }
 
     fn process(&mut self, ciphertext: &mut &[u8]) -> Result<(), Error> {
-        self.connection
-            .read_tls(ciphertext)
+        let input = *ciphertext;
+        let read = (self.connection.read_tls(ciphertext))
             .map_err(|error| Error::General(error.to_string()))?;
-        self.connection.process_new_packets().map(drop)
+        let result = self.connection.process_new_packets().map(drop);
+        let Some((config, mut hello)) = self.fallback.take() else {
+            return result;
+        };
+        hello.extend(&input[..read]);
+        if result == Err(PeerIncompatible::NoKxGroupsInCommon.into()) {
+            self.connection = ServerConnection::new(config)?.into();
+            self.connection.set_buffer_limit(None);
+            return self.receive_again(&hello);
+        }
+        if !self.has_output() && hello.len() <= HELLO_BYTES_MAX {
+            self.fallback = Some((config, hello));
+        }
+        result
+    }
+
+    fn receive_again(&mut self, mut hello: &[u8]) -> Result<(), Error> {
+        while !hello.is_empty() && !self.has_output() {
+            self.process(&mut hello)?;
+        }
+        Ok(())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn key_exchange(&self) -> Option<(rustls::NamedGroup, rustls::HandshakeKind)> {
+        let group = self.connection.negotiated_key_exchange_group()?;
+        Some((group.name(), self.connection.handshake_kind()?))
     }
 
     /// The next decrypted bytes, which may be none yet. `None` once the peer has closed the session.

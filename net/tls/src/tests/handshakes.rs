@@ -91,8 +91,9 @@ fn a_trusted_certificate_is_useless_without_its_key() {
         key("alice.pem").key.clone(),
     ));
     for version in VERSIONS {
-        let builder =
-            rustls::ServerConfig::builder_with_provider(Arc::new(crate::context::provider()));
+        let mut provider = crate::context::provider();
+        provider.kx_groups.truncate(1);
+        let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider));
         let builder = builder
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -112,6 +113,45 @@ fn a_trusted_certificate_is_useless_without_its_key() {
             transfer(&mut server, &mut client).unwrap_err().kind,
             Untrusted
         );
+    }
+}
+
+#[test]
+fn p384_is_used_only_if_the_client_has_no_other_group() {
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject;
+    let mut roots = rustls::RootCertStore::empty();
+    let authority = CertificateDer::from_pem_slice(&fixture("ca.pem")).unwrap();
+    roots.add(authority).unwrap();
+    for version in VERSIONS {
+        let context = server(&format!("{};{version}", pem("node")));
+        for groups in [
+            vec![X25519, SECP256R1, SECP384R1],
+            vec![SECP256R1, SECP384R1],
+            vec![SECP384R1],
+        ] {
+            let expected = Some((groups[0].name(), rustls::HandshakeKind::Full));
+            let mut provider = crate::context::provider();
+            provider.kx_groups = groups;
+            let config = rustls::ClientConfig::builder_with_provider(provider.into())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_root_certificates(roots.clone())
+                .with_no_client_auth();
+            let name = "localhost".try_into().unwrap();
+            let client = rustls::ClientConnection::new(config.into(), name).unwrap();
+            let mut client = Session::new(client.into(), None);
+            let (mut server, mut hello) = (context.accept().unwrap(), Vec::new());
+            client.flush(&mut hello).unwrap();
+            for mut packet in hello.chunks(50) {
+                server.receive(&mut packet).unwrap();
+            }
+            transfer(&mut server, &mut client).unwrap();
+            transfer(&mut client, &mut server).unwrap();
+            assert!(!server.is_handshaking());
+            assert_eq!(server.key_exchange(), expected, "{version}");
+        }
     }
 }
 
