@@ -65,6 +65,7 @@ mod wakeups;
 
 use std::collections::VecDeque;
 
+use crate::acl::AclCache;
 use crate::api::Handlers;
 use crate::api::connection::{Connections, Serving};
 use crate::api::context::Incoming;
@@ -116,6 +117,7 @@ pub struct Node {
     image: Image,
     /// The image has once included everything that was committed. Until then its ACLs may be outdated.
     has_loaded_acls: bool,
+    acl_cache: AclCache,
     replay: metadata::Replay,
     changes: ChangeReporter,
 
@@ -177,6 +179,7 @@ impl Node {
             outbound: transactions::Outbound::new(&config),
             outage: Outage::default(),
             has_loaded_acls: false,
+            acl_cache: AclCache::default(),
             replay: metadata::Replay::default(),
             changes: ChangeReporter::default(),
             broker: Broker::new(&config, boot),

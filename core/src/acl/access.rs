@@ -1,7 +1,7 @@
 //! What one client may do.
 
 use super::index::{Grants, Pattern};
-use super::{Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD};
+use super::{AclCache, Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD};
 use crate::config::Config;
 use crate::wire::Str;
 
@@ -63,6 +63,28 @@ impl<'a> Access<'a> {
         self.permitted(kind, name.as_bytes()) & operation.bit() != 0
     }
 
+    /// The same as [`Access::allows`], for frequent requests.
+    #[must_use]
+    pub fn allows_cached(
+        &self,
+        cache: &mut AclCache,
+        operation: Operation,
+        kind: ResourceType,
+        name: &Str,
+    ) -> bool {
+        let Rights::Listed(subject) = &self.0 else {
+            return self.allows(operation, kind, name);
+        };
+        let grants = cache.grants(
+            subject.acls,
+            subject.user,
+            subject.address,
+            kind,
+            name.as_bytes(),
+        );
+        subject.decide(grants) & operation.bit() != 0
+    }
+
     /// True if the client may perform `operation` on the cluster.
     #[must_use]
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
@@ -103,13 +125,11 @@ impl<'a> Access<'a> {
 
 impl Subject<'_> {
     fn permitted(&self, kind: ResourceType, name: &[u8]) -> i32 {
-        let literals = [name, WILDCARD.as_bytes()].into_iter();
-        let literals = literals.filter_map(|name| self.acls.literal(kind, name));
-        let patterns = literals.chain(self.acls.prefixes(kind, name));
-        match patterns
-            .map(|pattern| self.grants(pattern))
-            .reduce(|a, b| a | b)
-        {
+        self.decide(self.acls.grants(self.user, self.address, kind, name))
+    }
+
+    fn decide(&self, grants: Option<Grants>) -> i32 {
+        match grants {
             Some(grants) => with_implied(grants.allowed) & !grants.denied,
             None if self.allows_unlisted => !0,
             None => 0,

@@ -1,11 +1,14 @@
 //! All ACLs of the cluster, indexed by resource, user and host. A lookup visits only the entries that can apply, and does not allocate.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 use std::ops::{BitOr, Bound};
+
+use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::codes::MATCH;
 use super::host::Host;
-use super::name::Name;
+use super::name_map::NameMap;
 use super::{
     ALLOW, Acl, DENY, Filter, LITERAL, Operation, PREFIXED, ResourceType, WILDCARD, client_address,
 };
@@ -20,18 +23,20 @@ pub struct Acls {
     index: BTreeMap<(i8, i8), Patterns>,
     /// The resource type, operation and id of each ACL that allows something, by user name. It has no empty entries.
     allowing: BTreeMap<Box<[u8]>, AllowingAcls>,
+    /// The XOR of the hashes of all ACLs.
+    fingerprint: u128,
 }
 
 type AllowingAcls = BTreeSet<(i8, i8, Uuid)>;
 /// By resource name or prefix.
-type Patterns = BTreeMap<Name<'static>, Pattern>;
+type Patterns = NameMap<Pattern>;
 type Rules = BTreeMap<(Host, Uuid), Grants>;
 
 /// The ACLs of one resource pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Pattern {
     /// By the name of a principal of type `User`.
-    users: BTreeMap<Name<'static>, Rules>,
+    users: NameMap<Rules>,
     /// ACLs for other principal types. They match no client, but the resource counts as having an ACL.
     others: BTreeSet<Uuid>,
 }
@@ -80,15 +85,14 @@ impl Acls {
     /// Adds an ACL, or replaces the one with its id.
     pub fn insert(&mut self, acl: Acl) {
         self.remove(acl.id);
+        self.fingerprint ^= hash(&acl);
         let patterns = self
             .index
             .entry((acl.resource_type, acl.pattern_type))
             .or_default();
-        let pattern = patterns
-            .entry(Name::owned(acl.resource_name.as_bytes()))
-            .or_default();
+        let pattern = patterns.get_or_default(acl.resource_name.as_bytes());
         if let Some(user) = user_of(&acl) {
-            let rules = pattern.users.entry(Name::owned(user)).or_default();
+            let rules = pattern.users.get_or_default(user);
             rules.insert((Host::parse(&acl.host), acl.id), Grants::of(&acl));
             if acl.permission_type == ALLOW {
                 self.allowing.entry(user.into()).or_default().insert((
@@ -106,6 +110,7 @@ impl Acls {
     /// Removes and returns the ACL with this id.
     pub fn remove(&mut self, id: Uuid) -> Option<Acl> {
         let acl = self.by_id.remove(&id)?;
+        self.fingerprint ^= hash(&acl);
         if let Some(user) = user_of(&acl)
             && let Some(allowing) = self.allowing.get_mut(user)
             && allowing.remove(&(acl.resource_type, acl.operation, id))
@@ -115,12 +120,12 @@ impl Acls {
         }
         let (types, name) = (
             (acl.resource_type, acl.pattern_type),
-            &Name::owned(acl.resource_name.as_bytes()),
+            acl.resource_name.as_bytes(),
         );
         let patterns = self.index.get_mut(&types)?;
         let pattern = patterns.get_mut(name)?;
         pattern.others.remove(&id);
-        if let Some(user) = &user_of(&acl).map(Name::owned)
+        if let Some(user) = user_of(&acl)
             && let Some(rules) = pattern.users.get_mut(user)
         {
             rules.remove(&(Host::parse(&acl.host), id));
@@ -148,7 +153,7 @@ impl Acls {
         let Some(user) = user_of(acl) else {
             return pattern.others.iter().any(is_equal);
         };
-        let rules = find(&pattern.users, user).into_iter();
+        let rules = pattern.users.get(user).into_iter();
         let mut rules = rules.flat_map(|rules| rules.range((host, Uuid::ZERO)..=(host, LAST_ID)));
         rules.any(|((_, id), _)| is_equal(id))
     }
@@ -170,7 +175,7 @@ impl Acls {
                 let patterns = self
                     .index
                     .values()
-                    .filter_map(|all| find(all, name.as_bytes()));
+                    .filter_map(|all| all.get(name.as_bytes()));
                 let user = filter.principal.and_then(user_name);
                 patterns
                     .flat_map(|pattern| pattern.ids(user))
@@ -182,9 +187,30 @@ impl Acls {
         (selected, compared)
     }
 
+    /// Differs between any two sets of ACLs, barring a collision of 128-bit hashes.
+    pub(super) fn fingerprint(&self) -> u128 {
+        self.fingerprint
+    }
+
+    /// What the ACLs of a resource say about a client. `None` if the resource has no ACL.
+    pub(super) fn grants(
+        &self,
+        user: &[u8],
+        address: &Str,
+        kind: ResourceType,
+        name: &[u8],
+    ) -> Option<Grants> {
+        let literals = [name, WILDCARD.as_bytes()].into_iter();
+        let literals = literals.filter_map(|name| self.literal(kind, name));
+        let patterns = literals.chain(self.prefixes(kind, name));
+        patterns
+            .map(|pattern| pattern.grants(user, address))
+            .reduce(BitOr::bitor)
+    }
+
     /// The literal pattern `name`.
     pub(super) fn literal<'a>(&'a self, kind: ResourceType, name: &'a [u8]) -> Option<&'a Pattern> {
-        find(self.index.get(&(kind as i8, LITERAL))?, name)
+        self.index.get(&(kind as i8, LITERAL))?.get(name)
     }
 
     /// The prefixed patterns that `name` starts with, longest first.
@@ -193,22 +219,8 @@ impl Acls {
         kind: ResourceType,
         name: &'a [u8],
     ) -> impl Iterator<Item = &'a Pattern> {
-        let patterns: Option<&BTreeMap<Name<'a>, _>> = self.index.get(&(kind as i8, PREFIXED));
-        // Every prefix that is still to be found is a prefix of `rest`.
-        let mut rest = Some(name);
-        std::iter::from_fn(move || {
-            loop {
-                let upto = rest?;
-                let (key, pattern) = patterns?.range(..=Name::borrowed(upto)).next_back()?;
-                let key = key.bytes();
-                let common = key.iter().zip(upto).take_while(|(a, b)| a == b).count();
-                if common == key.len() {
-                    rest = common.checked_sub(1).map(|shorter| &upto[..shorter]);
-                    return Some(pattern);
-                }
-                rest = Some(&upto[..common]);
-            }
-        })
+        let patterns = self.index.get(&(kind as i8, PREFIXED)).into_iter();
+        patterns.flat_map(move |patterns| patterns.prefixes(name))
     }
 
     /// The ACLs that name `user`, and allow `operation` or all operations on resources of this type.
@@ -231,18 +243,16 @@ impl Acls {
     /// The pattern that `acl` belongs to.
     pub(super) fn pattern_of<'a>(&'a self, acl: &'a Acl) -> Option<&'a Pattern> {
         let patterns = self.index.get(&(acl.resource_type, acl.pattern_type))?;
-        find(patterns, acl.resource_name.as_bytes())
+        patterns.get(acl.resource_name.as_bytes())
     }
 }
 
 impl Pattern {
     /// The ids of the ACLs of one user, or of all principals.
-    fn ids(&self, user: Option<&[u8]>) -> impl Iterator<Item = &Uuid> {
-        let bound = user.map_or(Bound::Unbounded, |user| Bound::Included(Name::owned(user)));
-        let rules = self
-            .users
-            .range((bound.clone(), bound))
-            .flat_map(|(_, rules)| rules.keys());
+    fn ids<'a>(&'a self, user: Option<&'a [u8]>) -> impl Iterator<Item = &'a Uuid> {
+        let of_all = user.is_none().then(|| self.users.values());
+        let of_user = user.and_then(|user| self.users.get(user));
+        let rules = (of_all.into_iter().flatten().chain(of_user)).flat_map(|rules| rules.keys());
         let others = user.is_none().then_some(&self.others);
         rules.map(|(_, id)| id).chain(others.into_iter().flatten())
     }
@@ -252,7 +262,7 @@ impl Pattern {
         let mut grants = Grants::default();
         for rules in [user, WILDCARD.as_bytes()]
             .into_iter()
-            .filter_map(|name| find(&self.users, name))
+            .filter_map(|name| self.users.get(name))
         {
             // Most ACLs are for all hosts, and then the address need not be parsed.
             if rules
@@ -309,8 +319,17 @@ impl BitOr for Grants {
     }
 }
 
-fn find<'a, V>(map: &'a BTreeMap<Name<'a>, V>, name: &'a [u8]) -> Option<&'a V> {
-    map.get(&Name::borrowed(name))
+/// The key is the ACL's id, which the controller has drawn at random.
+fn hash(acl: &Acl) -> u128 {
+    let mut hasher = SipHasher13::new_with_key(&acl.id.0);
+    let codes = [
+        acl.resource_type,
+        acl.pattern_type,
+        acl.operation,
+        acl.permission_type,
+    ];
+    (codes, &acl.resource_name, &acl.principal, &acl.host).hash(&mut hasher);
+    hasher.finish128().as_u128()
 }
 
 fn user_of(acl: &Acl) -> Option<&[u8]> {

@@ -3,13 +3,15 @@
 //! This module knows principals, hosts, operations and resources. Which of them a request needs is up to `api/authorization`.
 
 mod access;
+mod cache;
 mod codes;
 mod filter;
 mod host;
 mod index;
-mod name;
+mod name_map;
 
 pub use access::Access;
+pub use cache::AclCache;
 pub use codes::{ALLOW, ANY, DENY, LITERAL, MATCH, Operation, PREFIXED, ResourceType};
 pub use filter::Filter;
 pub use host::{client_address, is_valid_range, java_text};

@@ -161,6 +161,8 @@ fn drawn_acls(draws: &mut Draws) -> (Vec<Acl>, Acls) {
 fn decisions_match_a_naive_authorizer() {
     let configs = [config(false), config(true)];
     let mut outcomes = [0; 2];
+    // One cache sees all sets of ACLs.
+    let mut cache = AclCache::default();
     for seed in 0..400 {
         let mut draws = Draws(seed, 0);
         let (list, acls) = drawn_acls(&mut draws);
@@ -196,6 +198,8 @@ fn decisions_match_a_naive_authorizer() {
                     expected,
                     "{case}: {operation:?}"
                 );
+                let cached = access.allows_cached(&mut cache, operation, kind, &name);
+                assert_eq!(cached, expected, "{case}: {operation:?} from the cache");
                 outcomes[usize::from(expected)] += 1;
             }
             assert_eq!(

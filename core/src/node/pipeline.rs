@@ -140,7 +140,8 @@ impl Node {
         } else {
             &self.image
         };
-        let mut gate = Gate::with_access(access, &ctx, &self.config, &image.topics);
+        let mut gate = Gate::with_access(access, &ctx, &self.config, &image.topics)
+            .with_cache(&mut self.acl_cache);
         let checked = permission.check(&mut gate, request);
         gate.report(cx);
         let error_bytes = gate.error_bytes();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::records::Compression;
+use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use trialog_core::wire::create_acls_request::AclCreation;
 use trialog_core::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_core::wire::{CreateAclsRequest, ErrorCode, FetchRequest};
@@ -14,7 +15,9 @@ use crate::Line;
 use crate::metrics::{precise_cpu_seconds, quantile};
 
 /// Many short rounds alternate between two brokers, so that noise from the machine affects both alike.
-const ROUNDS: usize = 401;
+const ROUNDS: usize = 100;
+/// Two processes of one binary can differ by several percent, so the rounds are spread over several pairs.
+const PAIRS: usize = 6;
 const ROUND_TIME: Duration = Duration::from_millis(20);
 const IN_FLIGHT: usize = 5;
 const ACLS: usize = 10_000;
@@ -29,51 +32,89 @@ const AUTHORIZER: [(&str, &str); 2] = [
     ("allow.everyone.if.no.acl.found", "true"),
 ];
 
-/// Takes about 35 s.
+/// Sends requests for a topic, and returns their number.
+type Sender = fn(&mut Client, &str) -> usize;
+
+/// Takes about 50 s.
 pub fn measure() -> Vec<Line> {
-    let (_open_home, open) = Setup::serve(Kind::Trialog);
-    let (_home, secured) = Setup::serve_with(Kind::Trialog, &AUTHORIZER);
-    for (broker, number) in [&open, &secured]
-        .into_iter()
-        .flat_map(|broker| (0..TOPICS).map(move |number| (broker, number)))
-    {
-        broker
-            .client()
-            .create_topic(&topic(number), 1, &[])
-            .expect("a topic");
+    let (mut fetches, mut produces) = (Vec::new(), Vec::new());
+    for _ in 0..PAIRS {
+        let (_open_home, open) = start(&[]);
+        let (_home, secured) = start(&AUTHORIZER);
+        create_acls(&mut secured.client());
+        // The fetches come first, while both brokers have the same records.
+        on_separate_cores([&open, &secured], || {
+            fetches.extend(alternate(&open, &secured, fetch));
+            produces.extend(alternate(&open, &secured, produce));
+        });
     }
-    create_acls(&mut secured.client());
-    let mut lines = Vec::new();
-    for (name, send) in [
-        (
-            "100-byte produce",
-            produce as fn(&mut Client, &str) -> usize,
-        ),
-        ("fetch of one record", fetch),
-    ] {
-        let rounds = Vec::from_iter(
-            (0..ROUNDS).map(|_| [&open, &secured].map(|broker| cpu_per_request(broker, send))),
-        );
-        let base = rounds.iter().map(|[without, _]| without * 1e6);
-        lines.push(Line::new(
-            format!("{name} without an authorizer"),
-            "CPU µs",
-            quantile(base.collect(), 0.5),
-        ));
-        for (which, share) in [
-            ("median", 0.5),
-            ("lower quartile", 0.25),
-            ("upper quartile", 0.75),
-        ] {
-            let added = rounds
-                .iter()
-                .map(|[without, with]| (with / without - 1.0) * 100.0);
-            lines.push(Line::new(
-                format!("added by 10,000 ACLs, {which}"),
-                "% CPU",
-                quantile(added.collect(), share),
-            ));
+    let mut lines = summarize("100-byte produce", &produces);
+    lines.extend(summarize("fetch of one record", &fetches));
+    lines
+}
+
+fn start(properties: &[(&str, &str)]) -> (tempfile::TempDir, Broker) {
+    let (home, broker) = Setup::serve_with(Kind::Trialog, properties);
+    let mut client = broker.client();
+    for name in (0..TOPICS).map(topic) {
+        client.create_topic(&name, 1, &[]).expect("a topic");
+        produce(&mut client, &name);
+    }
+    (home, broker)
+}
+
+/// Runs the brokers on one core and `client` on another. A wakeup across cores costs more than the ACLs do, and the scheduler tends to
+/// keep only one of the brokers on the client's core.
+fn on_separate_cores(brokers: [&Broker; 2], client: impl FnOnce()) {
+    let allowed = sched_getaffinity(None).expect("the cores of this thread");
+    let cores = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)));
+    let pin = |thread, core| {
+        let mut set = CpuSet::new();
+        set.set(core);
+        // The thread may have ended.
+        let _ = sched_setaffinity(thread, &set);
+    };
+    for broker in brokers {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid()));
+        for thread in threads.expect("a process").flatten() {
+            let id = thread.file_name().to_string_lossy().parse();
+            pin(Pid::from_raw(id.expect("a thread id")), cores[0]);
         }
+    }
+    pin(None, cores[cores.len() - 1]);
+    client();
+    sched_setaffinity(None, &allowed).expect("the former cores");
+}
+
+/// Returns the CPU seconds per request of each round, without and with ACLs. The brokers take turns to go first.
+fn alternate(open: &Broker, secured: &Broker, send: Sender) -> Vec<[f64; 2]> {
+    let round = |number: usize| {
+        let mut brokers = [open, secured];
+        brokers.rotate_left(number % 2);
+        let mut seconds = brokers.map(|broker| cpu_per_request(broker, send));
+        seconds.rotate_left(number % 2);
+        seconds
+    };
+    (0..ROUNDS).map(round).collect()
+}
+
+fn summarize(name: &str, rounds: &[[f64; 2]]) -> Vec<Line> {
+    let base = rounds.iter().map(|[without, _]| without * 1e6);
+    let what = format!("{name} without an authorizer");
+    let mut lines = vec![Line::new(what, "CPU µs", quantile(base.collect(), 0.5))];
+    for (which, share) in [
+        ("median", 0.5),
+        ("lower quartile", 0.25),
+        ("upper quartile", 0.75),
+    ] {
+        let added = rounds
+            .iter()
+            .map(|[without, with]| (with / without - 1.0) * 100.0);
+        lines.push(Line::new(
+            format!("added by 10,000 ACLs, {which}"),
+            "% CPU",
+            quantile(added.collect(), share),
+        ));
     }
     lines
 }
@@ -121,8 +162,7 @@ fn create_acls(client: &mut Client) {
     }
 }
 
-/// `send` returns the number of its requests.
-fn cpu_per_request(broker: &Broker, send: fn(&mut Client, &str) -> usize) -> f64 {
+fn cpu_per_request(broker: &Broker, send: Sender) -> f64 {
     let mut client = broker.client();
     let (cpu, started, mut requests) = (precise_cpu_seconds(broker), Instant::now(), 0);
     for number in (0..TOPICS)

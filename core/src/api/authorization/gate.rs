@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::denied::{Denied, Entries, Order};
-use crate::acl::{Access, CLUSTER_NAME, Operation, ResourceType};
+use crate::acl::{Access, AclCache, CLUSTER_NAME, Operation, ResourceType};
 use crate::api::context::RequestContext;
 use crate::config::Config;
 use crate::event::{Denial, Event};
@@ -23,6 +23,7 @@ pub struct Gate<'a> {
     pub(super) config: &'a Config,
     /// The topics as the handler will see them.
     pub(super) topics: &'a Topics,
+    cache: Option<&'a mut AclCache>,
     first_denial: Option<(Operation, ResourceType, Str)>,
     removed: Option<Denied>,
     entries: usize,
@@ -49,9 +50,18 @@ impl<'a> Gate<'a> {
             ctx,
             config,
             topics,
+            cache: None,
             first_denial: None,
             removed: None,
             entries: 0,
+        }
+    }
+
+    /// Makes the checks use `cache`.
+    pub fn with_cache(self, cache: &'a mut AclCache) -> Gate<'a> {
+        Gate {
+            cache: Some(cache),
+            ..self
         }
     }
 
@@ -62,7 +72,11 @@ impl<'a> Gate<'a> {
         kind: ResourceType,
         name: &Str,
     ) -> Result<(), ErrorCode> {
-        if self.access.allows(operation, kind, name) {
+        let is_allowed = match &mut self.cache {
+            Some(cache) => self.access.allows_cached(cache, operation, kind, name),
+            None => self.access.allows(operation, kind, name),
+        };
+        if is_allowed {
             return Ok(());
         }
         self.first_denial

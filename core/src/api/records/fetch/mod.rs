@@ -19,7 +19,7 @@ pub use request::PendingFetch;
 use slot::Slot;
 use throttling::LeaderThrottle;
 
-use crate::acl::Operation;
+use crate::acl::{AclCache, Operation};
 use crate::api::connection::{Connections, FetchAllowance};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
@@ -47,6 +47,7 @@ pub struct Fetches {
     /// The fetch that waits in each session.
     session_waits: BTreeMap<i32, RequestId>,
     throttling: LeaderThrottle,
+    acl_cache: AclCache,
     /// Consumers are sent to followers in their rack, so followers must learn each new high watermark at once.
     selects_by_rack: bool,
 }
@@ -60,6 +61,7 @@ impl Fetches {
             reads: BTreeMap::new(),
             session_waits: BTreeMap::new(),
             throttling: LeaderThrottle::new(config),
+            acl_cache: AclCache::default(),
             selects_by_rack: config.selects_replicas_by_rack(),
         }
     }
@@ -124,7 +126,14 @@ impl Fetches {
         fetch.may_wait &= !(self.selects_by_rack && reader.is_follower() && replaces_session);
         fetch.slots.reserve_exact(positions.len());
         let mut rejected = Vec::new();
-        let mut permission = ReadPermission::new(cx, &fetch.ctx, logs.config, logs.image, reader);
+        let mut permission = ReadPermission::new(
+            cx,
+            &fetch.ctx,
+            logs.config,
+            logs.image,
+            &mut self.acl_cache,
+            reader,
+        );
         for (key, position) in positions {
             let name = || self.sessions.name_of(session, &key);
             let target =

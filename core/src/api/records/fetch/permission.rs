@@ -1,7 +1,7 @@
 //! Authorizes the partitions of a fetch. This happens on every read, because a session or a long poll may outlive a permission.
 
 use super::reader::Reader;
-use crate::acl::Operation;
+use crate::acl::{AclCache, Operation};
 use crate::api::authorization::Gate;
 use crate::api::context::RequestContext;
 use crate::config::Config;
@@ -26,9 +26,10 @@ impl<'a> ReadPermission<'a> {
         ctx: &'a RequestContext,
         config: &'a Config,
         image: &'a Image,
+        cache: &'a mut AclCache,
         reader: Reader,
     ) -> ReadPermission<'a> {
-        let mut gate = Gate::new(ctx, config, image);
+        let mut gate = Gate::new(ctx, config, image).with_cache(cache);
         // A follower reads uncommitted records and moves the high watermark, so Read is not enough.
         let is_overall = gate.access.is_unrestricted()
             || (reader.is_follower() && !cx.mutants.has(Mutant::FollowWithoutClusterAction));

@@ -273,8 +273,14 @@ impl Fetches {
         mut fetch: PendingFetch,
     ) {
         self.stop_watching(logs, &mut fetch);
-        let mut permission =
-            ReadPermission::new(cx, &fetch.ctx, logs.config, logs.image, fetch.reader);
+        let mut permission = ReadPermission::new(
+            cx,
+            &fetch.ctx,
+            logs.config,
+            logs.image,
+            &mut self.acl_cache,
+            fetch.reader,
+        );
         for slot in fetch.slots.iter_mut().filter(|slot| slot.log.is_some()) {
             // A deleted topic has no name to check. Its read fails.
             if let Err(error) = permission.check(&slot.result.key.topic, || None)
