@@ -23,6 +23,7 @@
 //! - [`DiskOp::SyncDir`] makes the directory's entries durable as they were when it was issued: creations, renames, removals.
 //! - Overwriting synced bytes leaves each 512-byte sector old or new at power loss.
 //! - A failed sync is never retried by anyone.
+//! - Operations on a [background file](FileId::in_background) may yield to others, but they always make progress.
 //!
 //! **Work.** [`Effect::Work`] is a pure job over payload bytes; the driver calls [`work::run`](crate::work::run), inline or on another
 //! thread, and returns the facts with [`Input::Worked`], in any order.

@@ -19,6 +19,7 @@ pub mod machine;
 #[cfg(not(madsim))]
 pub mod metrics;
 mod pool;
+mod priority;
 pub mod recorder;
 pub mod sasl;
 pub mod socket;

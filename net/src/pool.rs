@@ -69,6 +69,17 @@ impl<T: Send + 'static> Queue<T> {
         self.wake_one(state);
     }
 
+    /// Adds `task`, unless a thread holds the queue's lock. A thread with a low priority may hold it for long.
+    #[cfg(not(madsim))]
+    pub(crate) fn try_push(self: &Arc<Self>, task: T) -> bool {
+        let Ok(mut state) = self.state.try_lock() else {
+            return false;
+        };
+        state.tasks.push_back(task);
+        self.wake_one(state);
+        true
+    }
+
     /// The number of tasks that no thread has taken yet.
     pub(crate) fn len(&self) -> usize {
         lock(&self.state).tasks.len()

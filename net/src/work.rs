@@ -3,7 +3,7 @@
 //! A hand-off to another core costs more than a small job, so each submission runs inline up to a budget and the rest goes to worker threads.
 //! Submissions grow with the load, so a busy node hands off most of its jobs. Clients' batches have their own threads: a few kilobytes of
 //! them can take a second to decompress, which must not delay replication or recovery. Compaction has its own threads too,
-//! and never runs inline.
+//! with a low priority, and never runs inline.
 
 use std::io;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use trialog_core::wire::batch::{BatchHeader, Compression};
 use trialog_core::work::{self, Facts, Job};
 
 use crate::pool::{Pool, Queue, Worker};
+use crate::priority::Priority;
 
 /// The [`cost`] that is worth a hand-off.
 const HANDOFF_COST: usize = 256 * 1024;
@@ -39,7 +40,6 @@ struct Workers {
     pools: [Pool<Chunk>; 3],
 }
 
-#[derive(Clone)]
 struct JobWorker(UnboundedSender<Vec<JobResult>>);
 
 impl Work {
@@ -49,10 +49,7 @@ impl Work {
     /// If a thread cannot start.
     pub fn start(threads: usize, has_spare_cores: bool) -> io::Result<Work> {
         let (sender, results) = unbounded_channel();
-        let pool = |name| {
-            let worker = JobWorker(sender.clone());
-            Pool::start(name, threads, move || worker.clone())
-        };
+        let new_worker = move || JobWorker(sender.clone());
         Ok(Work(Some(Workers {
             inline_budget: if has_spare_cores {
                 HANDOFF_COST
@@ -60,9 +57,9 @@ impl Work {
                 INLINE_COST_MAX
             },
             pools: [
-                pool("trialog-scan")?,
-                pool("trialog-check")?,
-                pool("trialog-clean")?,
+                Pool::start("trialog-scan", threads, new_worker.clone())?,
+                Pool::start("trialog-check", threads, new_worker.clone())?,
+                Pool::start("trialog-clean", threads, Priority::Low.apply(new_worker))?,
             ],
             results,
         })))

@@ -350,8 +350,9 @@ const KEPT: &[Kept] = &[
             "net/src/allocator/thread_cache.rs",
             "net/src/disk/reclaim.rs",
             "net/src/disk/ring.rs",
+            "net/src/priority.rs",
         ],
-        why: "unsafe code belongs to the allocator, the io_uring and file leases",
+        why: "unsafe code belongs to the allocator, the io_uring, file leases and thread priorities",
     },
     Kept {
         word: "with_mutants",

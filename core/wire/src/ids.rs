@@ -60,6 +60,23 @@ number!(
     /// An open file, chosen by the core, never reused within a life of the node.
     FileId(u64)
 );
+
+impl FileId {
+    const BACKGROUND: u64 = 1 << 63;
+
+    /// Marks the id of a file that no produce or fetch waits for. The driver may give its reads, writes and syncs a low priority.
+    #[must_use]
+    pub fn in_background(self) -> FileId {
+        FileId(self.0 | FileId::BACKGROUND)
+    }
+
+    /// See [`FileId::in_background`].
+    #[must_use]
+    pub fn is_background(self) -> bool {
+        self.0 & FileId::BACKGROUND != 0
+    }
+}
+
 number!(
     /// An open directory. The roots come from [`crate::io::Boot::log_dirs`]; the core chooses the others and never reuses one.
     DirId(u64)

@@ -67,7 +67,7 @@ impl Worker<EntryTask> for EntryWorker {
             {
                 if let Action::SyncDir = action {
                     // All earlier changes of the directory are done, so a sync covers them.
-                    syncs.extend(SyncTask::for_each(token, vec![handle]));
+                    syncs.extend(SyncTask::for_each(token, vec![handle], None));
                     continue;
                 }
                 let removed = match &action {

@@ -142,8 +142,9 @@ impl FileDisk {
             DiskOp::Allocate { file, len } => (self.file(file)?, Action::Allocate(len)),
             DiskOp::SetModified { file, time } => (self.file(file)?, Action::SetModified(time)),
             DiskOp::Write { file, at, data } => {
-                let file = self.file(file)?;
-                self.threads(&file).stage_write(Write {
+                let (is_background, file) = (file.is_background(), self.file(file)?);
+                let threads = self.threads(&file).for_files(is_background);
+                threads.stage_write(Write {
                     token,
                     file,
                     at,
@@ -152,8 +153,9 @@ impl FileDisk {
                 return Some(());
             }
             DiskOp::Read { file, at, len } => {
-                let file = self.file(file)?;
-                self.threads(&file).reads.tasks.push(Read {
+                let (is_background, file) = (file.is_background(), self.file(file)?);
+                let threads = self.threads(&file).for_files(is_background);
+                threads.reads.tasks.push(Read {
                     token,
                     file,
                     at,
@@ -162,10 +164,15 @@ impl FileDisk {
                 return Some(());
             }
             DiskOp::Sync { root: _, files } => {
+                let is_background = files.iter().all(|file| file.is_background());
                 let files = files.into_iter().map(|file| self.file(file));
                 let files = files.collect::<Option<Vec<_>>>()?;
                 match files.first().map(|first| self.threads(first)) {
-                    Some(threads) => threads.syncs.tasks.extend(SyncTask::for_each(token, files)),
+                    Some(threads) => {
+                        let foreground = (!is_background).then(|| threads.foreground_syncs.start());
+                        let tasks = SyncTask::for_each(token, files, foreground);
+                        threads.for_files(is_background).syncs.tasks.extend(tasks);
+                    }
                     None => done.push((token, Ok(DiskDone::Synced))),
                 }
                 return Some(());

@@ -7,15 +7,19 @@ use super::descriptors::Handle;
 use super::engine::{Backend, Engine, EngineConfig};
 use super::entries::{EntryTask, EntryWorker};
 use super::file_system::FileSystem;
+use super::foreground_syncs::ForegroundSyncs;
 use super::outcome::Outcomes;
 use super::reads::{Read, Reader};
 use super::reclaim::Reclaimer;
 use super::syncs::{SyncTask, Syncer};
 use super::writes::{Write, Writer};
-use crate::pool::Pool;
+use crate::pool::{Pool, Worker};
+use crate::priority::Priority;
 
 /// A thread with a ring runs many operations at once. The further ones only let a new batch overtake a slow one.
 const RING_THREADS: usize = 3;
+/// Concurrent reads, and concurrent syncs, of background files.
+const BACKGROUND_THREADS: usize = 4;
 /// Writes to fewer files use plain system calls, because the file system may hand them to a kernel worker.
 const RING_WRITES_MIN: usize = 8;
 
@@ -57,6 +61,15 @@ pub(super) struct Staged<T> {
 pub(super) struct LogDirThreads {
     pub(super) entries: Staged<EntryTask>,
     _reclaims: Pool<Arc<Handle>>,
+    pub(super) foreground_syncs: Arc<ForegroundSyncs>,
+    /// For [background files](trialog_core::ids::FileId::in_background). A producer's write never waits in a queue behind theirs.
+    background: FileThreads,
+    /// Dropped last, because the others wait for its syncs.
+    foreground: FileThreads,
+}
+
+/// The threads that read, write and sync the files of one priority.
+pub(super) struct FileThreads {
     pub(super) reads: Staged<Read>,
     writes: Vec<Staged<Write>>,
     /// Dropped last, because it owns the directory's lock.
@@ -70,6 +83,63 @@ impl LogDirThreads {
         file_system: FileSystem,
         outcomes: &Outcomes,
     ) -> io::Result<LogDirThreads> {
+        let (file_system, foreground_syncs) = (Arc::new(file_system), Arc::default());
+        let start = |options, yields_to| {
+            FileThreads::start(options, cache_size, &file_system, yields_to, outcomes)
+        };
+        let foreground = start(options, None)?;
+        let background_options = DiskOptions {
+            // The workers of a ring would not have the low priority.
+            backend: Backend::Threads,
+            io_threads: options.io_threads.min(BACKGROUND_THREADS),
+            write_threads: 1,
+        };
+        let background = start(background_options, Some(Arc::clone(&foreground_syncs)))?;
+        let yields_to = Arc::clone(&foreground_syncs);
+        let reclaimer = move || Reclaimer(Arc::clone(&yields_to));
+        let reclaims = Pool::start("trialog-reclaim", 1, reclaimer)?;
+        let (sender, sync_queue) = (outcomes.clone(), Arc::clone(&foreground.syncs.pool.queue));
+        let reclaim_queue = Arc::clone(&reclaims.queue);
+        let entries = Staged::start("trialog-entries", 1, Priority::Normal, move || {
+            EntryWorker {
+                syncs: Arc::clone(&sync_queue),
+                reclaims: Arc::clone(&reclaim_queue),
+                outcomes: sender.clone(),
+            }
+        })?;
+        Ok(LogDirThreads {
+            entries,
+            _reclaims: reclaims,
+            foreground_syncs,
+            background,
+            foreground,
+        })
+    }
+
+    pub(super) fn for_files(&mut self, is_background: bool) -> &mut FileThreads {
+        match is_background {
+            true => &mut self.background,
+            false => &mut self.foreground,
+        }
+    }
+
+    /// Hands the staged tasks to the threads.
+    pub(super) fn flush(&mut self) {
+        self.foreground.flush();
+        self.entries.flush();
+        self.background.flush();
+    }
+}
+
+impl FileThreads {
+    /// With `yields_to`, the threads have a low priority.
+    fn start(
+        options: DiskOptions,
+        cache_size: usize,
+        file_system: &Arc<FileSystem>,
+        yields_to: Option<Arc<ForegroundSyncs>>,
+        outcomes: &Outcomes,
+    ) -> io::Result<FileThreads> {
         let config = EngineConfig {
             backend: options.backend,
             batch_min: 2,
@@ -77,44 +147,44 @@ impl LogDirThreads {
             descriptors_max: cache_size / options.descriptors_per_dir(),
         };
         let write_config = EngineConfig {
-            backend: options.backend.for_writes(&file_system),
+            backend: options.backend.for_writes(file_system),
             batch_min: RING_WRITES_MIN,
             concurrency: 1,
             ..config
         };
-        let (sender, file_system) = (outcomes.clone(), Arc::new(file_system));
-        let syncs = Pool::start("trialog-sync", options.pool_size(), move || Syncer {
+        let (priority, [read, write, sync]) = match yields_to {
+            Some(_) => (
+                Priority::Low,
+                ["trialog-bgread", "trialog-bgwrite", "trialog-bgsync"],
+            ),
+            None => (
+                Priority::Normal,
+                ["trialog-read", "trialog-write", "trialog-sync"],
+            ),
+        };
+        let (sender, file_system) = (outcomes.clone(), Arc::clone(file_system));
+        let syncs = Staged::start(sync, options.pool_size(), priority, move || Syncer {
             engine: Engine::new(config),
             file_system: Arc::clone(&file_system),
-            outcomes: sender.clone(),
-        })?;
-        let (sender, sync_queue) = (outcomes.clone(), Arc::clone(&syncs.queue));
-        let reclaims = Pool::start("trialog-reclaim", 1, || Reclaimer)?;
-        let reclaim_queue = Arc::clone(&reclaims.queue);
-        let entries = Pool::start("trialog-entries", 1, move || EntryWorker {
-            syncs: Arc::clone(&sync_queue),
-            reclaims: Arc::clone(&reclaim_queue),
+            yields_to: yields_to.clone(),
             outcomes: sender.clone(),
         })?;
         let sender = outcomes.clone();
-        let reads = Pool::start("trialog-read", options.pool_size(), move || Reader {
+        let reads = Staged::start(read, options.pool_size(), priority, move || Reader {
             engine: Engine::new(config),
             outcomes: sender.clone(),
         })?;
         let writes = (0..options.write_threads).map(|_| {
             let sender = outcomes.clone();
-            let writer = move || Writer {
+            Staged::start(write, 1, priority, move || Writer {
                 engine: Engine::new(write_config),
                 outcomes: sender.clone(),
-            };
-            Pool::start("trialog-write", 1, writer).map(Staged::new)
+            })
         });
-        Ok(LogDirThreads {
-            entries: Staged::new(entries),
-            _reclaims: reclaims,
-            reads: Staged::new(reads),
+        Ok(FileThreads {
+            reads,
             writes: writes.collect::<io::Result<_>>()?,
-            syncs: Staged::new(syncs),
+            syncs,
         })
     }
 
@@ -125,21 +195,24 @@ impl LogDirThreads {
         self.writes[thread].tasks.push(write);
     }
 
-    /// Hands the staged tasks to the threads.
-    pub(super) fn flush(&mut self) {
+    fn flush(&mut self) {
         self.writes.iter_mut().for_each(Staged::flush);
         self.syncs.flush();
         self.reads.flush();
-        self.entries.flush();
     }
 }
 
 impl<T: Send + 'static> Staged<T> {
-    fn new(pool: Pool<T>) -> Staged<T> {
-        Staged {
+    fn start<W: Worker<T> + 'static>(
+        name: &'static str,
+        threads_max: usize,
+        priority: Priority,
+        new_worker: impl Fn() -> W + Send + Sync + 'static,
+    ) -> io::Result<Staged<T>> {
+        Ok(Staged {
             tasks: Vec::new(),
-            pool,
-        }
+            pool: Pool::start(name, threads_max, priority.apply(new_worker))?,
+        })
     }
 
     fn flush(&mut self) {

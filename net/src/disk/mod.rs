@@ -16,6 +16,7 @@ mod entries;
 mod file_system;
 pub mod files;
 pub mod fingerprint;
+mod foreground_syncs;
 mod log_dir;
 pub mod memory;
 mod outcome;

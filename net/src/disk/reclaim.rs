@@ -12,6 +12,7 @@ use rustix::io::{Errno, retry_on_intr};
 use trialog_core::io::Name;
 
 use super::descriptors::{FILE, Handle};
+use super::foreground_syncs::ForegroundSyncs;
 use crate::pool::{Queue, Worker};
 
 const STEP_BYTES: u64 = 1 << 20;
@@ -42,7 +43,7 @@ fn is_large_file(stat: &rustix::fs::Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_size >= FILE_BYTES_MIN.cast_signed()
 }
 
-pub(super) struct Reclaimer;
+pub(super) struct Reclaimer(pub(super) Arc<ForegroundSyncs>);
 
 impl Worker<Arc<Handle>> for Reclaimer {
     fn batch_size(&self, _queued: usize) -> usize {
@@ -52,12 +53,16 @@ impl Worker<Arc<Handle>> for Reclaimer {
     fn run(&mut self, handles: Vec<Arc<Handle>>, queue: &Arc<Queue<Arc<Handle>>>) {
         for handle in handles {
             // After an error, the close frees the rest.
-            let _ = shrink(&handle, queue);
+            let _ = shrink(&handle, queue, &self.0);
         }
     }
 }
 
-fn shrink(handle: &Handle, queue: &Queue<Arc<Handle>>) -> Result<(), Errno> {
+fn shrink(
+    handle: &Handle,
+    queue: &Queue<Arc<Handle>>,
+    foreground: &ForegroundSyncs,
+) -> Result<(), Errno> {
     let file = handle.removed_descriptor().ok_or(Errno::NOENT)?;
     let stat = rustix::fs::fstat(file)?;
     // A backup may be reading the file.
@@ -74,6 +79,7 @@ fn shrink(handle: &Handle, queue: &Queue<Arc<Handle>>) -> Result<(), Errno> {
         // Leave the device to others for 80 % of the time, unless more files are waiting.
         if queue.len() == 0 {
             std::thread::sleep(4 * started.elapsed());
+            foreground.wait_for_one();
         }
     }
     Ok(())

@@ -10,6 +10,7 @@ use trialog_core::io::{DiskDone, Token};
 use super::descriptors::Handle;
 use super::engine::Engine;
 use super::file_system::FileSystem;
+use super::foreground_syncs::{ForegroundSync, ForegroundSyncs};
 use super::outcome::{Outcome, Outcomes};
 use super::ring::Operation;
 use crate::pool::{Queue, Worker};
@@ -28,11 +29,14 @@ struct Request {
     token: Token,
     pending: AtomicUsize,
     error: OnceLock<Errno>,
+    _foreground: Option<ForegroundSync>,
 }
 
 pub(super) struct Syncer {
     pub(super) engine: Engine,
     pub(super) file_system: Arc<FileSystem>,
+    /// Set if this thread syncs background files.
+    pub(super) yields_to: Option<Arc<ForegroundSyncs>>,
     pub(super) outcomes: Outcomes,
 }
 
@@ -41,11 +45,13 @@ impl SyncTask {
     pub(super) fn for_each(
         token: Token,
         handles: Vec<Arc<Handle>>,
+        foreground: Option<ForegroundSync>,
     ) -> impl Iterator<Item = SyncTask> {
         let request = Arc::new(Request {
             token,
             pending: AtomicUsize::new(handles.len()),
             error: OnceLock::new(),
+            _foreground: foreground,
         });
         handles.into_iter().map(move |handle| SyncTask {
             handle,
@@ -81,6 +87,9 @@ impl Worker<SyncTask> for Syncer {
     }
 
     fn run(&mut self, mut tasks: Vec<SyncTask>, queue: &Arc<Queue<SyncTask>>) {
+        if let Some(foreground) = &self.yields_to {
+            foreground.wait_for_one();
+        }
         let mut done = Vec::new();
         if self.prefers_file_system(tasks.len()) {
             self.sync_file_system(&mut tasks, &mut done);

@@ -2,16 +2,13 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::Arc;
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
-use trialog_tls::{Failure, Session};
+use trialog_tls::Session;
 
 use super::stream::{Established, poll_flush};
 use super::{Endpoint, State};
-use crate::pool::{Pool, Queue, Worker};
 
 const READ_BYTES: usize = 16 << 10;
 
@@ -63,53 +60,6 @@ impl Endpoint {
                 }
                 (state, result) = self.threads.process(state).await?;
             }
-        }
-    }
-}
-
-type Processed = (Box<Established>, Result<(), Failure>);
-type Task = (Box<Established>, oneshot::Sender<Processed>);
-
-/// Threads that process received handshake messages.
-pub(super) struct HandshakeThreads(Pool<Task>);
-
-impl HandshakeThreads {
-    pub(super) fn start(
-        threads_max: usize,
-        nice: Option<i32>,
-    ) -> io::Result<Arc<HandshakeThreads>> {
-        let pool = Pool::start("trialog-handshake", threads_max, move || {
-            if let Some(nice) = nice {
-                // On Linux this affects only the calling thread. It fails if the priority is lower already.
-                let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), nice);
-            }
-            HandshakeWorker
-        })?;
-        Ok(Arc::new(HandshakeThreads(pool)))
-    }
-
-    async fn process(&self, state: Box<Established>) -> io::Result<Processed> {
-        let (sender, processed) = oneshot::channel();
-        self.0.queue.push([(state, sender)]);
-        processed.await.map_err(io::Error::other)
-    }
-}
-
-struct HandshakeWorker;
-
-impl Worker<Task> for HandshakeWorker {
-    fn batch_size(&self, _queued: usize) -> usize {
-        1
-    }
-
-    fn run(&mut self, tasks: Vec<Task>, _queue: &Arc<Queue<Task>>) {
-        // A connection may time out or close while its task is queued.
-        for (mut state, sender) in tasks.into_iter().filter(|(_, sender)| !sender.is_closed()) {
-            let mut rest = &state.ciphertext[..];
-            let result = state.session.receive(&mut rest);
-            state.ciphertext = rest.to_vec();
-            state.principal = state.session.principal();
-            let _ = sender.send((state, result));
         }
     }
 }

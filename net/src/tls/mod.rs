@@ -1,6 +1,7 @@
 //! TLS on a node's sockets: the settings of each listener and channel, the handshake threads, and the reloading of stores.
 
 mod handshake;
+mod handshake_threads;
 mod stream;
 
 use std::io;
@@ -13,14 +14,12 @@ use trialog_core::config::{Channel, Config};
 use trialog_core::ids::ListenerId;
 use trialog_tls::{Context, Failure, FailureKind, Listener, Reload};
 
-use self::handshake::HandshakeThreads;
+use self::handshake_threads::HandshakeThreads;
 pub(crate) use self::stream::{Established, serve};
 use crate::events::ConnectionWarning;
 
 /// How often the files of key stores and trust stores are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// The nice value of the threads for clients' handshakes. Established connections get the CPU first.
-const CLIENT_HANDSHAKE_NICE: i32 = 10;
 
 /// The TLS settings of a node. The default has no TLS.
 #[derive(Default)]
@@ -89,9 +88,9 @@ impl Tls {
         let no_thread =
             |error| format!("cannot start the TLS threads: {error}. Check `ulimit -u`.");
         // Separate queues, so that clients cannot delay the handshakes between nodes.
-        let for_nodes = HandshakeThreads::start(1, None).map_err(no_thread)?;
-        let for_clients = HandshakeThreads::start((cores / 2).max(1), Some(CLIENT_HANDSHAKE_NICE))
-            .map_err(no_thread)?;
+        let for_nodes = Arc::new(HandshakeThreads::for_nodes().map_err(no_thread)?);
+        let for_clients = HandshakeThreads::for_clients((cores / 2).max(1));
+        let for_clients = Arc::new(for_clients.map_err(no_thread)?);
         let watched = contexts
             .iter()
             .map(|(name, context)| ((*name).to_owned(), Arc::downgrade(context)));

@@ -21,6 +21,9 @@ use crate::pool::lock;
 
 /// An accepted connection must complete its handshake within this time.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each connection gets up to this much more time. Otherwise thousands of sockets that were opened together would close together, and
+/// delay the requests of all others.
+const HANDSHAKE_JITTER_MS: u64 = 2_000;
 /// Large enough to make system calls rare, and small enough to stay in the CPU's cache between the cipher and the kernel.
 const BATCH_BYTES: usize = 256 << 10;
 /// The largest record, with its header and tag.
@@ -84,10 +87,11 @@ async fn accept(
         .control
         .wait_for(|control: &Control| control.closing || !control.paused)
         .await;
+    let jitter = Duration::from_millis(task.conn.0 % HANDSHAKE_JITTER_MS);
     let result = tokio::select! {
         biased;
         _ = task.control.wait_for(|control| control.closing) => return Err(CloseReason::Asked),
-        result = timeout(HANDSHAKE_TIMEOUT, endpoint.accept(socket)) => result,
+        result = timeout(HANDSHAKE_TIMEOUT + jitter, endpoint.accept(socket)) => result,
     };
     let (kind, cause) = match result {
         Ok(Ok(established)) => return established.ok_or(CloseReason::PeerClosed),

@@ -18,7 +18,7 @@ use trialog_tests::client::{PLAIN, PRODUCE, batch, produce_request, records_of};
 use trialog_tests::compaction::{self, EAGER_CLEANER, closed_bytes, wait_until_clean};
 
 use crate::Line;
-use crate::generator::{GIB, quantile, warm_memory};
+use crate::generator::{GIB, quantile};
 
 /// Kafka's default of `log.cleaner.dedupe.buffer.size`.
 const DEDUPE_BUFFER_BYTES: u64 = 128 << 20;
@@ -29,7 +29,7 @@ const SEND_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the producer is measured before the cleaner starts.
 const BASELINE: Duration = Duration::from_secs(4);
 /// Each figure is the median of this many passes.
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 7;
 
 /// A log to clean. It has two full segments.
 #[derive(Clone, Copy)]
@@ -122,7 +122,7 @@ fn clean(broker: &Broker, data: &Path, shape: Shape, round: usize) -> Measured {
     let bytes = closed_bytes(data, &topic) as f64;
     let before = producer_latencies(broker, || thread::sleep(BASELINE));
 
-    warm_memory(2 * shape.segment_bytes);
+    // No `warm_memory` here: two seconds later the virtual machine would stall, as it returns that memory to its host.
     let peak_reset = std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5");
     peak_reset.expect("the peak RSS is reset");
     let (resident, cpu, started) = (

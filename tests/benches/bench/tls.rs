@@ -1,16 +1,18 @@
 //! The cost of TLS: broker CPU per GB beside Apache Kafka, and a client's latency while the same broker has idle sockets and failing logins.
 
-use std::collections::VecDeque;
-use std::io::ErrorKind;
+use std::mem::MaybeUninit;
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::records::Compression;
+use rustix::event::{Timespec, epoll};
 use trialog_tests::broker::{Broker, Kind, Setup, free_port};
 use trialog_tests::client::{Client, PLAIN, batch, text};
+use trialog_tests::cluster::until;
 use trialog_tests::tls;
 use trialog_tls::Context;
 
@@ -18,14 +20,14 @@ use crate::Line;
 use crate::datapath::meter;
 use crate::generator::{self, GIB, Load, Route, Workload, quantile};
 
-const LOGIN_ROUNDS: usize = 3;
+const LOGIN_ROUNDS: usize = 7;
 const TRAFFIC_ROUNDS: usize = 11;
 const IDLE_SOCKETS: usize = 5_000;
 const LOGINS_PER_SECOND: u32 = 200;
 /// A broker delays the response to a failed login by 100 ms.
 const LOGIN_THREADS: u32 = 40;
 /// Longer than the handshake deadline, so a round includes the closing and reopening of all idle sockets.
-const LOADED_TIME: Duration = Duration::from_secs(12);
+const LOADED_TIME: Duration = Duration::from_secs(13);
 const QUIET_TIME: Duration = Duration::from_secs(4);
 
 /// Takes about two minutes. Both brokers use TLS 1.3 with AES-256-GCM. Their rounds alternate, because the machine's speed drifts.
@@ -68,7 +70,7 @@ pub fn measure_traffic() -> Vec<Line> {
     lines
 }
 
-/// Takes about 55 s. The figures are medians of alternating rounds.
+/// Takes about two minutes. The figures are medians of alternating rounds.
 pub fn measure_logins() -> Vec<Line> {
     let jaas =
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"right\";";
@@ -234,10 +236,13 @@ fn under_load(
             .expect("a process")
             .count()
     };
-    let idle = VecDeque::from_iter((0..IDLE_SOCKETS).map(|_| idle_socket(address)));
+    let idle = IdleSockets::open(address);
+    until("the broker has accepted the sockets", || {
+        open_files() >= IDLE_SOCKETS
+    });
     let started = Instant::now();
     let result = thread::scope(|scope| {
-        scope.spawn(move || keep_open(idle, address, done));
+        scope.spawn(move || idle.keep_open(done));
         for index in 0..LOGIN_THREADS {
             scope.spawn(move || {
                 yield_to_others();
@@ -262,30 +267,52 @@ fn under_load(
     result
 }
 
-/// Replaces each socket that the broker has closed. The oldest closes first.
-fn keep_open(mut sockets: VecDeque<TcpStream>, address: &str, done: &AtomicBool) {
-    yield_to_others();
-    while !done.load(Ordering::Relaxed) {
-        let is_closed = |socket: &mut TcpStream| {
-            !socket
-                .peek(&mut [0])
-                .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+/// Connections that never send anything.
+struct IdleSockets<'a> {
+    address: &'a str,
+    sockets: Vec<TcpStream>,
+    /// Reports the index of a socket that the broker has closed.
+    closed: OwnedFd,
+}
+
+impl IdleSockets<'_> {
+    fn open(address: &str) -> IdleSockets<'_> {
+        let mut idle = IdleSockets {
+            address,
+            sockets: Vec::new(),
+            closed: epoll::create(epoll::CreateFlags::CLOEXEC).expect("an epoll instance"),
         };
-        match sockets.pop_front_if(is_closed) {
-            Some(_) => sockets.push_back(idle_socket(address)),
-            None => thread::sleep(Duration::from_millis(10)),
+        idle.sockets = (0..IDLE_SOCKETS).map(|index| idle.connect(index)).collect();
+        idle
+    }
+
+    fn connect(&self, index: usize) -> TcpStream {
+        let socket = TcpStream::connect(self.address).expect("a connection; raise `ulimit -n`");
+        let data = epoll::EventData::new_u64(index as u64);
+        epoll::add(&self.closed, &socket, data, epoll::EventFlags::IN).expect("a socket");
+        socket
+    }
+
+    /// Replaces each socket as soon as the broker has closed it.
+    fn keep_open(mut self, done: &AtomicBool) {
+        yield_to_others();
+        let timeout = Timespec::try_from(Duration::from_millis(10)).expect("a timeout");
+        let mut events = [MaybeUninit::uninit(); 64];
+        while !done.load(Ordering::Relaxed) {
+            let (events, _) =
+                epoll::wait(&self.closed, &mut events, Some(&timeout)).expect("events");
+            for event in events {
+                let index = event.data.u64() as usize;
+                self.sockets[index] = self.connect(index);
+            }
         }
     }
 }
 
-fn idle_socket(address: &str) -> TcpStream {
-    let socket = TcpStream::connect(address).expect("a connection; raise `ulimit -n`");
-    socket.set_nonblocking(true).expect("a socket");
-    socket
-}
-
 /// The load stands for other machines, so its thread takes only the CPU time that the broker and the measured client leave.
 fn yield_to_others() {
-    rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19)
-        .expect("a lower priority");
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the kernel only reads `parameters`.
+    let result = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) };
+    assert_eq!(result, 0, "a lower priority");
 }

@@ -42,7 +42,10 @@ impl SegmentReader {
         (name, base): (Name, Offset),
         waiter: LogOp,
     ) -> SegmentReader {
-        let file = io.ops.new_file();
+        let file = match waiter {
+            LogOp::Cleaning => io.ops.new_file().in_background(),
+            _ => io.ops.new_file(),
+        };
         let open = data.folder().open(name.clone(), file);
         io.ops.issue_for_log(cx, data.id(), waiter, open);
         SegmentReader {

@@ -115,7 +115,7 @@ impl Output {
         name: Name,
         content: Option<Bytes>,
     ) {
-        let (folder, file) = (data.folder(), io.ops.new_file());
+        let (folder, file) = (data.folder(), io.ops.new_file().in_background());
         self.file = File::Creating(file, content);
         let stages = [
             vec![folder.unlink(name.clone())],
