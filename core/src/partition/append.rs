@@ -52,5 +52,8 @@ pub fn append<E>(
         epoch: partition.assignment().leader_epoch,
         origin,
     };
-    store.append(cx, log, append).map_err(Refusal::Log)
+    let is_awaited = acks == Acks::All || partition.has_consumers();
+    store
+        .append_with(cx, log, append, is_awaited)
+        .map_err(Refusal::Log)
 }

@@ -632,6 +632,11 @@ impl Partition {
         self.sessions.remove(&id);
     }
 
+    /// Whether a consumer has a fetch session or a waiting fetch here.
+    pub fn has_consumers(&self) -> bool {
+        (self.sessions.values().chain(self.fetches.values())).any(|is_follower| !is_follower)
+    }
+
     /// The fetch sessions of consumers, or of followers, that want to hear of every move.
     pub fn sessions(&self, followers: bool) -> impl Iterator<Item = i32> {
         let sessions = self.sessions.iter();

@@ -61,6 +61,7 @@ impl<R> SyncWaits<R> {
                 && !cx.mutants.has(mutant)
             {
                 partition.await_sync(view.end, id);
+                logs.store.await_sync(cx, log);
                 wait.unsynced.insert(log);
             }
         }

@@ -375,7 +375,7 @@ impl Directory {
         }
     }
 
-    /// Starts a sync round, unless one is in flight or there is nothing to sync.
+    /// Starts a sync round, unless one is in flight, the rounds pause, or there is nothing to sync.
     pub fn start_round(&mut self, cx: &mut Cx<'_>, io: &mut Io, logs: &mut Logs) {
         while io.volumes[self.root.dir].needs_round() {
             if let Some(previous) = self.frontier.rotate(cx, io) {
@@ -423,6 +423,7 @@ impl Directory {
             io.ops.close(cx, file);
         }
         self.frontier.prepare_rotation_if_full(cx, io);
+        Rounds::pause_unless_awaited(cx, io, self.root.dir);
         self.start_round(cx, io, logs);
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::ids::{LogId, Lsn};
 use crate::io::Cx;
-use crate::log::disk::{DirectoryOp, Io, Step, Waiter};
+use crate::log::disk::{DirectoryOp, Io, Step, Timer, Waiter};
 use crate::log::format::frontier;
 use crate::log::partition::Logs;
 use crate::mark::Mark;
@@ -16,6 +16,9 @@ use crate::mutant::Mutant;
 use super::frontier_files::FrontierFile;
 
 const LOGS_PER_ROUND: usize = 500;
+/// The pause after a round, if writes have arrived during it and nothing waits for them. Rounds that run back to back take a quarter of
+/// the node's CPU time.
+const PAUSE_MS: u64 = 5;
 
 #[derive(Clone, Debug, Default)]
 pub struct Rounds {
@@ -48,12 +51,14 @@ impl Rounds {
             durable,
             logs: Vec::new(),
         };
+        let volume = &mut io.volumes[dir];
+        if let Some(deadline) = volume.paused_until.take() {
+            (io.schedule.timers).remove(&(deadline, Timer::RoundPause(dir)));
+        }
+        let queued = self.dequeue(&mut volume.sync_queue);
+        volume.is_sync_awaited &= !volume.sync_queue.is_empty();
         let mut files = Vec::new();
-        for log in self
-            .dequeue(&mut io.volumes[dir].sync_queue)
-            .into_iter()
-            .filter_map(|id| logs.get(id))
-        {
+        for log in queued.into_iter().filter_map(|id| logs.get(id)) {
             let Some((mark, mut segments)) = log.sync_target() else {
                 continue;
             };
@@ -78,6 +83,14 @@ impl Rounds {
             Waiter::Directory(dir, DirectoryOp::WriteFrontier),
             write.op,
         );
+    }
+
+    /// Call when a round has ended.
+    pub(super) fn pause_unless_awaited(cx: &Cx<'_>, io: &mut Io, dir: usize) {
+        let volume = &mut io.volumes[dir];
+        if !volume.sync_queue.is_empty() && !volume.is_sync_awaited {
+            volume.paused_until = Some(io.schedule.after(cx, PAUSE_MS, Timer::RoundPause(dir)));
+        }
     }
 
     /// Takes the logs of the next round, round-robin.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::ids::{FileId, LogId};
+use crate::time::Instant;
 
 use super::step::Folder;
 
@@ -19,6 +20,10 @@ pub struct Volume {
     pub syncing: Option<Vec<FileId>>,
     /// Those of them that are closed when the round ends.
     pub close_after_sync: Vec<FileId>,
+    /// Something waits for the sync of a log in `sync_queue`.
+    pub is_sync_awaited: bool,
+    /// A round that nothing waits for does not start before this time.
+    pub paused_until: Option<Instant>,
 }
 
 impl Volume {
@@ -30,10 +35,20 @@ impl Volume {
             sync_queue: BTreeSet::new(),
             syncing: None,
             close_after_sync: Vec::new(),
+            is_sync_awaited: false,
+            paused_until: None,
         }
     }
 
+    pub fn queue_sync(&mut self, log: LogId, is_awaited: bool) {
+        self.sync_queue.insert(log);
+        self.is_sync_awaited |= is_awaited;
+    }
+
     pub fn needs_round(&self) -> bool {
-        self.failure.is_none() && self.syncing.is_none() && !self.sync_queue.is_empty()
+        self.failure.is_none()
+            && self.syncing.is_none()
+            && !self.sync_queue.is_empty()
+            && (self.is_sync_awaited || self.paused_until.is_none())
     }
 }

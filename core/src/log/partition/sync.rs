@@ -19,9 +19,15 @@ pub struct SyncState {
     target: Option<Mark>,
     /// The deadline of the `flush.ms` timer, while it is set.
     flush_at: Option<Instant>,
+    /// The end of the last batch whose sync something waits for.
+    awaited_end: Offset,
 }
 
 impl SyncState {
+    pub fn note_awaited(&mut self, end: Offset) {
+        self.awaited_end = end;
+    }
+
     pub fn note_written(&mut self, mark: Mark) {
         self.blocked.push_back(mark);
     }
@@ -34,6 +40,7 @@ impl SyncState {
     pub fn reset(&mut self) {
         self.blocked.clear();
         self.target = None;
+        self.awaited_end = Offset(0);
     }
 
     /// Queues the log for a round, or sets its flush timer. `urgent` overrides relaxed flushing.
@@ -44,8 +51,10 @@ impl SyncState {
         }
         let dir = data.folder().dir;
         if end > data.offsets.synced {
-            if urgent || !data.config.has_relaxed_flush() || is_flush_due(data, end) {
-                io.volumes[dir].sync_queue.insert(data.id());
+            if !urgent && !data.config.has_relaxed_flush() {
+                io.volumes[dir].queue_sync(data.id(), self.awaited_end > data.offsets.synced);
+            } else if urgent || is_flush_due(data, end) {
+                io.volumes[dir].queue_sync(data.id(), true);
             } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
                 self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
             }

@@ -225,6 +225,20 @@ impl LogStore {
         id: LogId,
         append: Append,
     ) -> Result<Appended, AppendError> {
+        self.append_with(cx, id, append, true)
+    }
+
+    /// The same, but unless `is_awaited`, a busy directory may sync the batch a few milliseconds later.
+    ///
+    /// # Errors
+    /// See [`AppendError`]. The log is unchanged.
+    pub fn append_with(
+        &mut self,
+        cx: &mut Cx<'_>,
+        id: LogId,
+        append: Append,
+        is_awaited: bool,
+    ) -> Result<Appended, AppendError> {
         let log = self
             .logs
             .get_mut(id)
@@ -236,11 +250,16 @@ impl LogStore {
             append.batch.body.len(),
         );
         admitted.inspect_err(|_| log.note_rejected(&append.batch.header))?;
-        let appended = log.append(cx, &mut self.io, append)?;
+        let appended = log.append(cx, &mut self.io, append, is_awaited)?;
         if !appended.duplicate {
             self.logs.evict_batches(&mut self.io);
         }
         Ok(appended)
+    }
+
+    /// A request has begun to wait for the log's batches, so their sync is not delayed. See [`LogStore::append_with`].
+    pub fn await_sync(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.with_log(cx, id, |log, cx, io| log.await_sync(cx, io));
     }
 
     /// Records that the caller has rejected a batch with a retriable error. If its producer is new to the log, the producer's later

@@ -175,6 +175,10 @@ impl LogStore {
             Timer::Flush(id) => {
                 self.with_log(cx, id, Log::on_flush_timer);
             }
+            Timer::RoundPause(dir) => {
+                io.volumes[dir].paused_until = None;
+                dirs[dir].start_round(cx, io, logs);
+            }
             Timer::Retention => self.retention.on_timer(cx, io, logs),
             Timer::Cleaner => self.cleaner.on_timer(cx, io),
             Timer::Throttle(id) => self.advance_cleaning(cx, id, CleaningInput::Timer),

@@ -5,13 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::stories::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
-use super::world::{World, batch};
+use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::{PartitionIndex, ProducerId, Uuid};
 use crate::io::{Halt, Input};
 use crate::mark::Mark;
 use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
+use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::metadata_request::MetadataRequestTopic;
-use crate::wire::{CreateTopicsRequest, ErrorCode, FetchRequest, MetadataRequest, ProduceRequest};
+use crate::wire::{
+    CreateTopicsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, MetadataRequest,
+    ProduceRequest,
+};
 
 /// A batch of an idempotent producer.
 pub fn sequenced(topic: Uuid, sequence: i32, value: &'static str) -> ProduceRequest {
@@ -59,6 +63,73 @@ fn acks_all_waits_for_the_sync_and_acks_one_for_the_write() {
         1,
         "the first sync covers the first append"
     );
+}
+
+/// Writes a second record with `acks=1` during the sync round of a first one. Returns the topic after that round.
+fn write_during_a_round(world: &mut World) -> Uuid {
+    let producer = world.connect();
+    let topic = create_topic(world, producer, "t", 1);
+    world.hold_syncs = true;
+    for value in ["a", "b"] {
+        world.ask(producer, 13, &produce(1, topic, 0, &[value]));
+    }
+    world.hold_syncs = false;
+    world.settle();
+    topic
+}
+
+fn high_watermark(world: &mut World, topic: Uuid) -> i64 {
+    let consumer = world.connect();
+    fetched(&world.ask(consumer, 17, &fetch(topic, 0))).high_watermark
+}
+
+#[test]
+fn sync_rounds_pause_briefly_if_nothing_waits_for_them() {
+    let mut world = World::ready();
+    let topic = write_during_a_round(&mut world);
+    assert_eq!(high_watermark(&mut world, topic), 1);
+    world.pass(ROUND_PAUSE);
+    assert_eq!(high_watermark(&mut world, topic), 2);
+}
+
+#[test]
+fn acks_all_ends_a_pause_of_the_sync_rounds() {
+    let mut world = World::ready();
+    let (topic, producer) = (write_during_a_round(&mut world), world.connect());
+    let request = world.send(producer, 13, &produce(-1, topic, 0, &["c"]));
+    world.settle();
+    let response = world.answer::<ProduceRequest>(producer, request);
+    assert_eq!(produced(&response).base_offset, 2);
+}
+
+#[test]
+fn a_waiting_consumer_ends_a_pause_of_the_sync_rounds() {
+    let mut world = World::ready();
+    let (topic, consumer) = (write_during_a_round(&mut world), world.connect());
+    let response = world.ask(consumer, 17, &fetch(topic, 1));
+    assert_eq!(fetched(&response).high_watermark, 2);
+}
+
+#[test]
+fn list_offsets_ends_a_pause_of_the_sync_rounds() {
+    let mut world = World::ready();
+    write_during_a_round(&mut world);
+    let latest = ListOffsetsPartition {
+        timestamp: -1,
+        ..Default::default()
+    };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: "t".into(),
+            partitions: vec![latest],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let client = world.connect();
+    let response = world.ask(client, 7, &request);
+    assert_eq!(response.topics[0].partitions[0].offset, 2);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::world::{World, batch};
+use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::{ConnId, Uuid};
 use crate::io::CloseWhy;
 use crate::mark::Mark;
@@ -401,6 +401,7 @@ fn what_a_client_asked_for_is_done_though_it_hung_up() {
     world.send(conn, 13, &produce(0, topic, 0, &["b"]));
     world.hang_up(conn);
     world.settle();
+    world.pass(ROUND_PAUSE);
     let response = world.ask(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
     // Kafka takes the next request when the answer to the one before it is sent, and this one cannot be sent.
@@ -433,6 +434,7 @@ fn what_wants_no_answer_is_done_in_any_order_though_the_client_hung_up() {
     world.send(conn, 13, &produce(0, topic, 0, &["b"]));
     world.hang_up(conn);
     world.settle();
+    world.pass(ROUND_PAUSE);
     let response = world.ask(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
 }

@@ -1,7 +1,7 @@
 //! Produce requests of more partitions than one step appends to.
 
 use super::stories::{create_topic, fetch, fetched};
-use super::world::{World, batch};
+use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::Uuid;
 use crate::io::{DiskOp, Effect, Input};
 use crate::log::Sizes;
@@ -56,6 +56,7 @@ fn requests_of_a_connection_are_appended_one_after_the_other() {
                 assert!(told.iter().all(|one| one.base_offset >= 1));
             }
         }
+        world.pass(ROUND_PAUSE);
         for partition in 0..PARTITIONS {
             let mut request = fetch(topic, 0);
             request.topics[0].partitions[0].partition = partition;

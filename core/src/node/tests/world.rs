@@ -22,6 +22,8 @@ use crate::wire::{FetchRequest, FrameDecoder, Request, decode_response, request_
 use crate::work;
 
 /// The one log directory.
+/// A sync that nothing waits for may start this much later.
+pub const ROUND_PAUSE: Duration = Duration::from_millis(5);
 const ROOT: DirId = DirId(1);
 
 /// A node with everything around it.

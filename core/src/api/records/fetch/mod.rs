@@ -195,6 +195,11 @@ impl Fetches {
             && !conns.is_gone(&fetch.ctx)
             && fetch.waiting_bytes() <= conns.free_request_bytes()
         {
+            if !fetch.reader.is_follower() {
+                for log in fetch.slots.iter().filter_map(|slot| slot.log) {
+                    logs.store.await_sync(cx, log);
+                }
+            }
             self.await_data(conns, logs, fetch);
         } else {
             self.respond_after_reads(cx, conns, logs, fetch);

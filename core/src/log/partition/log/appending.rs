@@ -23,6 +23,7 @@ impl Log {
         cx: &mut Cx<'_>,
         io: &mut Io,
         append: Append,
+        is_awaited: bool,
     ) -> Result<Appended, AppendError> {
         let failure = io.volumes[self.dir()]
             .failure
@@ -44,6 +45,9 @@ impl Log {
             return Ok(duplicate);
         }
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
+        if is_awaited {
+            self.sync.note_awaited(self.data.offsets.end);
+        }
         if starts_epoch {
             self.write_epochs(cx, io);
         }
@@ -125,10 +129,18 @@ impl Log {
         self.sync.schedule(cx, io, &self.data, urgent);
     }
 
+    /// Something now waits for the sync of the batches so far.
+    pub fn await_sync(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        if self.is_serving() && self.data.offsets.end > self.data.offsets.synced {
+            self.sync.note_awaited(self.data.offsets.end);
+            self.schedule_sync(cx, io);
+        }
+    }
+
     /// Requests a sync round, whatever the flush policy.
     pub(super) fn flush(&self, io: &mut Io) {
         if self.data.syncable_end() > self.data.offsets.synced {
-            io.volumes[self.dir()].sync_queue.insert(self.data.id());
+            io.volumes[self.dir()].queue_sync(self.data.id(), true);
             io.signal(Signal::StartRound(self.dir()));
         }
     }
