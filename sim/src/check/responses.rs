@@ -241,16 +241,13 @@ impl<'a> Sight<'a> {
             metadata.is_some_and(|metadata| metadata.ends_with(id.as_bytes()))
         };
         // During a move, the original counts until the copy durably has its name.
-        let serving = self.view(log).map(|view| view.dir);
-        let serving = serving.filter(|root| {
-            self.disk
-                .lasting_in(*root, &dir, "partition.metadata")
-                .is_some()
-        });
-        let root = serving
-            .into_iter()
-            .chain(0..self.disk.roots())
-            .find(holds)?;
+        let is_durable = |root: &usize| {
+            let metadata = self.disk.lasting_in(*root, &dir, "partition.metadata");
+            metadata.is_some()
+        };
+        let (serving, all) = (self.view(log).map(|view| view.dir), 0..self.disk.roots());
+        let durable = serving.into_iter().chain(all.clone()).filter(is_durable);
+        let root = durable.chain(all).find(holds)?;
         Some((root, dir))
     }
 }
