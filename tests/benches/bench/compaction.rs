@@ -29,7 +29,7 @@ const SEND_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the producer is measured before the cleaner starts.
 const BASELINE: Duration = Duration::from_secs(4);
 /// Each figure is the median of this many passes.
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 5;
 
 /// A log to clean. It has two full segments.
 #[derive(Clone, Copy)]
