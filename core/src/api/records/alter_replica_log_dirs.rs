@@ -87,7 +87,8 @@ fn alter(
         }
     })?;
     let view = logs.view(log)?;
-    if view.offline.is_some() {
+    // A replica counts as offline until its repair has finished.
+    if view.offline.is_some() || (view.dir != dir && logs.store.is_repairing(log)) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
     // After a crash, only the directory id in the metadata tells the moved log from its original.

@@ -46,8 +46,10 @@ impl LogStore {
             }
             self.abandon_move(cx, number, None);
         }
+        // During a repair the metadata has the replica as lost, so it cannot name the destination. A repair may never finish.
         let is_possible = self.directory_online(dir)
             && !self.io.stopping
+            && !self.is_repairing(id)
             && (self.view(id)).is_some_and(|view| view.dir != dir && view.offline.is_none());
         if is_possible {
             self.start_move(cx, id, dir);
@@ -275,16 +277,11 @@ impl LogStore {
 
     fn on_pass_ended(&mut self, cx: &mut Cx<'_>, number: u64) {
         let rate = self.moves.bytes_per_second;
-        // A log that is being repaired is short only for now.
-        let is_repairing = self.is_repairing(self.moves.all[&number].log);
         let current = self.moves.get(number);
         let size = (self.logs.get(current.log)).map_or(0, |log| log.view().size_bytes());
         let backlog = size.saturating_sub(current.copier.segment_bytes);
         if backlog > BACKLOG_BYTES_MAX.min(rate.unwrap_or(u64::MAX)) {
             return self.rest(cx, number, Duration::ZERO);
-        }
-        if is_repairing {
-            return self.rest(cx, number, PASS_INTERVAL);
         }
         if !std::mem::replace(&mut current.is_caught_up, true) {
             self.io.notify(LogEvent::StorageChanged(current.log));
