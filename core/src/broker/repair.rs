@@ -9,12 +9,13 @@
 use crate::ids::{NodeId, Uuid};
 use crate::metadata::{Image, Partition};
 
-/// Whether the replica of `node` may give up its log: the controller counts on it no more, and a replica with all committed records leads.
+/// Whether the replica of `node` may give up its log: the controller counts on it no more, and an in-sync replica leads.
+///
+/// An uncleanly elected leader counts too. It stays RECOVERING in the metadata until its next ISR change, which may need this replica.
 pub(super) fn may_start(image: &Image, state: &Partition, node: NodeId) -> bool {
     state.directory(node) == Some(Uuid::LOST)
         && !state.isr.contains(&node.0)
         && state.isr.contains(&state.leader.0)
-        && state.leader_recovery_state == 0
         && state.directory(state.leader) != Some(Uuid::LOST)
         && image.is_unfenced(state.leader.0)
 }
@@ -60,12 +61,14 @@ mod tests {
             last_known_elr: Vec::new(),
         };
         assert!(may_start(&image, &ready, NodeId(2)));
-        let obstacles: [fn(&mut Partition); 5] = [
+        let mut recovering = ready.clone();
+        recovering.leader_recovery_state = 1;
+        assert!(may_start(&image, &recovering, NodeId(2)));
+        let obstacles: [fn(&mut Partition); 4] = [
             |state| state.directories[1] = Uuid([8; 16]),
             |state| state.directories[0] = Uuid::LOST,
             |state| state.isr.push(2),
             |state| state.leader = NodeId::NONE,
-            |state| state.leader_recovery_state = 1,
         ];
         for obstacle in obstacles {
             let mut state = ready.clone();
