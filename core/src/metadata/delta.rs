@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::quotas::QuotaEntity;
 use super::{Image, Partition, Resource, Topic};
-use crate::ids::Uuid;
+use crate::ids::{LeaderEpoch, NodeId, Uuid};
 use crate::wire::Str;
 
 /// The changes since it was last taken. A topic that was created and removed in between is in `topics_removed` only.
@@ -25,6 +25,9 @@ pub struct Delta {
     pub runs: Vec<(Uuid, Range<i32>)>,
     /// Log directories that replicas of known partitions were in, and are in now.
     pub moved: Vec<(Vec<Uuid>, Vec<Uuid>)>,
+    /// Replicas that were removed from their partitions, by topic, partition and broker, with the leader epoch after the removal. They
+    /// may have been added again since.
+    pub replicas_removed: BTreeMap<(Uuid, i32, NodeId), LeaderEpoch>,
     /// Resources whose properties changed.
     pub configs: BTreeSet<Resource>,
     /// Client quotas that changed, by entity and key.
@@ -79,8 +82,9 @@ impl Delta {
             for (index, partition) in &topic.partitions {
                 match known.partitions.get(index) {
                     Some(old) if old == partition => {}
-                    Some(_) => {
+                    Some(old) => {
                         delta.partitions.insert((topic.id, *index));
+                        delta.note_removals_between((topic.id, *index), old, partition);
                     }
                     None => {
                         delta.partitions.insert((topic.id, *index));
@@ -123,6 +127,37 @@ impl Delta {
             (partitions.first_key_value(), partitions.last_key_value())
         {
             self.runs.push((id, *first..last.saturating_add(1)));
+        }
+    }
+
+    /// Records the replicas in `before` that the partition no longer has.
+    pub(super) fn note_removals(
+        &mut self,
+        (id, index): (Uuid, i32),
+        before: &[i32],
+        after: &Partition,
+    ) {
+        for broker in before {
+            if !after.replicas.contains(broker) {
+                let key = (id, index, NodeId(*broker));
+                self.replicas_removed.insert(key, after.leader_epoch);
+            }
+        }
+    }
+
+    /// The same across a snapshot, which hides the records in between. An established replica that is now being added was removed first.
+    fn note_removals_between(
+        &mut self,
+        (id, index): (Uuid, i32),
+        before: &Partition,
+        after: &Partition,
+    ) {
+        self.note_removals((id, index), &before.replicas, after);
+        for broker in &after.adding_replicas {
+            if before.replicas.contains(broker) && !before.adding_replicas.contains(broker) {
+                let key = (id, index, NodeId(*broker));
+                self.replicas_removed.insert(key, after.leader_epoch);
+            }
         }
     }
 

@@ -282,7 +282,14 @@ impl Image {
                 let partition = partition.ok_or_else(|| broken(format!("a record changes partition {index} of topic {id}, which has no such partition")))?;
                 let moves = record.directories.is_some() || record.replicas.is_some();
                 let before = moves.then(|| partition.directories.clone());
+                let old_replicas = record
+                    .replicas
+                    .is_some()
+                    .then(|| partition.replicas.clone());
                 partition.apply(&record);
+                if let Some(old_replicas) = old_replicas {
+                    delta.note_removals((id, index), &old_replicas, partition);
+                }
                 if let Some(before) = before.filter(|_| !delta.creates(id, index)) {
                     delta.moved.push((before, partition.directories.clone()));
                 }

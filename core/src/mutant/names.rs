@@ -228,6 +228,7 @@ define! {
     // compaction
     CleanAboveHighWatermark,
     RemoveUnreplicatedTombstone,
+    ReuseLogOfRemovedReplica,
     IgnoreDeleteHorizon,
     RenewDeleteHorizon,
     IgnoreMinCompactionLag,

@@ -5,11 +5,13 @@
 //! stays short with many partitions.
 
 mod placement;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use placement::Source;
+use removals::Removals;
 
 use super::Partitions;
 use super::leader::{Assignment, GivenUp, Partition};
@@ -40,6 +42,8 @@ pub struct Replicas {
     runs: VecDeque<(Uuid, Range<i32>)>,
     /// Topics that are gone, with the partitions that are not dealt with yet.
     removed_topics: Vec<Topic>,
+    /// This broker's replicas that a reassignment has removed.
+    removals: Removals,
     /// Topics whose properties changed, and up to which partition that is dealt with.
     configured: BTreeMap<Uuid, i32>,
     /// The properties of every topic may have changed; up to which partition that is dealt with.
@@ -64,6 +68,7 @@ impl Replicas {
             changed: BTreeSet::new(),
             runs: VecDeque::new(),
             removed_topics: Vec::new(),
+            removals: Removals::default(),
             configured: BTreeMap::new(),
             all_configured: None,
             opening: BTreeSet::new(),
@@ -73,6 +78,7 @@ impl Replicas {
 
     /// Notes what committed records have changed.
     pub fn note(&mut self, image: &Image, delta: Delta) {
+        self.removals.note(self.node, image, &delta);
         self.changed.extend(delta.partitions);
         self.runs.extend(delta.runs);
         self.removed_topics.extend(delta.topics_removed);
@@ -261,6 +267,15 @@ impl Replicas {
                 self.remove(cx, store, partitions, (id, index), released);
             }
             return;
+        }
+        let outdated = self
+            .removals
+            .take_outdated_log(store, self.node, (id, index), state);
+        if let Some(log) = outdated
+            && !cx.mutants.has(Mutant::ReuseLogOfRemovedReplica)
+        {
+            store.set_aside_outdated(cx, log);
+            self.remove(cx, store, partitions, (id, index), released);
         }
         let index = PartitionIndex(index);
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();

@@ -7,6 +7,10 @@ bank! {
     /// A tombstone is removed while a replica that lacks it is away. When that replica returns, it keeps the deleted key.
     RemoveUnreplicatedTombstone: on 3 [Undeleted],
 
+    /// A replica that was reassigned away and back while its broker was down continues from its old log, and misses expired tombstones.
+    ReuseLogOfRemovedReplica: on 3 [Replay, GroupModel]
+        missed "a tombstone must expire between two reassignments that the broker misses; the scenario cluster_reassigned_back covers it",
+
     /// A tombstone is removed by the second pass that sees it, before `delete.retention.ms` has passed.
     IgnoreDeleteHorizon: on 1 [Compaction],
 

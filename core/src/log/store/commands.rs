@@ -179,6 +179,16 @@ impl LogStore {
         }
     }
 
+    /// Renames to `-stray` the log of a replica that was reassigned away and back.
+    pub fn set_aside_outdated(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
+            let message = format!(
+                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Remove that directory once the replica is in sync"
+            );
+            self.io.report(cx, Level::Warn, message);
+        }
+    }
+
     /// Retires a log whose partition may get a new log here. Returns its path and new name, unless its log directory has failed.
     pub(super) fn retire_replica(
         &mut self,

@@ -187,7 +187,7 @@ fn is_behind(log: LogView<'_>, other: LogView<'_>) -> bool {
 }
 
 /// Can the replica of `node` become the leader without first catching up with another one?
-fn is_electable(state: &Partition, node: NodeId) -> bool {
+pub(super) fn is_electable(state: &Partition, node: NodeId) -> bool {
     let candidates = [&state.isr, &state.elr, &state.last_known_elr];
     candidates.iter().any(|set| set.contains(&node.0))
 }
