@@ -151,8 +151,8 @@ impl Checker {
         history.horizons.retain(|host, _| host.0 != machine);
     }
 
-    /// Notes the replicas that are new in an assignment. One that was removed and added again while its broker was down keeps its old log,
-    /// and may have missed tombstones. So it does in Kafka, whose `LogManager.isStrayReplica` considers only the current assignment.
+    /// Notes the replicas that are new in an assignment. One that was removed and added again keeps its old log if metadata snapshots hide
+    /// the removal, and may have missed tombstones. Kafka's `LogManager.isStrayReplica` considers only the current assignment.
     pub(super) fn replicas_are(&mut self, tp: Tp, replicas: &[i32]) {
         let history = self.compacted.entry(tp).or_default();
         if history.replicas == replicas {
