@@ -237,12 +237,15 @@ impl DirectoryReports {
             self.repaired.remove(&log);
             logs.store.finish_repair(cx, log);
             logs.store.commit_move(cx, log);
-        } else if repair::may_start(logs.image, known, NodeId(logs.config.node_id())) {
-            logs.store.free_space_for_repair(cx, log);
-            if is_corrupt(logs, log) && !cx.mutants.has(Mutant::NeverRepair) {
-                logs.store.start_repair(cx, log, known.leader);
-            }
+            return;
         }
+        if repair::may_start(logs.image, known, NodeId(logs.config.node_id()))
+            && is_corrupt(logs, log)
+            && !cx.mutants.has(Mutant::NeverRepair)
+        {
+            logs.store.start_repair(cx, log, known.leader);
+        }
+        logs.store.report_repair_on_full_disk(cx, log);
     }
 
     /// Takes the controller's response; `None` if the request failed. An error for a single partition is not retried.

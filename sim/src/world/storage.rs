@@ -31,6 +31,7 @@ impl World {
     }
 
     /// The paths of a log's directories, one a line. Of a tag such as `.corrupt-…-stray`, only the words are shown.
+    /// A `repairing` directory without files is marked as `empty`.
     pub(crate) fn script_directories(&self, machine: MachineId, dir: &str) -> String {
         let disk = &self.machines[machine].disk;
         let mut paths = Vec::new();
@@ -40,9 +41,13 @@ impl World {
                 let words = tag.split('-').filter(|word| {
                     ["repairing", "corrupt", "stray", "future", "delete"].contains(word)
                 });
-                let line = [vec![&*format!("{}/{log}", path(root))], words.collect()]
+                let mut line = [vec![&*format!("{}/{log}", path(root))], words.collect()]
                     .concat()
                     .join(" ");
+                let files = disk.list(root, &[name.as_str()]).unwrap_or_default();
+                if tag.starts_with("repairing-") && files.is_empty() {
+                    line.push_str(" empty");
+                }
                 paths.extend((log == dir).then_some(line));
             }
         }

@@ -6,7 +6,7 @@
 
 use crate::event::{Event, Level, StorageEvent};
 use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
-use crate::io::{Cx, Name};
+use crate::io::Cx;
 use crate::log::format::names::repaired_name;
 use crate::log::partition::Disposal;
 use crate::mark::Mark;
@@ -61,26 +61,25 @@ impl LogStore {
             && (self.logs.get(id)).is_some_and(|log| unfinished.contains_key(&log.identity().key()))
     }
 
-    /// Removes the corrupt files that a log replaces, if they have filled their disk. Their directory stays, as the marker of the repair.
-    pub fn free_space_for_repair(&mut self, cx: &mut Cx<'_>, id: LogId) {
-        let Some(key) = self.logs.get(id).map(|log| log.identity().key()) else {
+    /// Notifies the operator, once per repair, if the disk with the corrupt files that a log replaces is full.
+    ///
+    /// The files are kept, whatever the size of the ISR: a replica notices corruption only when it reads the batch, so no other copy is
+    /// known to be intact until the new log has caught up.
+    pub fn report_repair_on_full_disk(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        let Some(identity) = self.logs.get(id).map(|log| log.identity()) else {
             return;
         };
-        let directories = self.repairs.unfinished.get(&key).into_iter().flatten();
-        let full: Vec<(usize, Name)> = directories
-            .filter(|(dir, _)| self.is_full(*dir))
-            .cloned()
-            .collect();
-        if full.is_empty() || !self.repairs.emptied.insert(key) {
+        let key = identity.key();
+        let mut directories = self.repairs.unfinished.get(&key).into_iter().flatten();
+        let Some((dir, name)) = directories.find(|(dir, _)| self.is_full(*dir)) else {
             return;
-        }
-        for (dir, name) in full {
-            let path = self.io.path(dir);
+        };
+        if self.repairs.reported_full.insert(key) {
+            let (log, path) = (identity.name(), self.io.path(*dir));
             let message = format!(
-                "{path} is full, so the corrupt files in {name} are removed to make space for the repair. The partition's leader has its records"
+                "The repair of {log} is waiting for space: {path} is full. The corrupt files in {path}/{name} are kept, because they may hold the last copy of some records. Free space on that disk, or move those files to another disk and leave their directory in place"
             );
-            self.io.report(cx, Level::Warn, message);
-            self.removals.empty(cx, &mut self.io, dir, name);
+            self.io.report(cx, Level::Error, message);
         }
     }
 
@@ -93,7 +92,7 @@ impl LogStore {
         let Some(directories) = repairs.unfinished.remove(&key) else {
             return;
         };
-        repairs.emptied.remove(&key);
+        repairs.reported_full.remove(&key);
         for (dir, name) in repairs.finished.remove(&key).unwrap_or_default() {
             self.removals.discard(cx, io, dir, name);
         }

@@ -11,8 +11,8 @@ use crate::log::format::names::parse_set_aside_name;
 pub struct Repairs {
     pub(super) unfinished: BTreeMap<LogKey, Vec<(usize, Name)>>,
     pub(super) finished: BTreeMap<LogKey, Vec<(usize, Name)>>,
-    /// The unfinished repairs whose corrupt files were removed for lack of space.
-    pub(super) emptied: BTreeSet<LogKey>,
+    /// The unfinished repairs whose full disk has been reported to the operator.
+    pub(super) reported_full: BTreeSet<LogKey>,
 }
 
 impl Repairs {
