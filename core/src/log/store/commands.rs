@@ -149,11 +149,13 @@ impl LogStore {
 
     /// Deletes a log. Its directory is renamed at once ([`LogEvent::Deleted`]), and removed after `file.delete.delay.ms`.
     pub fn delete(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.cancel_repair(cx, id);
         self.retire(cx, id, Disposal::Remove);
     }
 
     /// Deletes the log of a partition that has moved to other brokers, and may come back.
     pub fn delete_moved(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        self.cancel_repair(cx, id);
         self.retire_replica(cx, id, Disposal::Remove);
     }
 

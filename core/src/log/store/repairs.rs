@@ -2,11 +2,12 @@
 //!
 //! The directory is renamed to `-stray` with the tag `repairing`, which marks the partition's next log as incomplete, also after a restart.
 //! When that log has caught up, the tag becomes `corrupt` and the files of the previous repair are removed. A log that is corrupt before it
-//! has caught up is deleted. So a partition has at most two such directories.
+//! has caught up is deleted. If the replica is deleted during its repair, the tag becomes `corrupt` too, and no files are removed.
 
 use crate::event::{Event, Level, StorageEvent};
 use crate::ids::{LogId, NodeId, PartitionIndex, Uuid};
 use crate::io::Cx;
+use crate::log::format::frontier::LogKey;
 use crate::log::format::names::repaired_name;
 use crate::log::partition::Disposal;
 use crate::mark::Mark;
@@ -88,27 +89,56 @@ impl LogStore {
         let Some(identity) = self.logs.get(id).map(|log| log.identity()) else {
             return;
         };
-        let (io, repairs, key) = (&mut self.io, &mut self.repairs, identity.key());
-        let Some(directories) = repairs.unfinished.remove(&key) else {
+        let (key, name) = (identity.key(), identity.name());
+        if !self.repairs.unfinished.contains_key(&key) {
+            return;
+        }
+        for (dir, previous) in self.repairs.finished.remove(&key).unwrap_or_default() {
+            self.removals.discard(cx, &mut self.io, dir, previous);
+        }
+        for kept in self.end_repair(cx, key) {
+            let log = name.clone();
+            cx.out.mark(Mark::ReplicaRepaired);
+            cx.out
+                .event(Event::Storage(StorageEvent::Repaired { log, kept }));
+        }
+    }
+
+    /// Cancels the repair of a replica that is being deleted, so that a later replica of the partition does not count as incomplete.
+    pub(super) fn cancel_repair(&mut self, cx: &mut Cx<'_>, id: LogId) {
+        // An incomplete log that cannot be deleted now still needs its marker at the next startup.
+        let Some(view) = self
+            .view(id)
+            .filter(|view| !self.io.stopping && self.directory_online(view.dir))
+            .filter(|_| self.is_repairing(id))
+        else {
             return;
         };
-        repairs.reported_full.remove(&key);
-        for (dir, name) in repairs.finished.remove(&key).unwrap_or_default() {
-            self.removals.discard(cx, io, dir, name);
+        let key = (view.topic_id, view.partition);
+        let log = format!("{}-{}", view.topic, view.partition);
+        for kept in self.end_repair(cx, key) {
+            let message = format!(
+                "The repair of {log} is cancelled, because the replica is deleted from this broker. The corrupt files are kept in {kept}: remove them if you do not need them"
+            );
+            self.io.report(cx, Level::Warn, message);
         }
-        for (dir, from) in directories {
+    }
+
+    /// Changes the tag of a partition's `repairing` directories to `corrupt`, and returns their new paths.
+    fn end_repair(&mut self, cx: &mut Cx<'_>, key: LogKey) -> Vec<String> {
+        let (io, repairs) = (&mut self.io, &mut self.repairs);
+        repairs.reported_full.remove(&key);
+        let mut paths = Vec::new();
+        for (dir, from) in repairs.unfinished.remove(&key).unwrap_or_default() {
             let to = repaired_name(from.as_str());
-            let kept = format!("{}/{to}", io.path(dir));
-            // If the rename is lost, the next startup repeats it.
+            paths.push(format!("{}/{to}", io.path(dir)));
+            // If the rename is lost, the partition's log counts as incomplete after the next startup, until it has caught up.
             if !io.has_failed(dir) && !io.stopping {
                 let rename = io.volumes[dir].root.rename(from, to.clone());
                 io.ops.detach(cx, rename.op);
             }
             repairs.add(dir, to);
-            let log = identity.name();
-            cx.out.mark(Mark::ReplicaRepaired);
-            cx.out
-                .event(Event::Storage(StorageEvent::Repaired { log, kept }));
         }
+        paths
     }
 }
