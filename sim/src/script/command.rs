@@ -60,8 +60,14 @@ enum Command {
     Contended,
     /// A new world with so many log directories: `/data/0`, which has the metadata log, and so on.
     LogDirs(usize),
-    /// A new world of so many nodes with these properties, which are off or run.
-    Nodes(usize, Option<DynamicQuorum>, BTreeMap<String, String>, bool),
+    /// A new cluster.
+    Nodes {
+        nodes: usize,
+        log_dirs: usize,
+        quorum: Option<DynamicQuorum>,
+        properties: BTreeMap<String, String>,
+        off: bool,
+    },
     ChangeVoter {
         voter: MachineId,
         is_added: bool,
@@ -106,7 +112,7 @@ impl Order {
     pub(super) fn nodes(&self) -> Option<usize> {
         match self.command {
             Command::LogDirs(_) => Some(1),
-            Command::Nodes(nodes, ..) => Some(nodes),
+            Command::Nodes { nodes, .. } => Some(nodes),
             _ => None,
         }
     }
@@ -168,8 +174,15 @@ impl Order {
             } => world.script_change_voter(on, voter, is_added, waits),
             Command::Election => world.script_election(),
             Command::Voters => world.script_voters(),
-            Command::Nodes(nodes, quorum, properties, off) => {
-                let (new, told) = World::for_cluster(mutant, nodes, quorum, &properties, off)?;
+            Command::Nodes {
+                nodes,
+                log_dirs,
+                quorum,
+                properties,
+                off,
+            } => {
+                let (new, told) =
+                    World::for_cluster(mutant, nodes, log_dirs, quorum, &properties, off)?;
                 *world = new;
                 told
             }
@@ -215,7 +228,7 @@ impl Command {
             | Command::Boot(_)
             | Command::Sleep(_)
             | Command::LogDirs(_)
-            | Command::Nodes(..)
+            | Command::Nodes { .. }
             | Command::ChangeVoter { .. }
             | Command::Voters
             | Command::Election
@@ -343,7 +356,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
     }
 }
 
-/// `nodes COUNT [[static] voters COUNT] [off] [PROPERTY=VALUE...]`.
+/// `nodes COUNT [[static] voters COUNT] [directories COUNT] [off] [PROPERTY=VALUE...]`.
 fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
     let (quorum, options) = match options {
         ["voters", voters, rest @ ..] | ["static", "voters", voters, rest @ ..] => {
@@ -357,17 +370,22 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
         }
         _ => (None, options),
     };
+    let (log_dirs, options): (usize, &[&str]) = match options {
+        ["directories", count @ ("1" | "2" | "3"), rest @ ..] => (count.parse().ok()?, rest),
+        _ => (1, options),
+    };
     let (off, properties) = match options {
         ["off", properties @ ..] => (true, properties),
         properties => (false, properties),
     };
     let properties = properties.iter().map(|property| pair(property));
-    Some(Command::Nodes(
+    Some(Command::Nodes {
         nodes,
+        log_dirs,
         quorum,
-        properties.collect::<Option<_>>()?,
+        properties: properties.collect::<Option<_>>()?,
         off,
-    ))
+    })
 }
 
 /// Which operations: `WHAT`, or `WHAT in PATH` with the path of a log directory.

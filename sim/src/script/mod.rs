@@ -41,6 +41,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
 
   nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are off
   nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1` upgrades a static one
+  nodes 3 directories 2 ...           the same with two log directories on each node
   log directories 2                   a new node with two log directories
   create TOPIC PARTITIONS [PROPERTY=VALUE...]
                                       in a cluster also on=1,2,3/2,3,1 (replicas of each partition, leader first) or replicas=N

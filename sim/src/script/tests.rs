@@ -16,6 +16,7 @@ fn lines_are_understood_or_refused() {
         "produce t-0 acks=1 by=5/0/2 a b",
         "power cut keeps all",
         "sleep 5s",
+        "nodes 3 directories 2 off",
         "nodes 3 broker.session.timeout.ms=6000\npower cut 1 2\nstart 2 1\non 2 fail sync",
         "nodes 3\ncreate t 2 on=1,2/3,1\ncreate u 1 replicas=3 min.insync.replicas=2",
         "nodes 3\ncut off 1 from 2\nelect t-0 3\nconfigure t min.insync.replicas=",

@@ -39,6 +39,7 @@ impl World {
     pub(crate) fn for_cluster(
         mutant: Option<Mutant>,
         nodes: usize,
+        log_dirs: usize,
         dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
         off: bool,
@@ -52,7 +53,7 @@ impl World {
             dynamic_quorum,
         };
         let config = |properties: &BTreeMap<String, String>| {
-            let config = identity.config(properties, 1);
+            let config = identity.config(properties, log_dirs);
             config.map_err(|errors| errors.to_string())
         };
         let own = config(&BTreeMap::new())?;
@@ -67,13 +68,13 @@ impl World {
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();
         if off {
-            let mut world = World::calm(mutant, 1, nodes, dynamic_quorum, properties, 0);
+            let mut world = World::calm(mutant, log_dirs, nodes, dynamic_quorum, properties, 0);
             world.script_fault(&all, Fault::PowerCut, Cut::Lose);
             return Ok((world, format!("{nodes} nodes, all off")));
         }
         // Whoever stands for election first becomes the active controller: that is up to the seed.
         let mut begun = (0..ELECTIONS).map(|seed| {
-            let mut world = World::calm(mutant, 1, nodes, dynamic_quorum, properties, seed);
+            let mut world = World::calm(mutant, log_dirs, nodes, dynamic_quorum, properties, seed);
             let ready = world.script_ready();
             let controller = world.script_call(None, Call::Controller);
             (world, ready, controller)
