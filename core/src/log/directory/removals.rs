@@ -18,8 +18,6 @@ struct Removal {
     name: Name,
     phase: Phase,
     in_flight: usize,
-    /// Only the files are removed.
-    keeps_directory: bool,
     /// After an error, the rest is left to the next startup.
     error: Option<DiskError>,
 }
@@ -43,7 +41,6 @@ impl Removals {
                 name,
                 phase: Phase::Opening,
                 in_flight: 1,
-                keeps_directory: false,
                 error: None,
             },
         );
@@ -53,16 +50,6 @@ impl Removals {
     pub fn remove_now(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize, name: Name) {
         let folder = io.new_folder(dir);
         let id = self.add(io, folder, name);
-        self.start(cx, io, id);
-    }
-
-    /// Removes the files of a directory, but not the directory.
-    pub fn empty(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize, name: Name) {
-        let folder = io.new_folder(dir);
-        let id = self.add(io, folder, name);
-        self.0
-            .entry(id)
-            .and_modify(|removal| removal.keeps_directory = true);
         self.start(cx, io, id);
     }
 
@@ -136,11 +123,6 @@ impl Removal {
         (self.phase, ops) = match (self.phase, result) {
             (phase, _) if self.error.is_some() => (phase, Vec::new()),
             (Phase::Opening | Phase::Unlinking, _) => (Phase::Listing, vec![folder.list(None)]),
-            (phase, Ok(DiskDone::Listed { entries, .. }))
-                if entries.is_empty() && self.keeps_directory =>
-            {
-                (phase, Vec::new())
-            }
             (_, Ok(DiskDone::Listed { entries, .. })) if entries.is_empty() => (
                 Phase::Removing,
                 vec![DiskOp::RemoveDir {
