@@ -152,6 +152,8 @@ impl FileThreads {
             concurrency: 1,
             ..config
         };
+        // XFS allocates ahead by itself, and btrfs would stop compressing the file.
+        let preallocates = file_system.is_ext4();
         let (priority, [read, write, sync]) = match yields_to {
             Some(_) => (
                 Priority::Low,
@@ -178,6 +180,7 @@ impl FileThreads {
             let sender = outcomes.clone();
             Staged::start(write, 1, priority, move || Writer {
                 engine: Engine::new(write_config),
+                preallocates,
                 outcomes: sender.clone(),
             })
         });

@@ -20,6 +20,7 @@ mod foreground_syncs;
 mod log_dir;
 pub mod memory;
 mod outcome;
+mod preallocation;
 mod reads;
 mod reclaim;
 mod ring;

@@ -43,6 +43,7 @@ with_both_backends! {
     an_id_without_a_descriptor_keeps_its_file_when_names_change,
     a_write_error_outlives_the_descriptor,
     a_listing_tells_when_a_file_was_written,
+    preallocation_changes_neither_size_nor_content,
     a_batch_may_exceed_the_limits_of_the_kernel,
     a_wide_sync_reaches_a_file_on_another_file_system,
     a_large_removed_file_is_truncated_only_if_nobody_else_has_it,
@@ -416,6 +417,22 @@ async fn a_write_error_outlives_the_descriptor(backend: Backend) {
             files: vec![file],
         };
         assert_eq!(bench.one(sync).await, synced);
+    }
+}
+
+async fn preallocation_changes_neither_size_nor_content(backend: Backend) {
+    use std::os::unix::fs::MetadataExt;
+
+    let home = tempfile::tempdir().unwrap();
+    let mut bench = Bench::over(backend, &[(ROOT, home.path().into())]);
+    let (file, at) = (bench.create(ROOT, "large", 1).await, (64 << 20) - 2);
+    bench.must(write(file, at, &[b"abcd"])).await;
+    assert_eq!(bench.one(read(file, at, 100)).await, bytes(b"abcd"));
+    let metadata = std::fs::metadata(home.path().join("large")).unwrap();
+    assert_eq!(metadata.len(), at + 4);
+    let disk = rustix::fs::statfs(home.path()).unwrap();
+    if disk.f_type == 0xEF53 && disk.f_bavail > 1 << 20 {
+        assert_eq!((metadata.blocks() * 512) >> 20, 2, "MiB on ext4");
     }
 }
 

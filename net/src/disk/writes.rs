@@ -10,6 +10,7 @@ use trialog_core::io::{DiskDone, Parts, Token};
 use super::descriptors::Handle;
 use super::engine::{Engine, system_call};
 use super::outcome::{Outcome, Outcomes};
+use super::preallocation::allocate_ahead;
 use super::ring::Operation;
 use crate::pool::{Queue, Worker};
 
@@ -27,6 +28,8 @@ pub(super) struct Write {
 
 pub(super) struct Writer {
     pub(super) engine: Engine,
+    /// Whether the file system gains from [`allocate_ahead`].
+    pub(super) preallocates: bool,
     pub(super) outcomes: Outcomes,
 }
 
@@ -61,6 +64,9 @@ impl Worker<Write> for Writer {
                     ),
                 }
             }
+            if self.preallocates {
+                batch.iter().for_each(Merged::preallocate);
+            }
             let operations = batch
                 .iter()
                 .map(|merged| operation(&merged.descriptor, merged.writes[0].at, &merged.slices));
@@ -83,6 +89,11 @@ impl<'a> Merged<'a> {
             descriptor: writes[0].file.descriptor()?,
             slices: slices.map(|slice| IoSlice::new(slice)).collect(),
         })
+    }
+
+    fn preallocate(&self) {
+        let (first, last) = (&self.writes[0], &self.writes[self.writes.len() - 1]);
+        allocate_ahead(&self.descriptor, first.at..last.at + last.data.len() as u64);
     }
 
     /// Writes what a short first attempt left over. After an error, the writes that are completely in the file still succeed.

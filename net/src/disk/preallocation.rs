@@ -1,0 +1,57 @@
+//! Allocates disk blocks ahead of the writes to a large file.
+//!
+//! ext4 otherwise reserves each block as it is written, which takes a fifth of the CPU time of a write. The file's size does not change, so
+//! no reader and no recovery sees the allocation. The unused part is freed only with the file, so it is a small share of the file's size.
+
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+
+use rustix::fs::FallocateFlags;
+
+/// The allocation ends at most one such part of the file's size after the file's end.
+const PARTS: u64 = 32;
+const STEP_BYTES_MIN: u64 = 1 << 20;
+const STEP_BYTES_MAX: u64 = 8 << 20;
+/// A disk with less free space needs all of it for data, in particular the space that a released reserve has freed.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// Call before writing the bytes in `write`. A failure is ignored: the write then allocates its blocks, or reports the error.
+pub(super) fn allocate_ahead(file: &OwnedFd, write: Range<u64>) {
+    let has_space = || {
+        rustix::fs::fstatvfs(file)
+            .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= FREE_BYTES_MIN)
+    };
+    if let Some(end) = allocation_end(&write).filter(|_| has_space()) {
+        let len = end - write.start;
+        let _ = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, write.start, len);
+    }
+}
+
+/// The next multiple of the step, if `write` has passed the previous one.
+fn allocation_end(write: &Range<u64>) -> Option<u64> {
+    let step = (1 << (write.end.checked_sub(1)? / PARTS).checked_ilog2()?).min(STEP_BYTES_MAX);
+    let end = write.end.checked_next_multiple_of(step)?;
+    (step >= STEP_BYTES_MIN && write.start <= end - step).then_some(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appends_to_a_large_file_stay_within_few_and_bounded_allocations() {
+        for len in [4096, 65_700, 1 << 20, 20_000_003] {
+            let (mut allocated, mut calls) = (0, 0);
+            for start in (0..1 << 30).step_by(len) {
+                let write = start..start + len as u64;
+                if let Some(end) = allocation_end(&write) {
+                    assert!(write.end >= PARTS * STEP_BYTES_MIN);
+                    assert!(end - write.end <= (write.end / PARTS).min(STEP_BYTES_MAX));
+                    (allocated, calls) = (end, calls + 1);
+                }
+                assert!(allocated == 0 || write.end <= allocated, "{write:?}");
+            }
+            assert!((1..200).contains(&calls), "{calls} calls for {len} bytes");
+        }
+    }
+}
