@@ -17,8 +17,8 @@ use super::frontier_files::FrontierFile;
 
 const LOGS_PER_ROUND: usize = 500;
 /// The pause after a round, if writes have arrived during it and nothing waits for them. Rounds that run back to back take a quarter of
-/// the node's CPU time.
-const PAUSE_MS: u64 = 5;
+/// the node's CPU time. With this pause they take about 7 %.
+const PAUSE_MS: u64 = 25;
 
 #[derive(Clone, Debug, Default)]
 pub struct Rounds {
@@ -55,6 +55,7 @@ impl Rounds {
         if let Some(deadline) = volume.paused_until.take() {
             (io.schedule.timers).remove(&(deadline, Timer::RoundPause(dir)));
         }
+        volume.appended_bytes = 0;
         let queued = self.dequeue(&mut volume.sync_queue);
         volume.is_sync_awaited &= !volume.sync_queue.is_empty();
         let mut files = Vec::new();

@@ -24,6 +24,8 @@ pub struct Volume {
     pub is_sync_awaited: bool,
     /// A round that nothing waits for does not start before this time.
     pub paused_until: Option<Instant>,
+    /// The size of the batches that were appended since the last round started.
+    pub appended_bytes: u64,
 }
 
 impl Volume {
@@ -37,6 +39,7 @@ impl Volume {
             close_after_sync: Vec::new(),
             is_sync_awaited: false,
             paused_until: None,
+            appended_bytes: 0,
         }
     }
 

@@ -240,7 +240,7 @@ impl LogStore {
         self.append_with(cx, id, append, true)
     }
 
-    /// The same, but unless `is_awaited`, a busy directory may sync the batch a few milliseconds later.
+    /// The same, but unless `is_awaited`, a busy directory may sync the batch after a pause.
     ///
     /// # Errors
     /// See [`AppendError`]. The log is unchanged.
@@ -269,7 +269,7 @@ impl LogStore {
         Ok(appended)
     }
 
-    /// A request has begun to wait for the log's batches, so their sync is not delayed. See [`LogStore::append_with`].
+    /// A request needs the log's batches, so their sync is not delayed. See [`LogStore::append_with`].
     pub fn await_sync(&mut self, cx: &mut Cx<'_>, id: LogId) {
         self.with_log(cx, id, |log, cx, io| log.await_sync(cx, io));
     }

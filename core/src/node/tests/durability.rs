@@ -8,6 +8,7 @@ use super::stories::{bytes, create_topic, fetch, fetched, produce, produced, top
 use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::{PartitionIndex, ProducerId, Uuid};
 use crate::io::{Halt, Input};
+use crate::log::Sizes;
 use crate::mark::Mark;
 use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -87,8 +88,26 @@ fn high_watermark(world: &mut World, topic: Uuid) -> i64 {
 fn sync_rounds_pause_briefly_if_nothing_waits_for_them() {
     let mut world = World::ready();
     let topic = write_during_a_round(&mut world);
-    assert_eq!(high_watermark(&mut world, topic), 1);
     world.pass(ROUND_PAUSE);
+    assert_eq!(high_watermark(&mut world, topic), 2);
+}
+
+#[test]
+fn a_fetch_that_does_not_wait_ends_a_pause_of_the_sync_rounds() {
+    let mut world = World::ready();
+    let topic = write_during_a_round(&mut world);
+    assert_eq!(high_watermark(&mut world, topic), 1);
+    assert_eq!(high_watermark(&mut world, topic), 2);
+}
+
+#[test]
+fn sync_rounds_do_not_pause_if_unsynced_batches_fill_the_cache() {
+    let sizes = Sizes {
+        hot_bytes: 100,
+        ..Default::default()
+    };
+    let mut world = World::sized(&[], sizes);
+    let topic = write_during_a_round(&mut world);
     assert_eq!(high_watermark(&mut world, topic), 2);
 }
 

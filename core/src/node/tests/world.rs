@@ -23,7 +23,7 @@ use crate::work;
 
 /// The one log directory.
 /// A sync that nothing waits for may start this much later.
-pub const ROUND_PAUSE: Duration = Duration::from_millis(5);
+pub const ROUND_PAUSE: Duration = Duration::from_millis(25);
 const ROOT: DirId = DirId(1);
 
 /// A node with everything around it.

@@ -187,6 +187,12 @@ impl Fetches {
         logs: &mut LocalLogs,
         fetch: PendingFetch,
     ) {
+        // Consumers see only synced records, also when they read from a follower.
+        if !fetch.reader.is_follower() || self.selects_by_rack {
+            for log in fetch.slots.iter().filter_map(|slot| slot.log) {
+                logs.store.await_sync(cx, log);
+            }
+        }
         if fetch.may_wait
             && fetch.reading == 0
             && !fetch.is_satisfied()
@@ -195,11 +201,6 @@ impl Fetches {
             && !conns.is_gone(&fetch.ctx)
             && fetch.waiting_bytes() <= conns.free_request_bytes()
         {
-            if !fetch.reader.is_follower() {
-                for log in fetch.slots.iter().filter_map(|slot| slot.log) {
-                    logs.store.await_sync(cx, log);
-                }
-            }
             self.await_data(conns, logs, fetch);
         } else {
             self.respond_after_reads(cx, conns, logs, fetch);
