@@ -20,7 +20,7 @@ pub struct Volume {
     pub syncing: Option<Vec<FileId>>,
     /// Those of them that are closed when the round ends.
     pub close_after_sync: Vec<FileId>,
-    /// Something waits for the sync of a log in `sync_queue`.
+    /// Something waits for the sync of a log in `sync_queue`, or for the memory of the unsynced batches.
     pub is_sync_awaited: bool,
     /// A round that nothing waits for does not start before this time.
     pub paused_until: Option<Instant>,

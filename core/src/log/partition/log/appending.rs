@@ -47,9 +47,9 @@ impl Log {
         let volume = &mut io.volumes[self.dir()];
         volume.appended_bytes += append.batch.header.size() as u64;
         // Batches stay in memory until they are synced, and those of the next round arrive while this one runs.
-        let fills_cache = volume.appended_bytes > io.config.hot_bytes / 2;
+        volume.is_sync_awaited |= volume.appended_bytes > io.config.hot_bytes / 2;
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
-        if is_awaited || fills_cache {
+        if is_awaited {
             self.sync.note_awaited(self.data.offsets.end);
         }
         if starts_epoch {
