@@ -20,7 +20,8 @@ pub fn millis(ms: i32) -> Duration {
 /// Requests by id. Removing a request cancels its deadline.
 #[derive(Clone, Debug)]
 pub struct Delayed<T> {
-    requests: BTreeMap<RequestId, (T, Option<Instant>)>,
+    /// Boxed, because removing the oldest request moves the others of its tree node.
+    requests: BTreeMap<RequestId, (Box<T>, Option<Instant>)>,
     /// Exactly the deadlines in `requests`.
     deadlines: BTreeSet<(Instant, RequestId)>,
 }
@@ -36,7 +37,7 @@ impl<T> Default for Delayed<T> {
 
 impl<T> Delayed<T> {
     pub fn insert(&mut self, id: RequestId, request: T, deadline: Option<Instant>) {
-        let previous = self.requests.insert(id, (request, deadline));
+        let previous = self.requests.insert(id, (Box::new(request), deadline));
         assert!(previous.is_none(), "{id:?} is already pending");
         self.deadlines.extend(deadline.map(|at| (at, id)));
     }
@@ -46,11 +47,13 @@ impl<T> Delayed<T> {
     }
 
     pub fn get(&self, id: RequestId) -> Option<&T> {
-        self.requests.get(&id).map(|(request, _)| request)
+        self.requests.get(&id).map(|(request, _)| &**request)
     }
 
     pub fn get_mut(&mut self, id: RequestId) -> Option<&mut T> {
-        self.requests.get_mut(&id).map(|(request, _)| request)
+        self.requests
+            .get_mut(&id)
+            .map(|(request, _)| &mut **request)
     }
 
     /// Replaces the deadline of a request.
@@ -76,7 +79,7 @@ impl<T> Delayed<T> {
         if let Some(at) = deadline {
             self.deadlines.remove(&(at, id));
         }
-        Some(request)
+        Some(*request)
     }
 
     /// Removes all requests, oldest first.
@@ -84,7 +87,7 @@ impl<T> Delayed<T> {
         std::mem::take(self)
             .requests
             .into_values()
-            .map(|(request, _)| request)
+            .map(|(request, _)| *request)
     }
 
     /// Removes the request with the earliest deadline, if that has passed.
