@@ -63,6 +63,7 @@ pub(crate) async fn serve(mut socket: TcpStream, state: State, mut task: Task) {
         socket: reading,
         ciphertext,
         processed: 0,
+        is_bulk: false,
         failure: None,
     };
     task.run(
@@ -129,6 +130,8 @@ struct Decrypting<'a> {
     ciphertext: Vec<u8>,
     /// The length of the processed prefix of `ciphertext`.
     processed: usize,
+    /// The last read from the socket was large, so the next one probably is too.
+    is_bulk: bool,
     /// Reported after the plaintext that preceded it.
     failure: Option<io::Error>,
 }
@@ -139,7 +142,7 @@ impl Decrypting<'_> {
         self.processed = 0;
         let mut buffer = std::mem::take(&mut self.ciphertext);
         ready!(self.socket.as_ref().poll_read_ready(cx))?;
-        let capacity = if wanted > RECORD_BYTES {
+        let capacity = if wanted > RECORD_BYTES || self.is_bulk {
             BATCH_BYTES
         } else {
             RECORD_BYTES
@@ -149,6 +152,7 @@ impl Decrypting<'_> {
             buffer = Vec::with_capacity(capacity);
         }
         let read = ready!(pin!(self.socket.read_buf(&mut buffer)).poll(cx));
+        self.is_bulk = buffer.len() > RECORD_BYTES;
         self.ciphertext = buffer;
         Poll::Ready(read)
     }
