@@ -77,7 +77,7 @@ use crate::controller::Controller;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::event::{Event, Level};
 use crate::ids::{ConnId, LogId, NodeId, Offset};
-use crate::io::{Boot, Cx, Effect, Effects, Halt, Input, Room, Wake};
+use crate::io::{Boot, Cx, DiskDone, Effect, Effects, Halt, Input, Room, Wake};
 use crate::log::{LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image};
 use crate::mutant::{Mutant, Mutants};
@@ -108,6 +108,8 @@ pub struct Node {
     now: Instant,
     /// The next step should follow at once.
     more: bool,
+    /// So far, the current step has only advanced Produce requests. No other module has gained work, so [`Node::settle`] polls none.
+    is_produce_only: bool,
 
     quorum: Quorum,
     outage: Outage,
@@ -169,6 +171,7 @@ impl Node {
             shutdown: None,
             now: Instant::default(),
             more: false,
+            is_produce_only: false,
             store: LogStore::new(crate::partition::replicas::store_config(&config), &boot),
             quorum: Quorum::new(QuorumConfig::of(&config, &boot.listeners)),
             standby: StandbyRegistration::default(),
@@ -218,12 +221,13 @@ impl Node {
             rng: &rng,
             mutants: &mut mutants,
         };
+        self.is_produce_only = self.may_be_produce_only(&input);
         self.more = false;
         self.replay.records = 0;
         self.now = now.mono;
         self.route_input(&mut cx, input);
-        self.broker
-            .watch_disk_space(&mut cx, &logs!(self), &mut self.quorum);
+        self.is_produce_only &=
+            !(self.broker).watch_disk_space(&mut cx, &logs!(self), &mut self.quorum);
         self.settle(&mut cx);
         if self.phase != Phase::Halted {
             self.resume_shutdown(&mut cx);
@@ -232,6 +236,26 @@ impl Node {
             self.outage.observe(&mut cx, &self.quorum);
         }
         self.mutants = mutants;
+    }
+
+    /// Whether `input` can be a stage of a Produce request, on a node that has no other work left.
+    fn may_be_produce_only(&mut self, input: &Input) -> bool {
+        let is_stage = match input {
+            Input::Frame { conn, .. } => self.outbound_owner(*conn).is_none(),
+            Input::Worked { token, .. } => token.room == Room::Api,
+            Input::Disk { result, .. } => matches!(result, Ok(DiskDone::Written)),
+            Input::Sent { .. } => true,
+            Input::Start
+            | Input::Opened { .. }
+            | Input::Certified { .. }
+            | Input::Sasl { .. }
+            | Input::Closed { .. }
+            | Input::Connected { .. }
+            | Input::ConnectFailed { .. }
+            | Input::Wakeup
+            | Input::Shutdown => false,
+        };
+        is_stage && !self.more && self.phase == Phase::Ready && self.shutdown.is_none()
     }
 
     fn route_input(&mut self, cx: &mut Cx, input: Input) {
@@ -353,37 +377,44 @@ impl Node {
         let mut did_chunk = false;
         for _ in 0..ROUNDS {
             let mut progressed = self.route_events(cx);
-            self.note_loaded_acls();
-            self.take_controller_replies(cx);
-            if !did_chunk && self.phase != Phase::Halted {
-                did_chunk = self.do_chunk(cx);
-                progressed |= did_chunk;
+            if !self.is_produce_only {
+                self.note_loaded_acls();
+                self.take_controller_replies(cx);
+                if !did_chunk && self.phase != Phase::Halted {
+                    did_chunk = self.do_chunk(cx);
+                    progressed |= did_chunk;
+                }
+                if self.phase == Phase::Halted {
+                    return;
+                }
+                progressed |= self.replicate(cx);
+                progressed |= (self.broker.client).poll(cx, &mut writer!(self), self.image.offset);
+                self.wake_metadata_waits(cx);
             }
-            if self.phase == Phase::Halted {
-                return;
-            }
-            progressed |= self.replicate(cx);
-            progressed |= self
-                .broker
-                .client
-                .poll(cx, &mut writer!(self), self.image.offset);
-            self.wake_metadata_waits(cx);
             progressed |= self.start_requests(cx);
-            progressed |= self.poll_transactions(cx);
-            progressed |= self.poll_forwarding(cx);
-            progressed |= self.api.groups.collect(
-                cx,
-                &mut self.conns,
-                &logs!(self),
-                &mut self.coordinators.groups,
-            );
-            progressed |= self.api.fetch.retire_sessions(&mut logs!(self));
+            self.is_produce_only &= !self.api.produce.has_verifications();
+            if !self.is_produce_only {
+                progressed |= self.resume_handlers(cx);
+            }
             if !progressed {
                 self.more = did_chunk || self.replay.is_step_full();
                 return;
             }
         }
         self.more = true;
+    }
+
+    /// Passes the results of coordinators and controllers to the requests that wait for them. True if anything progressed.
+    fn resume_handlers(&mut self, cx: &mut Cx) -> bool {
+        self.poll_transactions(cx)
+            | self.poll_forwarding(cx)
+            | self.api.groups.collect(
+                cx,
+                &mut self.conns,
+                &logs!(self),
+                &mut self.coordinators.groups,
+            )
+            | self.api.fetch.retire_sessions(&mut logs!(self))
     }
 
     /// Does one chunk of the most urgent long work. True if there was any.
@@ -408,10 +439,13 @@ impl Node {
         let mut progressed = false;
         while self.phase != Phase::Halted {
             if let Some(event) = self.store.next_event() {
+                self.is_produce_only &=
+                    matches!(event, LogEvent::Written(log, _) if self.partitions.of(log).is_some());
                 self.on_log_event(cx, event);
             } else if !self.replay.is_paused()
                 && let Some(event) = self.quorum.next_event()
             {
+                self.is_produce_only = false;
                 self.on_quorum_event(cx, event);
             } else {
                 break;

@@ -197,12 +197,14 @@ impl Broker {
         Ok(moved)
     }
 
-    /// Reacts to log directories that have filled up or have free space again.
-    pub fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) {
-        if self.directories.watch_disk_space(cx, logs) {
+    /// Reacts to log directories that have filled up or have free space again. True if the replicas need a review.
+    pub fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) -> bool {
+        let needs_review = self.directories.watch_disk_space(cx, logs);
+        if needs_review {
             self.lifecycle.is_suspended =
                 disk_space::check_metadata_log(cx, logs.store, quorum, self.client.node());
         }
+        needs_review
     }
 
     /// `now` is the time of the last step.

@@ -40,6 +40,7 @@ impl Node {
     /// so that a newer client can retry (KIP-511).
     pub(super) fn dispatch(&mut self, cx: &mut Cx, incoming: Incoming) {
         let ctx = &incoming.ctx;
+        self.is_produce_only &= ctx.api == ApiKey::Produce;
         if !self.has_loaded_acls
             && let Some(authorizer) = self.config.authorizer()
             && !authorizer.starts_early(ctx.listener_name(&self.config))

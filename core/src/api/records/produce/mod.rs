@@ -164,6 +164,10 @@ impl Produces {
         }
     }
 
+    pub fn has_verifications(&self) -> bool {
+        !self.verifications.is_empty()
+    }
+
     pub fn next_verification(&mut self) -> Option<(coordinator::Waiter, Verification)> {
         self.verifications.pop_front()
     }
