@@ -15,16 +15,17 @@ const STEP_BYTES_MAX: u64 = 8 << 20;
 /// A disk with less free space needs all of it for data, in particular the space that a released reserve has freed.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// Call before writing the bytes in `write`. A failure is ignored: the write then allocates its blocks, or reports the error.
-pub(super) fn allocate_ahead(file: &OwnedFd, write: Range<u64>) {
+/// Call before writing the bytes in `write`. After an error, the write allocates its own blocks or fails too.
+pub(super) fn allocate_ahead(file: &OwnedFd, write: Range<u64>) -> rustix::io::Result<()> {
     let has_space = || {
         rustix::fs::fstatvfs(file)
             .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= FREE_BYTES_MIN)
     };
-    if let Some(end) = allocation_end(&write).filter(|_| has_space()) {
-        let len = end - write.start;
-        let _ = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, write.start, len);
-    }
+    let Some(end) = allocation_end(&write).filter(|_| has_space()) else {
+        return Ok(());
+    };
+    let len = end - write.start;
+    rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, write.start, len)
 }
 
 /// The next multiple of the step, if `write` has passed the previous one.

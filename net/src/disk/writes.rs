@@ -28,7 +28,7 @@ pub(super) struct Write {
 
 pub(super) struct Writer {
     pub(super) engine: Engine,
-    /// Whether the file system gains from [`allocate_ahead`].
+    /// Whether the file system gains from [`allocate_ahead`]. An error, such as an exceeded quota, clears it.
     pub(super) preallocates: bool,
     pub(super) outcomes: Outcomes,
 }
@@ -64,9 +64,8 @@ impl Worker<Write> for Writer {
                     ),
                 }
             }
-            if self.preallocates {
-                batch.iter().for_each(Merged::preallocate);
-            }
+            self.preallocates =
+                self.preallocates && batch.iter().try_for_each(Merged::preallocate).is_ok();
             let operations = batch
                 .iter()
                 .map(|merged| operation(&merged.descriptor, merged.writes[0].at, &merged.slices));
@@ -91,9 +90,9 @@ impl<'a> Merged<'a> {
         })
     }
 
-    fn preallocate(&self) {
+    fn preallocate(&self) -> Result<(), Errno> {
         let (first, last) = (&self.writes[0], &self.writes[self.writes.len() - 1]);
-        allocate_ahead(&self.descriptor, first.at..last.at + last.data.len() as u64);
+        allocate_ahead(&self.descriptor, first.at..last.at + last.data.len() as u64)
     }
 
     /// Writes what a short first attempt left over. After an error, the writes that are completely in the file still succeed.
