@@ -33,6 +33,8 @@ const TRANSACTION_VERSION_2_FROM: i16 = 24;
 /// From here a new cluster has eligible.leader.replicas.version 1 (4.1-IV0).
 const ELIGIBLE_LEADER_REPLICAS_VERSION_1_FROM: i16 = 26;
 
+/// From here an ISR expansion names the broker epoch of each replica (3.5-IV1, KIP-903).
+pub const REPLICA_EPOCHS_FROM: i16 = 10;
 /// From here the metadata holds SCRAM credentials (3.5-IV2, KIP-900).
 pub const SCRAM_FROM: i16 = 11;
 /// From here metadata transactions exist (3.6-IV1, KIP-868).

@@ -272,6 +272,7 @@ impl Replicas {
             .removals
             .take_outdated_log(store, self.node, (id, index), state);
         if let Some(log) = outdated
+            && removals::replaces_logs_of(properties.config, properties.image, topic)
             && !cx.mutants.has(Mutant::ReuseLogOfRemovedReplica)
         {
             store.set_aside_outdated(cx, log);

@@ -185,7 +185,7 @@ impl LogStore {
     pub fn set_aside_outdated(&mut self, cx: &mut Cx<'_>, id: LogId) {
         if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
             let message = format!(
-                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Remove that directory once the replica is in sync"
+                "{path} may hold deleted keys, because its replica was reassigned away from this broker and back. It is renamed to {renamed}, and the partition is replicated again from its leader. Remove that directory once the replica is in sync. Rename it back before an unclean election"
             );
             self.io.report(cx, Level::Warn, message);
         }

@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 use super::placement::is_electable;
+use crate::config::{Config, LogConfig};
 use crate::ids::{LeaderEpoch, LogId, NodeId, PartitionIndex, Uuid};
 use crate::log::LogStore;
-use crate::metadata::{Delta, Image, Partition};
+use crate::metadata::features::REPLICA_EPOCHS_FROM;
+use crate::metadata::{Delta, Image, Partition, Resource, Topic};
 
 /// The removals of this broker's replicas that replay has shown, including those before the broker started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,4 +62,15 @@ impl Removals {
         let is_outdated = view.online && view.start < view.end && view.last_epoch < epoch;
         (is_outdated && !is_electable(state, node)).then_some(log)
     }
+}
+
+/// Whether a topic's outdated logs are replaced. Only a compacted topic has tombstones to miss.
+///
+/// The empty log must not be elected: neither by an automatic unclean election, nor after a delayed ISR expansion from before a restart.
+pub(super) fn replaces_logs_of(config: &Config, image: &Image, topic: &Topic) -> bool {
+    let overrides = image.config(&Resource::topic(topic.name.clone()));
+    let properties = LogConfig::resolve(config, overrides);
+    properties.compact
+        && !properties.unclean_leader_election_enable
+        && image.metadata_version() >= REPLICA_EPOCHS_FROM
 }
