@@ -429,8 +429,8 @@ impl Followers {
         }
     }
 
-    /// What this node appended as the leader may not be synced yet: the new leader would take it for safe if it were asked from behind it.
-    fn await_syncs(&mut self, cx: &mut Cx, store: &LogStore, id: FetcherId) {
+    /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
+    fn await_syncs(&mut self, cx: &mut Cx, store: &mut LogStore, id: FetcherId) {
         let changed = self.fetchers.get(&id).map(|own| &own.changed);
         let is_ready = |log: &LogId| {
             let copy = self.copies.get(log);
@@ -443,6 +443,7 @@ impl Followers {
             if cx.mutants.has(Mutant::FollowBeforeSync) || cx.mutants.has(Mutant::CopyBeforeSync) {
                 continue;
             }
+            store.await_sync(cx, log);
             self.set(cx, log, Phase::Writing);
         }
     }

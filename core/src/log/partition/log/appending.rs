@@ -44,10 +44,11 @@ impl Log {
         if let Some(duplicate) = self.writer.check(cx, &self.data, &append)? {
             return Ok(duplicate);
         }
+        // Batches stay in memory until they are synced, and those of the next round arrive while this one runs.
+        let round_bytes = io.config.hot_bytes / 2 / io.volumes.len() as u64;
         let volume = &mut io.volumes[self.dir()];
         volume.appended_bytes += append.batch.header.size() as u64;
-        // Batches stay in memory until they are synced, and those of the next round arrive while this one runs.
-        volume.is_sync_awaited |= volume.appended_bytes > io.config.hot_bytes / 2;
+        volume.is_sync_awaited |= volume.appended_bytes > round_bytes;
         let (appended, starts_epoch) = self.writer.append(cx, io, &mut self.data, append);
         if is_awaited {
             self.sync.note_awaited(self.data.offsets.end);
