@@ -416,6 +416,49 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
 }
 
 #[test]
+fn a_read_of_an_earlier_segment_does_not_wait_for_a_swap() {
+    // A segment other than the first is installed, and its indexes are not.
+    let is_swapping = |log: &Fixture| {
+        let tree = log.world.disk.tree();
+        let mut bases = tree
+            .keys()
+            .filter_map(|name| name.strip_suffix(".index.swap"));
+        bases.any(|base| {
+            base != "t-0/00000000000000000000" && !tree.contains_key(&format!("{base}.log.cleaned"))
+        })
+    };
+    let mut log = (0..)
+        .find_map(|steps| {
+            let mut log = Fixture::new(0, Mutants::NONE);
+            log.write(80);
+            // The records must not be in memory.
+            log.restart(false);
+            assert!(!log.clean_for(steps), "no later segment was swapped");
+            is_swapping(&log).then_some(log)
+        })
+        .expect("a swap");
+    let id = log.id;
+    let read = Read {
+        from: Offset(0),
+        max_bytes: 1 << 20,
+        below: log.end(),
+        at_least_one: true,
+        skips_empty: false,
+        room: Room::Api,
+    };
+    let started = log.world.call(|store, cx| store.read(cx, id, read));
+    started.expect("the log is readable");
+    let has_records = |event: &LogEvent| matches!(event, LogEvent::ReadDone(_, Ok(records)) if records.next > read.from);
+    while !log.world.reported.iter().any(has_records) {
+        log.world.disk.delay_directory_syncs();
+        assert!(log.world.step(), "the read waits for the swap");
+    }
+    log.world.disk.let_late_come();
+    log.clean();
+    log.check();
+}
+
+#[test]
 fn a_tombstone_stays_for_its_retention_and_until_every_replica_has_it() {
     let mut log = Fixture::new(0, Mutants::NONE);
     log.put(None, &[("a".to_owned(), false), ("a".to_owned(), true)]);

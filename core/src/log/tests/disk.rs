@@ -281,6 +281,12 @@ impl Disk {
         !self.late.is_empty()
     }
 
+    /// Holds back the queued directory syncs until `let_late_come`.
+    pub(super) fn delay_directory_syncs(&mut self) {
+        let is_sync = |issued: &mut Issued| matches!(issued.op, DiskOp::SyncDir { .. });
+        self.late.extend(self.queue.extract_if(.., is_sync));
+    }
+
     /// What was late is the next of its directory.
     pub(super) fn let_late_come(&mut self) {
         self.queue.splice(0..0, self.late.drain(..));

@@ -1,6 +1,8 @@
 //! Sequences one pass. Within a segment it reads the next block, runs the job of the current one, and writes the previous one at the same
 //! time. A pass that fails or is cancelled ends when its disk operations have completed.
 
+use std::ops::Range;
+
 use crate::event::{CleanerEvent, Event};
 use crate::ids::Offset;
 use crate::io::{Cx, DiskError, Token};
@@ -132,16 +134,18 @@ impl Pass {
         })
     }
 
-    /// The end of the segments that are being replaced. A read of later ones is not affected.
-    pub fn group_end(&self) -> Offset {
-        self.source
+    /// The offsets of the segments that a pending or running swap replaces. Reads of records in other segments do not wait for it.
+    /// In Kafka no read does: `LocalLog.read` takes no lock, and `LocalLog.replaceSegments` deletes the old files later.
+    pub fn swap_range(&self) -> Option<Range<Offset>> {
+        let output = self.output.as_ref().filter(|_| self.blocks_reads())?;
+        Some(output.offsets.start..self.source)
     }
 
     pub fn awaits_readers(&self) -> bool {
         self.waiting == Waiting::Readers
     }
 
-    /// Whether new reads from disk must wait for a swap.
+    /// Whether a swap is pending or running, so that new reads of its segments must wait.
     pub fn blocks_reads(&self) -> bool {
         matches!(self.waiting, Waiting::Readers | Waiting::Swap)
     }

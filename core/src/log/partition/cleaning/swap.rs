@@ -1,4 +1,4 @@
-//! Replaces a group of segments with the cleaned one, on disk and in memory. No read may be using the log's files.
+//! Replaces a group of segments with the cleaned one, on disk and in memory. No read may be using the group's files.
 //!
 //! The directory is synced after each step, and no step relies on an atomic rename:
 //!

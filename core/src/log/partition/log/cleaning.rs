@@ -70,8 +70,8 @@ impl Log {
             |purpose| matches!(purpose, Purpose::Log(log, LogPlan::IndexRebuilt(_)) if log == id);
         if let Maintenance::Cleaning(pass) = &self.maintenance
             && pass.awaits_readers()
-            && (!self.reads.may_use_below(pass.group_end())
-                || cx.mutants.has(Mutant::SwapUnderReaders))
+            && let Some(swap) = pass.swap_range()
+            && (!self.reads.conflict_with(&swap) || cx.mutants.has(Mutant::SwapUnderReaders))
             && !io.plans().any(|plan| is_rebuilding(plan.purpose))
         {
             self.advance_cleaning(cx, io, CleaningInput::ReadersDone);

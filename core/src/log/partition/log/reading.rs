@@ -111,9 +111,9 @@ impl Log {
         segment: Offset,
     ) -> ReadId {
         let parked = match &self.maintenance {
-            Maintenance::Cleaning(pass) if self.truncations.is_empty() => {
-                pass.blocks_reads() && goal.may_use_below(segment, pass.group_end())
-            }
+            Maintenance::Cleaning(pass) if self.truncations.is_empty() => pass
+                .swap_range()
+                .is_some_and(|swap| goal.conflicts_with(segment, &swap)),
             _ => self.parks_reads(),
         };
         let id = self.reads.add(io, &self.data, goal, segment, parked);
@@ -122,7 +122,11 @@ impl Log {
     }
 
     pub fn advance_read(&mut self, cx: &mut Cx<'_>, io: &mut Io, id: ReadId, input: ReadInput) {
-        match self.reads.advance(cx, io, &mut self.data, id, input) {
+        let swap = match &self.maintenance {
+            Maintenance::Cleaning(pass) => pass.swap_range(),
+            _ => None,
+        };
+        match self.reads.advance(cx, io, &mut self.data, id, input, swap) {
             Progress::Nothing => {}
             Progress::Ended => self.on_read_ended(cx, io),
             Progress::MaxTimestampLoaded => {

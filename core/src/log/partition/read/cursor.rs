@@ -1,5 +1,7 @@
 //! One read from disk: finds a position through the index, then reads and verifies blocks until it reaches its goal.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::ids::{LeaderEpoch, Offset};
@@ -30,9 +32,10 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// Whether a cursor that is in `segment` may still use a segment that starts below `end`.
-    pub fn may_use_below(&self, segment: Offset, end: Offset) -> bool {
-        !matches!(self, Goal::Records(_)) || segment < end
+    /// Whether a cursor that is in `segment` must not run while the segments in `swap` are replaced. A read of records in an earlier
+    /// segment may, because it is parked if it reaches them.
+    pub fn conflicts_with(&self, segment: Offset, swap: &Range<Offset>) -> bool {
+        !matches!(self, Goal::Records(_)) || swap.contains(&segment)
     }
 }
 
@@ -69,6 +72,8 @@ pub(super) struct Cursor {
     pub(super) job: Option<Token>,
     /// The read starts when the log's maintenance has ended.
     pub(super) parked: bool,
+    /// The segments that the cleaner is replacing, as of the current input.
+    pub(super) swap: Option<Range<Offset>>,
 }
 
 impl Cursor {
@@ -84,6 +89,7 @@ impl Cursor {
             indexed_offset: None,
             job: None,
             parked,
+            swap: None,
         }
     }
 
@@ -331,6 +337,14 @@ impl Cursor {
             (Some(next), _) => (next, self.search_tail(cx, io, data, next)),
         };
         from_memory.unwrap_or_else(|| {
+            // The swap has not waited for this read, which starts again afterwards.
+            if let Some(swap) = &self.swap
+                && !self.goal.conflicts_with(self.segment, swap)
+                && swap.contains(&next)
+            {
+                self.parked = true;
+                return Status::Waiting;
+            }
             self.segment = next;
             self.read_block(cx, io, data, 0, 0)
         })

@@ -4,6 +4,7 @@
 //! log goes offline: a replica must not serve only a part of its records.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::ids::{FileId, Offset};
 use crate::io::{Cx, DiskDone, DiskError, Room};
@@ -65,10 +66,10 @@ impl Reads {
         self.0.values().all(|cursor| cursor.parked)
     }
 
-    /// Whether a read in progress may use a segment that starts below `end`.
-    pub fn may_use_below(&self, end: Offset) -> bool {
+    /// Whether a read in progress keeps the segments in `swap` from being replaced.
+    pub fn conflict_with(&self, swap: &Range<Offset>) -> bool {
         let mut running = self.0.values().filter(|cursor| !cursor.parked);
-        running.any(|cursor| cursor.goal.may_use_below(cursor.segment, end))
+        running.any(|cursor| cursor.goal.conflicts_with(cursor.segment, swap))
     }
 
     /// Whether a read is in segment `base` or an earlier one.
@@ -121,6 +122,7 @@ impl Reads {
         true
     }
 
+    /// A read of records is parked before it enters `swap`, the segments that the cleaner is replacing.
     pub fn advance(
         &mut self,
         cx: &mut Cx<'_>,
@@ -128,10 +130,12 @@ impl Reads {
         data: &mut Contents,
         id: ReadId,
         input: ReadInput,
+        swap: Option<Range<Offset>>,
     ) -> Progress {
         let Some(cursor) = self.0.get_mut(&id) else {
             return Progress::Nothing;
         };
+        cursor.swap = swap;
         let position = cursor.position;
         let status = match input {
             ReadInput::Start => cursor.start(cx, io, data),
@@ -227,7 +231,8 @@ impl Reads {
             rebuild.warn(cx, io, data);
         }
         let rebuild = self.add(io, data, Goal::Rebuild(Box::new(rebuild)), segment, false);
-        self.advance(cx, io, data, rebuild, ReadInput::Start)
+        // A rebuild never leaves its segment, so it cannot enter a swap.
+        self.advance(cx, io, data, rebuild, ReadInput::Start, None)
     }
 
     fn report_corruption(
