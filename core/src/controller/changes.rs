@@ -200,6 +200,10 @@ impl Controller {
         };
         let fewest = directories.iter().min_by_key(|id| self.replicas.get(id));
         for (at, id) in next.replicas.iter().enumerate() {
+            // `directories` says nothing about other brokers. One of them is the only replica if this change completed a reassignment.
+            if !leaving.brokers.contains(id) {
+                continue;
+            }
             // With an empty ISR and ELR the last known leader leads next.
             let is_empty = next.isr.is_empty() && next.elr.is_empty();
             let last_known = next.last_known_elr.iter().filter(|_| is_empty);
@@ -214,8 +218,7 @@ impl Controller {
                 && is_gone(directory)
             {
                 *directory = Uuid::UNASSIGNED;
-            } else if leaving.brokers.contains(id)
-                && complete.peek().is_some()
+            } else if complete.peek().is_some()
                 && !complete.any(|own| own == id)
                 && let Some(directory) = next.directories.get_mut(at).filter(|own| is_gone(own))
                 && let Some(fewest) = fewest
