@@ -226,7 +226,7 @@ impl Consumer {
                     index: told.partition_index,
                 };
                 if let Some((_, from, bounds)) = asked.iter().find(|(asked, _, _)| *asked == tp) {
-                    brought |= self.partition_told(cx, tp, *from, *bounds, &told);
+                    brought |= self.partition_told(cx, version, tp, *from, *bounds, &told);
                 }
             }
         }
@@ -278,6 +278,7 @@ impl Consumer {
     fn partition_told(
         &mut self,
         cx: &mut Cx<'_>,
+        version: i16,
         tp: Tp,
         from: i64,
         bounds: Bounds,
@@ -299,7 +300,17 @@ impl Consumer {
             let kept = cx.checker.kept_from(tp);
             let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
             let floor = bounds.promised;
-            if (kept..=floor).contains(&from) && !cx.checker.retains(tp) && lives {
+            // The node may have become a follower with a shorter log since the request was sent. Kafka's followers serve Fetch 11 and
+            // later (`FetchParams.fetchOnlyLeader`), do not fence a request without an epoch (`Partition.checkCurrentLeaderEpoch`), and
+            // return this error above their log end offset (`LocalLog.read`). See KAFKA-14255.
+            let may_be_from_follower = version >= 11
+                && self.leaders.epoch_of(cx, tp) < 0
+                && !cx.checker.leads(tp, self.session.node());
+            if (kept..=floor).contains(&from)
+                && !cx.checker.retains(tp)
+                && lives
+                && !may_be_from_follower
+            {
                 cx.checker.violate_of(tp, Invariant::Lost,
                     format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {floor}"),
                 );
