@@ -238,7 +238,7 @@ impl Node {
         self.mutants = mutants;
     }
 
-    /// Whether `input` can be a stage of a Produce request, on a node that has no other work left.
+    /// Whether `input` may only advance a Produce request: its frame, validation, write or sent response. False if other work is pending.
     fn may_be_produce_only(&mut self, input: &Input) -> bool {
         let is_stage = match input {
             Input::Frame { conn, .. } => self.outbound_owner(*conn).is_none(),

@@ -1,14 +1,14 @@
 //! Allocates disk blocks ahead of the writes to a large file.
 //!
 //! ext4 otherwise reserves each block as it is written, which takes a fifth of the CPU time of a write. The file's size does not change, so
-//! no reader and no recovery sees the allocation. The unused part is freed only with the file, so it is a small share of the file's size.
+//! no reader and no recovery sees the allocation. Unused blocks are freed only with the file, so their number is limited.
 
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 use rustix::fs::FallocateFlags;
 
-/// The allocation ends at most one such part of the file's size after the file's end.
+/// The allocation extends at most 1/`PARTS` of the file's size beyond its end.
 const PARTS: u64 = 32;
 const STEP_BYTES_MIN: u64 = 1 << 20;
 const STEP_BYTES_MAX: u64 = 8 << 20;
@@ -28,7 +28,7 @@ pub(super) fn allocate_ahead(file: &OwnedFd, write: Range<u64>) -> rustix::io::R
     rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, write.start, len)
 }
 
-/// The next multiple of the step, if `write` has passed the previous one.
+/// Where to allocate up to. Allocations end at multiples of a step that grows with the file; `None` if `write` stays within the last one.
 fn allocation_end(write: &Range<u64>) -> Option<u64> {
     let step = (1 << (write.end.checked_sub(1)? / PARTS).checked_ilog2()?).min(STEP_BYTES_MAX);
     let end = write.end.checked_next_multiple_of(step)?;
