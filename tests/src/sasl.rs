@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
@@ -122,6 +122,7 @@ pub fn exchange(
 pub struct Issuer {
     port: u16,
     key: Arc<AtomicU8>,
+    is_withdrawn: Arc<AtomicBool>,
 }
 
 impl Issuer {
@@ -132,6 +133,7 @@ impl Issuer {
         let issuer = Issuer {
             port,
             key: Arc::default(),
+            is_withdrawn: Arc::default(),
         };
         let server = issuer.clone();
         std::thread::spawn(move || {
@@ -182,6 +184,11 @@ impl Issuer {
         self.key.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Serves an empty key set, or the signing key again.
+    pub fn withdraw(&self, is_withdrawn: bool) {
+        self.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
+    }
+
     /// A token that is valid for an hour, unless `change` alters its claims.
     pub fn token(&self, user: &str, change: impl FnOnce(&mut Value)) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -222,8 +229,12 @@ impl Issuer {
             .unwrap_or_default();
         let (id, key) = self.key();
         let x = URL_SAFE_NO_PAD.encode(key.public_key());
+        let wants_keys = head.starts_with("GET /jwks ") || head.starts_with("GET /jwks?");
         let (status, body) = match credentials.split_once(':') {
-            _ if head.starts_with("GET /jwks ") => (
+            _ if wants_keys && self.is_withdrawn.load(Ordering::Relaxed) => {
+                (200, json!({"keys": []}))
+            }
+            _ if wants_keys => (
                 200,
                 json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": id, "x": x}]}),
             ),

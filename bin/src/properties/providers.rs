@@ -28,7 +28,7 @@ struct Provider {
 pub fn resolve(values: &mut BTreeMap<String, String>) -> Result<(), (String, String)> {
     let names = values.get(PROVIDERS).map_or("", String::as_str).split(',');
     let mut providers = BTreeMap::new();
-    for name in names.map(str::trim).filter(|name| !name.is_empty()) {
+    for name in names.map(str::trim_ascii).filter(|name| !name.is_empty()) {
         providers.insert(name.to_owned(), Provider::new(name, values)?);
     }
     if providers.is_empty() {
@@ -64,7 +64,7 @@ fn replace(value: &str, providers: &BTreeMap<String, Provider>) -> Result<String
 impl Provider {
     fn new(name: &str, values: &BTreeMap<String, String>) -> Result<Provider, (String, String)> {
         let property = format!("{PROVIDERS}.{name}.class");
-        let class = values.get(&property).map_or("", |class| class.trim());
+        let class = values.get(&property).map_or("", |class| class.trim_ascii());
         let (kind, limit) = match class.strip_prefix("org.apache.kafka.common.config.provider.") {
             Some("FileConfigProvider") => (Kind::File, "allowed.paths"),
             Some("DirectoryConfigProvider") => (Kind::Directory, "allowed.paths"),
@@ -109,9 +109,9 @@ impl Provider {
     fn read(&self, path: &Path) -> Result<String, String> {
         let is_allowed = |list: &String| {
             !path.components().any(|part| part == Component::ParentDir)
-                && list
-                    .split(',')
-                    .any(|dir| Path::new(dir.trim()).is_absolute() && path.starts_with(dir.trim()))
+                && list.split(',').any(|dir| {
+                    Path::new(dir.trim_ascii()).is_absolute() && path.starts_with(dir.trim_ascii())
+                })
         };
         if !self.allowed.as_ref().is_none_or(is_allowed) {
             return Err("the file is outside allowed.paths".to_owned());

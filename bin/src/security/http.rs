@@ -99,12 +99,6 @@ pub fn file_path(url: &str) -> Option<String> {
     Some(percent_decode_str(path).decode_utf8_lossy().into_owned())
 }
 
-/// A URL for a message, without a user, password or query.
-pub fn shown(url: &str) -> &str {
-    let url = url.split('?').next().unwrap_or(url);
-    url.rsplit_once('@').map_or(url, |(_, rest)| rest)
-}
-
 fn request(url: &http::Uri, host: &str, form: Option<&Form>) -> String {
     let target = url.path_and_query().map_or("/", |target| target.as_str());
     let port = url
@@ -187,10 +181,5 @@ mod tests {
         assert!(body(huge).is_err());
         let denied = body(b"HTTP/1.1 401 No\r\n\r\n{}");
         assert_eq!(denied, Err("the server returned HTTP status 401".into()));
-    }
-
-    #[test]
-    fn a_message_shows_no_credential_of_a_url() {
-        assert_eq!(shown("scheme://me:secret@idp/keys?key=1"), "idp/keys");
     }
 }

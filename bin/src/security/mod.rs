@@ -88,7 +88,7 @@ impl Issuer for Endpoints {
 /// The file that `KAFKA_OPTS` names, as for Kafka's scripts. Empty if it names none.
 fn jaas_file() -> Result<JaasFile, String> {
     let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    let mut options = options.split_whitespace();
+    let mut options = options.split_ascii_whitespace();
     let named = options.rfind(|option| option.starts_with("-Djava.security.auth.login.config="));
     let Some((_, path)) = named.and_then(|option| option.split_once('=')) else {
         return Ok(JaasFile::new());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use trialog_core::sasl::jwt::{self, KeySet};
+use trialog_core::sasl::url::shown;
 use trialog_core::sasl::{KeySource, TokenSource};
 
 use super::http::{self, Form, Http};
@@ -14,7 +15,7 @@ use super::now_ms;
 
 /// The least time between two fetches of a key set, however many clients name unknown keys.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
-/// How soon a file is read again, and a failed fetch is repeated.
+/// How soon a file is read again, and a fetch that failed or returned no key is repeated.
 const RETRY: Duration = Duration::from_secs(10);
 /// A cached token must last this much longer.
 const EXPIRY_MARGIN_MS: i64 = 2_000;
@@ -37,9 +38,20 @@ impl Keys {
         if http::file_path(&url).is_some() {
             interval = interval.min(RETRY);
         }
-        let fetch = move || {
+        let mut was_empty = false;
+        let mut fetch = move || {
             let keys = http.fetch(&url, None).and_then(|json| KeySet::parse(&json));
-            keys.map_err(|why| format!("cannot load the keys of {}: {why}", http::shown(&url)))
+            let keys =
+                keys.map_err(|why| format!("cannot load the keys of {}: {why}", shown(&url)))?;
+            if keys.is_empty() && !was_empty {
+                tracing::warn!(
+                    event = "jwks_empty",
+                    "Every token is rejected: {} has no RSA, P-256, P-384 or Ed25519 key for signatures.",
+                    shown(&url)
+                );
+            }
+            was_empty = keys.is_empty();
+            Ok::<_, String>(keys)
         };
         let current = Arc::new(Mutex::new(Arc::new(fetch()?)));
         let (refresh, requests) = sync_channel(1);
@@ -66,11 +78,11 @@ fn keep_current(
     keys: &Mutex<Arc<KeySet>>,
     requests: &Receiver<()>,
     interval: Duration,
-    fetch: impl Fn() -> Result<KeySet, String>,
+    mut fetch: impl FnMut() -> Result<KeySet, String>,
 ) {
     let mut is_failing = false;
     loop {
-        let wait = if is_failing {
+        let wait = if is_failing || lock(keys).is_empty() {
             interval.min(RETRY)
         } else {
             interval
@@ -182,7 +194,7 @@ impl Tokens {
                 token.unwrap_or_default().to_owned()
             }
         };
-        match token.trim() {
+        match token.trim_ascii() {
             "" => Err("there is no access token".to_owned()),
             token => Ok(token.to_owned()),
         }
@@ -191,7 +203,7 @@ impl Tokens {
 
 fn describe(source: &TokenSource, why: &str) -> String {
     let (TokenSource::File(url) | TokenSource::Endpoint { url, .. }) = source;
-    format!("cannot get a token from {}: {why}", http::shown(url))
+    format!("cannot get a token from {}: {why}", shown(url))
 }
 
 /// Ignores poisoning, because a panic ends the process.

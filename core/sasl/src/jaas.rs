@@ -162,7 +162,8 @@ impl Parser<'_> {
     }
 
     fn next(&mut self) -> Result<Token, String> {
-        let is_word = |c: &char| c.is_ascii_alphanumeric() || "_-$.*".contains(*c) || *c > '\u{a0}';
+        let is_word =
+            |c: &char| c.is_ascii_alphanumeric() || "_-$.*".contains(*c) || *c >= '\u{a0}';
         while let Some(first) = self.take() {
             match first {
                 '"' | '\'' => return self.quoted(first),

@@ -31,15 +31,17 @@ impl KeySet {
     /// Parses a JWKS document, and skips the keys that cannot verify a supported signature.
     ///
     /// # Errors
-    /// If it is malformed, or no key is left.
+    /// If it is malformed. A set without keys is valid: the issuer has withdrawn them all.
     pub fn parse(json: &[u8]) -> Result<KeySet, String> {
         let document: Value = serde_json::from_slice(json).map_err(|_| "it is not JSON")?;
         let keys = document["keys"].as_array().ok_or("it has no `keys`")?;
-        let keys: Vec<Key> = keys.iter().filter_map(Key::parse).collect();
-        match keys.is_empty() {
-            true => Err("it has no RSA, P-256, P-384 or Ed25519 key for signatures".to_owned()),
-            false => Ok(KeySet(keys)),
-        }
+        Ok(KeySet(keys.iter().filter_map(Key::parse).collect()))
+    }
+
+    /// True if no token can be valid.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// True if a key has this id.
@@ -173,7 +175,8 @@ impl Validator {
         if !self.audiences.is_empty() && !self.audiences.iter().any(is_named) {
             return Err("the token is for another audience");
         }
-        let subject = claims[&self.subject_claim].as_str().map(str::trim);
+        // Java's `trim` keeps U+00A0 and other Unicode spaces. Removing them would give two subjects one principal.
+        let subject = claims[&self.subject_claim].as_str().map(str::trim_ascii);
         let subject = subject.filter(|subject| !subject.is_empty());
         Ok(Claims {
             subject: subject.ok_or("the token has no subject")?.to_owned(),

@@ -13,6 +13,7 @@ pub mod scram;
 mod server;
 #[cfg(test)]
 mod tests;
+pub mod url;
 
 use std::fmt;
 

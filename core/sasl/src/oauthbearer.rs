@@ -47,5 +47,5 @@ fn parse(message: &str) -> Option<(Option<String>, &str)> {
         .find_map(|pair| pair.strip_prefix("auth="))?
         .split_once(' ')?;
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
-    is_bearer.then(|| (authorization_id, token.trim_start()))
+    is_bearer.then(|| (authorization_id, token.trim_ascii_start()))
 }

@@ -302,7 +302,7 @@ pub fn parse_argument(
     entropy: &Entropy,
 ) -> Result<(String, Hash, Credential), String> {
     const FORM: &str = "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD] or SCRAM-SHA-512=[…]";
-    let (mechanism, list) = argument.trim().split_once("=[").ok_or(FORM)?;
+    let (mechanism, list) = argument.trim_ascii().split_once("=[").ok_or(FORM)?;
     let (Ok(Mechanism::Scram(hash)), Some(list)) =
         (Mechanism::parse(mechanism), list.strip_suffix(']'))
     else {

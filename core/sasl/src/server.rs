@@ -130,7 +130,7 @@ fn oauth(properties: Properties<'_>) -> Result<Kind, String> {
     };
     let expected = |claim: &str| {
         let value = get(&format!("expected.{claim}"))
-            .filter(|value| value.contains(|c: char| c != ',' && !c.is_whitespace()));
+            .filter(|value| value.contains(|c: char| c != ',' && !c.is_ascii_whitespace()));
         let is_optional = get(&format!("allow.unverified.{claim}"))
             .is_some_and(|flag| flag.eq_ignore_ascii_case("true"));
         match value.is_some() || is_optional {
@@ -147,7 +147,7 @@ fn oauth(properties: Properties<'_>) -> Result<Kind, String> {
         refresh_ms: number("jwks.endpoint.refresh.ms", 3_600_000)?,
     };
     let audiences = expected("audience")?.unwrap_or_default();
-    let audiences = audiences.split(',').map(str::trim);
+    let audiences = audiences.split(',').map(str::trim_ascii);
     let skew_ms = number("clock.skew.seconds", 30)?.saturating_mul(1000);
     let validator = Validator {
         issuer: expected("issuer")?,

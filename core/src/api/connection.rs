@@ -467,12 +467,12 @@ impl Connections {
         };
         let header = header
             .map_err(|error| Response::malformed(cx, &error))
-            .and_then(
-                |header| match access.rejection(header.api, received_at, cx.mutants) {
+            .and_then(|header| {
+                match access.rejection(header.api, received_at, cx.now.mono, cx.mutants) {
                     Some(why) => Err(Response::Close(why)),
                     None => Ok(header),
-                },
-            );
+                }
+            });
         let header = match header {
             Ok(header) => header,
             Err(response) => {
@@ -602,6 +602,17 @@ impl Connections {
         self.unadmitted.clear();
         for conn in self.connections.keys().copied().collect::<Vec<_>>() {
             self.close(conn, CloseWhy::Shutdown, out);
+        }
+    }
+
+    /// Closes the connections of the broker listeners that wait for a response.
+    pub fn close_waiting_clients(&mut self, why: &CloseWhy, out: &mut Effects) {
+        let connections = self.connections.iter();
+        let waiting = connections.filter(|(_, connection)| {
+            !connection.on_controller_listener && !connection.running.is_empty()
+        });
+        for conn in waiting.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.close(conn, why.clone(), out);
         }
     }
 

@@ -20,16 +20,23 @@ pub fn can_serve(
     is_unfenced && controller.image().offset <= image.offset && replicas.is_settled()
 }
 
-/// Rejects a security setting that Kafka has stored for this node and that `server.properties` contradicts.
+/// Fails if the metadata requires client certificates on a listener that `server.properties` would open to every client. Any other
+/// stored security property only causes a warning, because the node must run for an operator to delete it.
 pub fn check_stored_security(file: &Config, image: &Image) -> Result<(), String> {
-    let changes = file.security_changes(image.dynamic(file.node_id()).own, false);
-    if changes.is_empty() {
-        return Ok(());
+    let id = file.node_id();
+    match file.unenforced_client_auth(image.dynamic(id).own) {
+        None => Ok(()),
+        Some(name) => Err(format!(
+            "the cluster's metadata sets {name}=required for this node, but Trialog reads security settings only from server.properties, which admits clients without a certificate. Set {name}=required there. To stop requiring certificates, then start the node and run: {}",
+            delete_command(id, name)
+        )),
     }
-    Err(format!(
-        "the cluster's metadata sets {} for this node, but Trialog reads security settings only from server.properties. Put the same values there (kafka-configs.sh --describe shows them), or delete them from the metadata.",
-        changes.join(", ")
-    ))
+}
+
+fn delete_command(node_id: i32, names: &str) -> String {
+    format!(
+        "kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-name {node_id} --delete-config {names}"
+    )
 }
 
 /// Warns of settings that the operator would wrongly take to be in force. `file` is `server.properties`.
@@ -40,6 +47,15 @@ pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, 
     if local > cluster {
         let message = format!(
             "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config {MINIMUM}={local}"
+        );
+        cx.out.event(Event::Note { level, message });
+    }
+    let outdated = file.security_changes(image.dynamic(file.node_id()).own, false);
+    if !outdated.is_empty() {
+        let message = format!(
+            "the cluster's metadata and server.properties differ in {}, and this node uses server.properties. To delete the stored values, run {}",
+            outdated.join(", "),
+            delete_command(file.node_id(), &outdated.join(","))
         );
         cx.out.event(Event::Note { level, message });
     }

@@ -82,7 +82,7 @@ impl Config {
         let text = self
             .set
             .get(ALLOW_EVERYONE)
-            .map_or("false", |text| text.trim());
+            .map_or("false", |text| text.trim_ascii());
         let flag = text.to_ascii_lowercase().parse().ok();
         flag.ok_or_else(|| {
             ConfigError::invalid(
@@ -93,18 +93,24 @@ impl Config {
         })
     }
 
-    fn super_users(&self) -> Result<BTreeSet<String>, ConfigError> {
+    fn super_users(&mut self) -> Result<BTreeSet<String>, ConfigError> {
         let text = self.set.get(SUPER_USERS).map_or("", String::as_str);
         let mut users = BTreeSet::new();
         for principal in text
             .split(';')
-            .map(str::trim)
+            .map(str::trim_ascii)
             .filter(|item| !item.is_empty())
         {
             let why = "expected principals of the form User:NAME, separated by semicolons";
             let parts = principal.split_once(':');
             let (kind, name) =
                 parts.ok_or_else(|| ConfigError::invalid(SUPER_USERS, principal, why))?;
+            let is_space = |c: char| c.is_whitespace() && !c.is_ascii();
+            if principal.starts_with(is_space) || principal.ends_with(is_space) {
+                self.notes.push(format!(
+                    "{SUPER_USERS} has {principal:?}, whose Unicode space is part of the principal, as in Kafka"
+                ));
+            }
             users.extend((kind == "User").then(|| name.to_owned()));
         }
         Ok(users)

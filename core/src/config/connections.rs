@@ -38,7 +38,7 @@ pub fn is_of_listener(property: &str) -> bool {
 /// # Errors
 /// The item that is not of this form.
 pub fn overrides(text: &str) -> Result<BTreeMap<String, u32>, String> {
-    let items = text.split(',').map(str::trim);
+    let items = text.split(',').map(str::trim_ascii);
     let items = items.filter(|item| !item.is_empty());
     items
         .map(|item| {
@@ -46,10 +46,13 @@ pub fn overrides(text: &str) -> Result<BTreeMap<String, u32>, String> {
                 .rsplit_once(':')
                 .ok_or_else(|| format!("{item}: expected host:count"))?;
             let count = count
-                .trim()
+                .trim_ascii()
                 .parse()
                 .map_err(|_| format!("{item}: expected a number of connections after the colon"))?;
-            let host = host.trim().trim_start_matches('[').trim_end_matches(']');
+            let host = host
+                .trim_ascii()
+                .trim_start_matches('[')
+                .trim_end_matches(']');
             Ok((address(host), count))
         })
         .collect()

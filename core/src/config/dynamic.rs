@@ -1,11 +1,12 @@
 //! Broker properties that change while the broker runs (KIP-226): which may, for whom, and what holds then.
 //!
 //! Those of all brokers lie over `server.properties`, and those of one broker over them. What is stored and may not be there is passed
-//! over, as by Kafka: a controller takes what it is given. Decides nothing of topics, groups or client-metrics subscriptions.
+//! over, as by Kafka, whose controllers store what they are given. Decides nothing of topics, groups or client-metrics subscriptions.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use super::security::SecurityName;
 use super::table::{self, ConfigError, Property, Update, Value};
 use super::{Config, connections, log};
 
@@ -68,6 +69,12 @@ const THREADS: [&str; 10] = [
     "remote.log.manager.follower.thread.pool.size",
     "remote.log.reader.threads",
 ];
+/// Accepted only with the value that the node's `server.properties` has, like the security properties.
+const FIXED_BY_FILE: [&str; 3] = [
+    "config.providers",
+    "listener.security.protocol.map",
+    "listeners",
+];
 /// Limits of connections that 0 would close to everybody.
 const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
 /// Types of groups whose assignments come at an interval.
@@ -113,7 +120,7 @@ fn check(level: Level, name: &str, text: &str) -> Result<(), Unfit> {
     if let Some(row) = row(base.unwrap_or(name)).filter(|row| is_dynamic(row)) {
         row.parse(text).map_err(Unfit::Value)?;
     }
-    if RATES.contains(&name) && !text.trim().parse::<i64>().is_ok_and(|rate| rate >= 0) {
+    if RATES.contains(&name) && !text.trim_ascii().parse::<i64>().is_ok_and(|rate| rate >= 0) {
         let why = "Not a number of bytes per second";
         return Err(Unfit::Value(ConfigError::invalid(name, text, why)));
     }
@@ -201,7 +208,7 @@ impl Config {
         let text = self
             .set
             .get("replica.alter.log.dirs.io.max.bytes.per.second")?;
-        text.trim().parse().ok()
+        text.trim_ascii().parse().ok()
     }
 
     /// Keeps the interval within its bounds, which do not change while the broker runs.
@@ -242,6 +249,58 @@ impl Config {
         next.check_change(now).map_err(|error| error.message)
     }
 
+    /// As [`Config::check_dynamic`], for the properties of another node, whose `server.properties` is unknown here. `changed` has the
+    /// values that the request sets. This node's file stands in for the other, except where the two are likely to differ.
+    ///
+    /// # Errors
+    /// The property that is invalid, or that only the other node can check.
+    pub fn check_for_other_node(
+        &self,
+        stored: Dynamic<'_>,
+        changed: &Properties,
+    ) -> Result<(), String> {
+        check_each(Level::OneBroker, changed)?;
+        let needs_file = |name: &str| {
+            FIXED_BY_FILE.contains(&name)
+                || SecurityName::parse(name).is_some_and(|parsed| !parsed.is_kerberos)
+        };
+        let unchecked = Vec::from_iter(
+            changed
+                .keys()
+                .map(String::as_str)
+                .filter(|name| needs_file(name)),
+        );
+        if !unchecked.is_empty() {
+            return Err(format!(
+                "Trialog reads these settings only from server.properties, and this controller cannot compare them with another node's file. Cannot update these configs dynamically: [{}]",
+                unchecked.join(", ")
+            ));
+        }
+        let comparable = |mut properties: Properties| {
+            properties.retain(|name, _| {
+                !needs_file(name)
+                    && !THREADS.contains(&name.as_str())
+                    && name != "cordoned.log.dirs"
+            });
+            properties
+        };
+        let before = comparable(fit(Level::OneBroker, stored.own));
+        let mut after = before.clone();
+        after.extend(comparable(changed.clone()));
+        let now = self.overlaid(Dynamic {
+            own: &before,
+            ..stored
+        });
+        self.check_dynamic(
+            &now,
+            Dynamic {
+                own: &after,
+                ..stored
+            },
+            Level::OneBroker,
+        )
+    }
+
     /// What may not become of `now`, though it could be started with.
     fn check_change(&self, now: &Config) -> Result<(), ConfigError> {
         if self.list("config.providers") != now.list("config.providers") {
@@ -261,7 +320,7 @@ impl Config {
             let asked = self
                 .set
                 .get(&name)
-                .and_then(|text| text.trim().parse().ok());
+                .and_then(|text| text.trim_ascii().parse().ok());
             if asked.is_some_and(|asked: i64| asked != self.int(&name)) {
                 let why = format!(
                     "{name} must be between group.{groups}.min.assignment.interval.ms and group.{groups}.max.assignment.interval.ms"
@@ -275,7 +334,7 @@ impl Config {
                 .iter()
                 .filter(|(own, _)| of_listener(own) == Some(name));
             let closed = of_listeners
-                .any(|(own, text)| text.trim() == "0" && now.set.get(own) != Some(text));
+                .any(|(own, text)| text.trim_ascii() == "0" && now.set.get(own) != Some(text));
             if closed || (self.int(name) == 0 && now.int(name) != 0) {
                 return Err(ConfigError::new(name, format!("Invalid {name} 0")));
             }

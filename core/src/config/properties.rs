@@ -1,9 +1,11 @@
 //! `server.properties`: the text form of a Java properties file.
 //!
-//! Knows nothing of what the keys mean.
+//! It interprets no key, except to keep a secret out of an error.
 
 use std::collections::BTreeMap;
 use std::fmt;
+
+use super::table::{BROKER, Kind};
 
 /// One key with its value, as the file says it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,10 +28,17 @@ pub struct MalformedEscape {
 
 impl fmt::Display for MalformedEscape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self
+            .text
+            .split(['=', ':', ' ', '\t'])
+            .next()
+            .unwrap_or_default();
+        let mut passwords = BROKER.iter().filter(|row| row.kind == Kind::Password);
+        let is_secret = name.ends_with(".url") || passwords.any(|row| name.ends_with(row.name));
         write!(
             f,
             "`{}`: four hexadecimal digits must follow \\u; a backslash itself is written twice",
-            self.text
+            if is_secret { name } else { &self.text }
         )
     }
 }
@@ -118,34 +127,33 @@ fn entry(line: &str) -> Option<(String, String)> {
     Some((unescape(&line[..end])?, unescape(value)?))
 }
 
+/// Builds the text in UTF-16, as Java does, so that two escapes can form one character.
 fn unescape(text: &str) -> Option<String> {
-    let mut out = String::with_capacity(text.len());
+    let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
-            Some('u') => {
-                let digits: String = chars.by_ref().take(4).collect();
-                let hexadecimal =
-                    digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit());
-                let code = u32::from_str_radix(&digits, 16)
-                    .ok()
-                    .filter(|_| hexadecimal)?;
-                // Half of a pair of Java's is no character of its own.
-                out.push(char::from_u32(code).unwrap_or('\u{fffd}'));
-            }
-            Some(other) => out.push(other),
-            None => {}
-        }
+        let c = match c {
+            '\\' => match chars.next() {
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\u{c}',
+                Some('u') => {
+                    let digits: String = chars.by_ref().take(4).collect();
+                    let hexadecimal =
+                        digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit());
+                    let unit = u16::from_str_radix(&digits, 16).ok();
+                    units.push(unit.filter(|_| hexadecimal)?);
+                    continue;
+                }
+                Some(other) => other,
+                None => break,
+            },
+            _ => c,
+        };
+        units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
     }
-    Some(out)
+    Some(String::from_utf16_lossy(&units))
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ impl Config {
     #[must_use]
     pub fn connection_creation_rate(&self, listener: Option<&Listener>) -> Option<u32> {
         let own = listener.and_then(|listener| self.set.get(&creation_rate_of(listener)));
-        let own = own.and_then(|text| text.trim().parse().ok());
+        let own = own.and_then(|text| text.trim_ascii().parse().ok());
         let rate = own.unwrap_or(self.int(CREATION_RATE));
         u32::try_from(rate)
             .ok()
@@ -93,7 +93,7 @@ impl Config {
     pub(super) fn check_creation_rates(&self) -> Result<(), ConfigError> {
         for name in self.listeners.iter().map(creation_rate_of) {
             if let Some(text) = self.set.get(&name)
-                && !text.trim().parse::<i32>().is_ok_and(|rate| rate >= 0)
+                && !text.trim_ascii().parse::<i32>().is_ok_and(|rate| rate >= 0)
             {
                 let why = "Not a number of connections per second";
                 return Err(ConfigError::invalid(&name, text, why));

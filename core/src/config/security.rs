@@ -2,12 +2,13 @@
 //!
 //! The driver reads key stores and JAAS entries. The core never acts on the value of a secret, so a recording can omit it.
 
-use trialog_sasl::Mechanism;
+use trialog_sasl::{Mechanism, url};
 
 use super::table::{self, Kind, Property};
 use super::{Config, Require, SecurityProtocol};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const CLIENT_AUTH: &str = "ssl.client.auth";
 const JAAS: &str = "sasl.jaas.config";
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
@@ -50,6 +51,8 @@ impl SecurityProtocol {
 pub(super) struct SecurityName<'a> {
     pub listener: Option<&'a str>,
     has_mechanism: bool,
+    /// Only Kerberos reads it, and no listener can use Kerberos.
+    pub is_kerberos: bool,
     pub row: &'static Property,
 }
 
@@ -74,6 +77,7 @@ impl SecurityName<'_> {
         (is_of_sasl || (is_of_listener && of_mechanism.is_none())).then(|| SecurityName {
             listener,
             has_mechanism: of_mechanism.is_some(),
+            is_kerberos: base.starts_with("sasl.kerberos.") || rest.starts_with("gssapi."),
             row: &table::BROKER[index],
         })
     }
@@ -84,14 +88,14 @@ impl Config {
     #[must_use]
     pub fn listener_property(&self, listener: &str, name: &str) -> Option<&str> {
         let own = self.prefixed_property(listener, name);
-        own.or_else(|| self.set.get(name).map(|value| value.trim()))
+        own.or_else(|| self.set.get(name).map(|value| value.trim_ascii()))
     }
 
     /// The value of `listener.name.LISTENER.NAME` alone.
     #[must_use]
     pub fn prefixed_property(&self, listener: &str, name: &str) -> Option<&str> {
         let name = format!("listener.name.{listener}.{name}").to_ascii_lowercase();
-        self.set.get(&name).map(|value| value.trim())
+        self.set.get(&name).map(|value| value.trim_ascii())
     }
 
     /// As [`Config::listener_property`], but `listener.name.LISTENER.MECHANISM.NAME` comes first. As in Kafka, `sasl.jaas.config` counts
@@ -137,7 +141,7 @@ impl Config {
     }
 
     /// The security properties of this node's secured listeners that `dynamic` sets to another value than this file, and that therefore are not in effect. The value of a
-    /// secret must not be compared, so each counts as changed if `with_secrets`, and as equal otherwise.
+    /// secret must not be compared, so each counts as changed if `with_secrets`, and as equal otherwise. Kerberos properties never count.
     #[must_use]
     pub fn security_changes<'a>(
         &self,
@@ -149,19 +153,21 @@ impl Config {
         }
         let secured = self.secured_listeners();
         let differs = |name: &&str| {
-            let Some(parsed) = SecurityName::parse(name) else {
+            let Some(parsed) = SecurityName::parse(name).filter(|parsed| !parsed.is_kerberos)
+            else {
                 return false;
             };
             let in_file = match parsed.listener {
                 Some(own) if secured.iter().any(|it| it.eq_ignore_ascii_case(own)) => self
                     .set
                     .get(*name)
-                    .map(|value| value.trim())
+                    .map(|value| value.trim_ascii())
                     .or_else(|| self.listener_property(own, parsed.row.name)),
-                None if !secured.is_empty() => self.set.get(*name).map(|value| value.trim()),
+                None if !secured.is_empty() => self.set.get(*name).map(|value| value.trim_ascii()),
                 Some(_) | None => return false,
             };
-            if parsed.row.kind == Kind::Password {
+            let mut texts = in_file.into_iter().chain([dynamic[*name].as_str()]);
+            if parsed.row.kind == Kind::Password || texts.any(|text| url::is_secret(name, text)) {
                 return with_secrets;
             }
             let in_file = match in_file {
@@ -171,6 +177,33 @@ impl Config {
             parsed.row.parse(&dynamic[*name]).ok() != in_file
         };
         dynamic.keys().map(String::as_str).filter(differs).collect()
+    }
+
+    /// The property of `dynamic`, if any, that requires client certificates on a TLS listener where this file does not.
+    #[must_use]
+    pub fn unenforced_client_auth<'a>(
+        &self,
+        dynamic: &'a super::dynamic::Properties,
+    ) -> Option<&'a str> {
+        let is_required = |text: &str| text.trim_ascii() == "required";
+        let mut listeners = self
+            .listeners
+            .iter()
+            .filter(|listener| listener.protocol.has_tls());
+        listeners.find_map(|listener| {
+            let prefixed =
+                format!("listener.name.{}.{CLIENT_AUTH}", listener.name).to_ascii_lowercase();
+            // A SASL_SSL listener obeys only the property with its prefix.
+            let general = (!listener.protocol.has_sasl()).then_some(CLIENT_AUTH);
+            let names = || std::iter::once(prefixed.as_str()).chain(general);
+            let in_file = names().find_map(|name| self.set.get(name));
+            // In Kafka, a prefixed property of the file overrides a general dynamic one.
+            let name =
+                names().find(|name| dynamic.contains_key(*name) || self.set.contains_key(*name))?;
+            let (name, stored) = dynamic.get_key_value(name)?;
+            (is_required(stored) && !in_file.is_some_and(|text| is_required(text)))
+                .then_some(name.as_str())
+        })
     }
 
     /// The listeners with TLS or SASL that this node opens or connects to.
@@ -187,7 +220,7 @@ impl Config {
         let list = self.listener_property(listener, MECHANISMS);
         let mut mechanisms = Vec::new();
         for name in list.unwrap_or("GSSAPI").split(',') {
-            let mechanism = Mechanism::parse(name.trim())?;
+            let mechanism = Mechanism::parse(name.trim_ascii())?;
             if !mechanisms.contains(&mechanism) {
                 mechanisms.push(mechanism);
             }

@@ -141,7 +141,7 @@ impl Alteration {
             None => row.default().and_then(Value::text).unwrap_or_default(),
         };
         let parts = |text: &str| -> Vec<String> {
-            let parts = text.split(',').map(str::trim);
+            let parts = text.split(',').map(str::trim_ascii);
             parts
                 .filter(|part| !part.is_empty())
                 .map(str::to_owned)
@@ -255,7 +255,7 @@ impl Controller {
             );
         }
         let items = |text: &'_ str| -> Vec<String> {
-            let items = text.split(',').map(str::trim);
+            let items = text.split(',').map(str::trim_ascii);
             items
                 .filter(|item| !item.is_empty())
                 .map(str::to_owned)

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use trialog_core::io::{Boot, Effect, Input};
+use trialog_core::sasl::url::HIDDEN;
 use trialog_core::time::{Instant, Now};
 
 use crate::background_writer::BackgroundWriter;
@@ -112,8 +113,8 @@ impl Recorder {
         };
         let mut origin = origin.clone();
         for (name, value) in &mut origin.properties {
-            if redact::is_secret(name) && !value.trim().is_empty() {
-                "[hidden]".clone_into(value);
+            if redact::has_secret(name, value) && !value.trim_ascii().is_empty() {
+                HIDDEN.clone_into(value);
             }
         }
         origin.put(&mut pages.chunk);

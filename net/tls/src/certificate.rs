@@ -13,7 +13,10 @@ const SUBJECT_ALT_NAME: &str = "2.5.29.17";
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
 const NAME_CONSTRAINTS: &str = "2.5.29.30";
 const KEY_USAGE: &str = "2.5.29.15";
-const KEY_CERT_SIGN: u8 = 0x04;
+const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
+/// Bits of the first byte of a key usage.
+pub(crate) const DIGITAL_SIGNATURE: u8 = 0x80;
+pub(crate) const KEY_CERT_SIGN: u8 = 0x04;
 const BOOLEAN: u8 = 0x01;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
@@ -26,6 +29,10 @@ pub(crate) struct Certificate<'a> {
     /// Whether it may sign other certificates, if it is trusted.
     pub can_issue: bool,
     pub has_name_constraints: bool,
+    /// The first byte of the key usage. Without the extension, all bits are set.
+    pub key_usage: u8,
+    /// The same for the Netscape certificate type.
+    pub netscape_type: u8,
     /// The bytes that the issuer signed.
     pub signed: &'a [u8],
     pub signature_algorithm: &'a [u8],
@@ -65,10 +72,13 @@ impl<'a> Certificate<'a> {
         let key_info = fields.element(SEQUENCE)?;
         let is_version_1 = version.is_none() && fields.is_empty();
         let extensions = Extensions::parse(fields)?;
+        let key_usage = extensions.key_usage.unwrap_or(u8::MAX);
         Ok(Certificate {
             is_version_1,
             can_issue: (is_version_1 && issuer.content == subject.content)
-                || (extensions.is_authority && !extensions.forbids_issuing),
+                || (extensions.is_authority && key_usage & KEY_CERT_SIGN != 0),
+            key_usage,
+            netscape_type: extensions.netscape_type.unwrap_or(u8::MAX),
             has_name_constraints: extensions.has_name_constraints,
             signed: signed.encoded,
             signature_algorithm,
@@ -172,13 +182,18 @@ fn time(element: Element<'_>) -> Result<UnixTime, Malformed> {
     since_epoch.map(UnixTime::since_unix_epoch).ok_or(Malformed)
 }
 
+/// The first eight flags of a bit string.
+fn first_flags(mut value: Reader<'_>) -> Result<u8, Malformed> {
+    Ok(value.content(BIT_STRING)?.get(1).copied().unwrap_or(0))
+}
+
 #[derive(Default)]
 struct Extensions<'a> {
     alternative_names: Vec<Element<'a>>,
     is_authority: bool,
     has_name_constraints: bool,
-    /// There is a key usage, and it lacks `keyCertSign`.
-    forbids_issuing: bool,
+    key_usage: Option<u8>,
+    netscape_type: Option<u8>,
 }
 
 impl<'a> Extensions<'a> {
@@ -207,12 +222,8 @@ impl<'a> Extensions<'a> {
                         .optional(BOOLEAN)?
                         .is_some_and(|flag| flag.content != [0])
                 }
-                KEY_USAGE => {
-                    found.forbids_issuing = value
-                        .content(BIT_STRING)?
-                        .get(1)
-                        .is_none_or(|bits| bits & KEY_CERT_SIGN == 0)
-                }
+                KEY_USAGE => found.key_usage = Some(first_flags(value)?),
+                NETSCAPE_TYPE => found.netscape_type = Some(first_flags(value)?),
                 NAME_CONSTRAINTS => found.has_name_constraints = true,
                 _ => {}
             }

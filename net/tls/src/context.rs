@@ -74,7 +74,7 @@ impl Context {
 
     /// For one listener in a node's properties.
     pub fn listener(listener: Listener<'_>, lookup: Lookup<'_>) -> Result<Context, ConfigError> {
-        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        let prefix = format!("listener.name.{}.", listener.name.to_ascii_lowercase());
         let prefixed = |name: &str| lookup(&format!("{prefix}{name}"));
         let mut settings = Settings::parse(&|name| prefixed(name).or_else(|| lookup(name)))?;
         if listener.uses_sasl {
@@ -147,6 +147,14 @@ impl Context {
             )
         };
         Vec::from_iter(self.current().keys.certificates().map(describe)).join("; ")
+    }
+
+    /// The subject of this side's first certificate, in RFC 2253 notation.
+    #[must_use]
+    pub fn subject(&self) -> Option<String> {
+        let current = self.current();
+        let mut certificates = current.keys.certificates();
+        certificates.next().map(|certificate| certificate.name)
     }
 
     /// The server side of a new connection.

@@ -5,6 +5,7 @@ use std::{fmt, io};
 use rustls::{AlertDescription, CertificateError, Error};
 
 use crate::certificate::date;
+use crate::path::Rejection;
 
 /// The cause of a [`Failure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,12 +100,9 @@ pub(crate) fn explain_certificate(error: &CertificateError) -> (FailureKind, Str
         E::ApplicationVerificationFailure => (Untrusted, "matches no rule of ssl.principal.mapping.rules".to_owned()),
         E::UnsupportedSignatureAlgorithmContext { .. } | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => (
             Untrusted,
-            "has an unsupported signature in its chain. Issue it with RSA and SHA-2, with P-256 or P-384 and SHA-256 or SHA-384, or with Ed25519".to_owned(),
+            "has an unsupported kind of key. Issue it with RSA, P-256, P-384 or Ed25519".to_owned(),
         ),
-        E::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => (
-            Untrusted,
-            "is marked as an authority. Add it to the trust store, or issue it with basicConstraints=CA:false".to_owned(),
-        ),
+        E::Other(other) if other.0.is::<Rejection>() => (Untrusted, other.0.to_string()),
         error => (Untrusted, format!("is invalid: {error}")),
     }
 }

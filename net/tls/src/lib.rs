@@ -9,6 +9,7 @@ mod context;
 mod der;
 mod distinguished_name;
 mod failure;
+mod path;
 mod principal;
 mod session;
 mod settings;

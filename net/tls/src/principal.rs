@@ -37,7 +37,7 @@ impl MappingRules {
         let mut rules = Vec::new();
         let mut rest = text;
         loop {
-            rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
+            rest = rest.trim_start_matches(|c: char| c == ',' || c.is_ascii_whitespace());
             if rest.is_empty() {
                 return Ok(MappingRules(rules));
             }
@@ -67,7 +67,7 @@ impl MappingRules {
                 });
                 after
             };
-            if !matches!(after.trim_start().chars().next(), None | Some(',')) {
+            if !matches!(after.trim_ascii_start().chars().next(), None | Some(',')) {
                 return Err(invalid());
             }
             rest = after;
@@ -124,17 +124,28 @@ fn compile(java: &str) -> Result<Regex, String> {
             Some(escaped) => pattern.extend(['\\', escaped]),
         }
     }
-    // The binary has no Unicode tables, so `(?i)` and `\b` need the ASCII mode. They are ASCII in Java, too.
+    // `(?i)` and `\b` are ASCII in Java. With Unicode tables, `(?i)k` would also match the Kelvin sign.
+    let ignores_case = |group: &str| {
+        group
+            .chars()
+            .take_while(char::is_ascii_alphabetic)
+            .any(|flag| flag == 'i')
+    };
+    let needs_ascii = pattern.split("(?").skip(1).any(ignores_case)
+        || pattern.contains(r"\b")
+        || pattern.contains(r"\B");
     let build = |unicode| RegexBuilder::new(&pattern).unicode(unicode).build();
-    build(true).or_else(|_| build(false)).map_err(|error| {
-        let error = error.to_string();
-        let reason = error
-            .lines()
-            .last()
-            .unwrap_or_default()
-            .trim_start_matches("error: ");
-        format!("cannot use the pattern `{java}`: {reason}")
-    })
+    build(!needs_ascii)
+        .or_else(|_| build(false))
+        .map_err(|error| {
+            let error = error.to_string();
+            let reason = error
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_start_matches("error: ");
+            format!("cannot use the pattern `{java}`: {reason}")
+        })
 }
 
 /// As in Kafka, `$4` is literal text if the pattern has fewer groups.

@@ -176,14 +176,14 @@ impl Properties<'_> {
     /// Trimmed, as Kafka does with passwords, too. An empty value counts as unset.
     fn text(&self, name: &str) -> Option<String> {
         let value = self.0(name)?;
-        Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        Some(value.trim_ascii().to_owned()).filter(|value| !value.is_empty())
     }
 
     fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name).unwrap_or_default();
         let items = text
             .split(',')
-            .map(str::trim)
+            .map(str::trim_ascii)
             .filter(|item| !item.is_empty());
         items.map(str::to_owned).collect()
     }
@@ -195,7 +195,7 @@ impl Properties<'_> {
         };
         let found = choices
             .iter()
-            .find(|(text, _)| text.eq_ignore_ascii_case(value.trim()));
+            .find(|(text, _)| text.eq_ignore_ascii_case(value.trim_ascii()));
         found.map(|(_, choice)| *choice).ok_or_else(|| {
             let known = Vec::from_iter(choices.iter().map(|(text, _)| format!("{text:?}")));
             ConfigError(format!(

@@ -1,21 +1,20 @@
 //! Verifies the peer's certificate.
 //!
-//! rustls validates chains. This module adds three cases that Java accepts and that Kafka deployments rely on: a certificate that is itself
+//! `path` validates chains. This module adds three cases that Java accepts and that Kafka deployments rely on: a certificate that is itself
 //! in the trust store, a version 1 certificate that a trusted authority signed directly, and a host name in the common name.
 
 use std::cell::Cell;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
 };
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved,
     RootCertStore, SignatureScheme,
@@ -23,6 +22,7 @@ use rustls::{
 
 use crate::certificate::{Certificate, PublicKey};
 use crate::der::Malformed;
+use crate::path::{self, Role};
 use crate::principal::MappingRules;
 use crate::settings::{ClientAuth, ConfigError, Settings};
 
@@ -33,9 +33,7 @@ thread_local! {
 
 pub(crate) struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
-    /// `None` if no trusted certificate is an authority.
-    clients: Option<Arc<dyn ClientCertVerifier>>,
+    roots: RootCertStore,
     /// Clients choose their certificate by these names.
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -48,7 +46,7 @@ impl Verifier {
     pub fn new(
         trusted: Vec<CertificateDer<'static>>,
         settings: &Settings,
-        provider: &Arc<CryptoProvider>,
+        provider: &CryptoProvider,
     ) -> Result<Verifier, ConfigError> {
         let (mut roots, mut subjects) = (RootCertStore::empty(), Vec::new());
         for encoded in &trusted {
@@ -63,14 +61,9 @@ impl Verifier {
                 "the system has no certificate authorities. Set ssl.truststore.location".to_owned(),
             ));
         }
-        let roots = Arc::new(roots);
-        let clients =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider))
-                .build();
         Ok(Verifier {
             trusted,
             roots,
-            clients: clients.ok(),
             subjects,
             algorithms: provider.signature_verification_algorithms,
             verifies_host: settings.verifies_host,
@@ -86,7 +79,7 @@ impl Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        self.verify_server_chain(leaf, intermediates, now)?;
+        self.verify_chain(Role::Server, leaf, intermediates, now)?;
         if self.offer_client_auth() {
             self.verify_client_cert(leaf, intermediates, now)
                 .inspect_err(|_| REJECTED.set(None))?;
@@ -114,29 +107,12 @@ impl Verifier {
             .any(|encoded| Certificate::parse(encoded).map_or(true, constrained))
     }
 
-    fn verify_server_chain(
+    fn verify_chain(
         &self,
+        role: Role,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<(), Error> {
-        self.verify_chain(leaf, now, || {
-            let parsed = ParsedCertificate::try_from(leaf)?;
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &self.roots,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )
-        })
-    }
-
-    fn verify_chain(
-        &self,
-        leaf: &CertificateDer<'_>,
-        now: UnixTime,
-        validate_path: impl FnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
         let certificate = Certificate::parse(leaf)?;
         certificate.check_validity(now)?;
@@ -144,20 +120,21 @@ impl Verifier {
             return Ok(());
         }
         if !certificate.is_version_1 {
-            // The leaf is valid, so these dates are an issuer's.
-            return validate_path().map_err(|error| match error {
-                Error::InvalidCertificate(
-                    CertificateError::ExpiredContext { .. }
-                    | CertificateError::NotValidYetContext { .. },
-                ) => CertificateError::Expired.into(),
-                error => error,
-            });
+            let (roots, algorithms) = (&self.roots.roots, self.algorithms.all);
+            return Ok(path::validate(
+                role,
+                leaf,
+                intermediates,
+                roots,
+                algorithms,
+                now,
+            )?);
         }
         let algorithms = self.algorithms.all.iter().copied();
         let algorithms = algorithms
             .filter(|algorithm| *algorithm.signature_alg_id() == *certificate.signature_algorithm);
         let algorithms = Vec::from_iter(algorithms);
-        // Only rustls can enforce name constraints.
+        // Only webpki can enforce name constraints.
         let issuers = self.roots.roots.iter().filter(|root| {
             *root.subject == *certificate.issuer.content && root.name_constraints.is_none()
         });
@@ -223,7 +200,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.verify_server_chain(leaf, intermediates, now);
+        let verified = self.verify_chain(Role::Server, leaf, intermediates, now);
         let verified = verified.and_then(|()| {
             if self.verifies_host {
                 verify_host(leaf, host, !self.has_name_constraints(leaf, intermediates))
@@ -277,16 +254,7 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.verify_chain(leaf, now, || {
-            let clients = self
-                .clients
-                .as_ref()
-                .ok_or(CertificateError::UnknownIssuer)?;
-            clients
-                .verify_client_cert(leaf, intermediates, now)
-                .map(drop)
-        });
-        verified
+        self.verify_chain(Role::Client, leaf, intermediates, now)
             .and_then(|()| self.principal(leaf))
             .inspect_err(|_| remember_rejected(leaf))?;
         Ok(ClientCertVerified::assertion())

@@ -7,6 +7,12 @@ bank! {
     /// A connection is served after its session has expired.
     IgnoreSessionExpiry: on 1 [Authentication],
 
+    /// A request that arrived within its session starts after the session has expired.
+    CheckExpiryOnArrival: on 1 [Authentication],
+
+    /// A controller listener accepts a dynamic security property that the node does not enforce.
+    SkipBrokerChecksAtController: on 1 [Authentication],
+
     /// A re-authentication may change the connection's principal.
     RenewAsAnotherUser: on 1 [Authentication],
 

@@ -5,10 +5,16 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, Effect, Input};
+use trialog_core::metadata::Resource;
 use trialog_core::sasl::{Client, Outcome, Secret, Step, jaas};
+use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
+use trialog_core::wire::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use trialog_core::wire::{
-    ApiKey, DescribeClusterRequest, ErrorCode, Request, SaslAuthenticateRequest,
-    SaslHandshakeRequest, decode_response, request_frame,
+    ApiKey, DescribeClusterRequest, DescribeConfigsRequest, ErrorCode,
+    IncrementalAlterConfigsRequest, Request, SaslAuthenticateRequest, SaslHandshakeRequest,
+    decode_response, request_frame,
 };
 
 use super::{Event, Stage, World};
@@ -46,6 +52,8 @@ struct Probe {
     is_closed: bool,
     /// The SASL client's state, once it has sent a token.
     state: Option<Secret>,
+    /// Response bytes that the client has not read.
+    unread: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,10 +65,30 @@ enum Action {
     /// Sends a request that must get no response.
     Trespass,
     ExpectSilence,
+    /// Requests a response so large that the node starts no further request until the client reads it.
+    Stall,
+    /// Queues a request behind that response, and waits until the session has expired.
+    QueueTrespass,
+    Read,
+    /// Tries to change the listener's mechanisms, which only `server.properties` can.
+    AlterMechanisms,
+    ExpectRejection,
+}
+
+/// What a probe does next.
+enum Next {
+    Send(Bytes),
+    Wait,
+    /// Reads the responses so far.
+    Read,
+    Leave,
 }
 
 fn scripts(sasl: Sasl) -> Vec<(&'static str, Vec<Action>)> {
-    use Action::{Handshake, LogIn, OutliveSession, Trespass};
+    use Action::{
+        AlterMechanisms, ExpectRejection, ExpectSilence, Handshake, LogIn, OutliveSession,
+        QueueTrespass, Read, Stall, Trespass,
+    };
     let node = LogIn(NODE_USER, PASSWORD, true);
     let mut scripts = vec![
         ("never logs in", vec![Trespass]),
@@ -68,6 +96,10 @@ fn scripts(sasl: Sasl) -> Vec<(&'static str, Vec<Action>)> {
         (
             "has a wrong password",
             vec![Handshake, LogIn(NODE_USER, "wrong", false), Trespass],
+        ),
+        (
+            "changes a security property",
+            vec![Handshake, node, AlterMechanisms, ExpectRejection],
         ),
         ("logs in twice", vec![Handshake, node, Handshake, node]),
         (
@@ -84,6 +116,8 @@ fn scripts(sasl: Sasl) -> Vec<(&'static str, Vec<Action>)> {
     if sasl.session_ms > 0 {
         let script = vec![Handshake, node, OutliveSession, Trespass];
         scripts.push(("lets its session expire", script));
+        let script = vec![Handshake, node, Stall, QueueTrespass, Read, ExpectSilence];
+        scripts.push(("queued a request until its session had expired", script));
     }
     scripts
 }
@@ -122,19 +156,23 @@ impl World {
         let next = probe.advance(sasl, self.now).unwrap_or_else(|why| {
             let message = format!("node {} {why} a client that {}", machine + 1, probe.case);
             self.checker.violate(Invariant::Authentication, message);
-            None
+            Next::Leave
         });
-        match next {
-            Some(frame) => {
-                self.login_probes.current = Some(probe);
-                if !frame.is_empty() {
-                    self.step(machine, Input::Frame { conn, frame });
-                }
-            }
-            None => {
+        let input = match next {
+            Next::Leave => {
                 let reason = CloseReason::PeerClosed;
-                self.step(machine, Input::Closed { conn, reason });
+                return self.step(machine, Input::Closed { conn, reason });
             }
+            Next::Wait => None,
+            Next::Send(frame) => Some(Input::Frame { conn, frame }),
+            Next::Read => {
+                let bytes = std::mem::take(&mut probe.unread);
+                Some(Input::Sent { conn, bytes })
+            }
+        };
+        self.login_probes.current = Some(probe);
+        if let Some(input) = input {
+            self.step(machine, input);
         }
     }
 
@@ -164,6 +202,7 @@ impl World {
             response: None,
             is_closed: false,
             state: None,
+            unread: 0,
         });
         let opened = Input::Opened {
             conn,
@@ -208,6 +247,7 @@ impl World {
         let frame = || parts.to_bytes().slice(size_of::<u32>()..);
         if let Some(probe) = current.as_mut().filter(|probe| probe.conn == *conn) {
             probe.response = Some(frame());
+            probe.unread += parts.len() as u64;
         }
         let lifetime = u64::from(sasl.session_ms) * MILLISECOND;
         let is_login = |api: ApiKey| frame().starts_with(&api.code().to_be_bytes());
@@ -225,52 +265,76 @@ impl World {
 }
 
 impl Probe {
-    /// Returns the next frame, which is empty for a wait, or `None` at the end. An error completes "the node …".
-    fn advance(&mut self, sasl: Sasl, now: u64) -> Result<Option<Bytes>, &'static str> {
+    /// An error completes "the node …".
+    fn advance(&mut self, sasl: Sasl, now: u64) -> Result<Next, &'static str> {
         let response = self.response.take();
         self.resume_at = now + 5 * SECOND;
+        let after_session = now + u64::from(sasl.session_ms) * MILLISECOND + SECOND;
         let Some(&action) = self.script.front() else {
-            return Ok(None);
+            return Ok(Next::Leave);
         };
-        let frame = match action {
+        let next = match action {
             Action::ExpectSilence => {
                 let trespass = i32::from(ApiKey::DescribeCluster.code()).to_be_bytes();
                 return match response {
                     Some(response) if response.starts_with(&trespass) => Err("served"),
                     // A starting node responds late to the handshake.
-                    Some(_) => Ok(Some(Bytes::new())),
-                    None => Ok(None),
+                    Some(_) => Ok(Next::Wait),
+                    None => Ok(Next::Leave),
+                };
+            }
+            Action::ExpectRejection => {
+                let decode =
+                    |frame| decode_response::<IncrementalAlterConfigsRequest>(frame, VERSION).ok();
+                let mut results = response
+                    .and_then(decode)
+                    .into_iter()
+                    .flat_map(|(_, response)| response.responses);
+                return match results.any(|result| result.error_code == ErrorCode::NONE) {
+                    true => Err("reported success to"),
+                    false => Ok(Next::Leave),
                 };
             }
             Action::LogIn(user, password, must_succeed) => {
                 // A fault may have delayed the response.
                 let Some(response) = response else {
-                    return Ok(None);
+                    return Ok(Next::Leave);
                 };
                 match self.exchange(sasl, (user, password), response) {
-                    Ok(frame) => return Ok(Some(frame).filter(|_| !self.is_closed)),
-                    Err(succeeded) if succeeded == must_succeed => Bytes::new(),
+                    Ok(_) if self.is_closed => return Ok(Next::Leave),
+                    Ok(frame) => return Ok(Next::Send(frame)),
+                    Err(succeeded) if succeeded == must_succeed => {
+                        self.resume_at = now;
+                        Next::Wait
+                    }
                     Err(true) => return Err("authenticated"),
                     Err(false) => return Err("rejected"),
                 }
             }
-            Action::Handshake => encode(&SaslHandshakeRequest {
+            Action::Handshake => Next::Send(encode(&SaslHandshakeRequest {
                 mechanism: sasl.mechanism().name().into(),
                 ..Default::default()
-            }),
-            Action::OutliveSession => Bytes::new(),
+            })),
+            Action::OutliveSession => {
+                self.resume_at = after_session;
+                Next::Wait
+            }
             Action::Trespass => {
                 self.script.push_back(Action::ExpectSilence);
-                encode(&DescribeClusterRequest::default())
+                Next::Send(encode(&DescribeClusterRequest::default()))
             }
+            Action::Stall => Next::Send(encode(&request_with_large_response())),
+            Action::QueueTrespass if response.is_some() => {
+                self.resume_at = after_session;
+                Next::Send(encode(&DescribeClusterRequest::default()))
+            }
+            Action::Read if response.is_none() => Next::Read,
+            // The node has not stalled, so it may have served the request within the session.
+            Action::QueueTrespass | Action::Read => Next::Leave,
+            Action::AlterMechanisms => Next::Send(encode(&alter_mechanisms(self.machine))),
         };
-        if frame.is_empty() {
-            let lifetime = u64::from(sasl.session_ms) * MILLISECOND;
-            let outlives = matches!(action, Action::OutliveSession);
-            self.resume_at = now + if outlives { lifetime + SECOND } else { 0 };
-        }
         self.script.pop_front();
-        Ok(Some(frame).filter(|_| !self.is_closed))
+        Ok(if self.is_closed { Next::Leave } else { next })
     }
 
     /// Returns the next request of a login, or else whether it has succeeded.
@@ -303,6 +367,37 @@ impl Probe {
             }
             outcome => Err(matches!(outcome, Outcome::Done { .. })),
         }
+    }
+}
+
+/// The response repeats these invalid names, which come to more than 1 MiB.
+fn request_with_large_response() -> DescribeConfigsRequest {
+    let resource = |index| DescribeConfigsResource {
+        resource_type: Resource::BROKER,
+        resource_name: format!("{index:x<30000}").into(),
+        ..Default::default()
+    };
+    DescribeConfigsRequest {
+        resources: (0..36_u8).map(resource).collect(),
+        ..Default::default()
+    }
+}
+
+fn alter_mechanisms(machine: MachineId) -> IncrementalAlterConfigsRequest {
+    let config = AlterableConfig {
+        name: "listener.name.controller.sasl.enabled.mechanisms".into(),
+        value: Some("PLAIN,SCRAM-SHA-256".into()),
+        ..Default::default()
+    };
+    IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: Resource::BROKER,
+            resource_name: (machine + 1).to_string().into(),
+            configs: vec![config],
+            ..Default::default()
+        }],
+        validate_only: true,
+        ..Default::default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! AlterConfigs and IncrementalAlterConfigs: the checks that precede the controller's decision, and the responses.
 //!
-//! A broker checks that it could run with its new properties (KIP-226), like Kafka's `ConfigAdminManager`. A controller listener skips
-//! that check. There are no loggers to configure.
+//! A broker checks that it could run with its new properties (KIP-226), like Kafka's `ConfigAdminManager`. Unlike Kafka's, a controller
+//! listener does too, so that it stores nothing that would be reported as set but not enforced. There are no loggers to configure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::config::{Config, Dynamic, Level};
 use crate::controller::{Alteration, Change, Controller, Operation, Outcome, Refusal};
 use crate::io::{CloseWhy, Cx};
 use crate::metadata::{Image, Resource};
-use crate::mutant::Mutants;
+use crate::mutant::{Mutant, Mutants};
 use crate::wire::{
     AlterConfigsRequest, AlterConfigsResponse, ErrorCode, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, Str, alter_configs_response,
@@ -249,7 +249,7 @@ impl Receiver<'_> {
         let check =
             |alteration: &Alteration| match (count[&alteration.resource], self.as_controller) {
                 (1, false) => self.check_at_broker(alteration),
-                (1, true) => self.check_at_controller(alteration),
+                (1, true) => self.check_at_controller(alteration, mutants),
                 (_, false) => Err(malformed("Each resource must appear at most once.")),
                 (_, true) => Err(malformed("Duplicate resource.")),
             };
@@ -275,8 +275,17 @@ impl Receiver<'_> {
         }
     }
 
-    fn check_at_controller(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+    fn check_at_controller(
+        self,
+        alteration: &Alteration,
+        mutants: &mut Mutants,
+    ) -> Result<Remaining, Refusal> {
         match alteration.resource.kind {
+            Resource::BROKER
+                if !self.is_forwarded && !mutants.has(Mutant::SkipBrokerChecksAtController) =>
+            {
+                self.check_any_node(alteration)
+            }
             Resource::BROKER_LOGGER if !alteration.replaces => self.check_loggers(alteration),
             Resource::TOPIC
             | Resource::BROKER
@@ -309,6 +318,28 @@ impl Receiver<'_> {
             Resource::TOPIC | Resource::CLIENT_METRICS | Resource::GROUP => Ok(Remaining::Decision),
             kind => Err(malformed(format!("Unknown resource type {kind}"))),
         }
+    }
+
+    /// Checks the properties of a node, or of all brokers, in a request that no broker has checked.
+    fn check_any_node(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+        let name = alteration.resource.name.as_str();
+        if name.is_empty() || name == self.file.node_id().to_string() {
+            return self.check_broker(alteration);
+        }
+        // The controller rejects any other name.
+        if let Ok(id) = name.parse() {
+            let stored = self.image.dynamic(id);
+            let changed = alteration.changed(stored.own)?.into_iter();
+            let changed: dynamic::Properties = changed
+                .filter_map(|(name, value)| Some((name, value?)))
+                .collect();
+            // A deletion always passes: the node may be unable to start without it.
+            if !changed.is_empty() {
+                let checked = self.file.check_for_other_node(stored, &changed);
+                checked.map_err(malformed)?;
+            }
+        }
+        Ok(Remaining::Decision)
     }
 
     /// Checks that this broker could run with the altered properties.

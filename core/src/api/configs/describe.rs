@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trialog_sasl::url;
+
 use crate::config::dynamic::{self, Properties};
 use crate::config::effective::documentation;
 use crate::config::log::{Source, inherited};
@@ -239,6 +241,8 @@ impl<'a> Describe<'a> {
         for row in table::BROKER
             .iter()
             .filter(|row| row.update != Update::Internal && wanted(row.name))
+            // Properties that Kafka does not have are listed only if they are set.
+            .filter(|row| !row.name.starts_with("trialog."))
         {
             let value = self.effective.value(row.name).text();
             configs.insert(row.name, self.broker_entry(row.name, value, |_| true));
@@ -375,7 +379,9 @@ impl<'a> Describe<'a> {
         levels: Vec<Level>,
     ) -> DescribeConfigsResourceResult {
         // An unknown property may be a secret.
-        let is_sensitive = kind.is_none_or(|kind| kind == Kind::Password);
+        let mut texts = levels.iter().filter_map(|level| level.value.as_deref());
+        let is_sensitive = kind.is_none_or(|kind| kind == Kind::Password)
+            || texts.any(|text| url::is_secret(name, text));
         let shown = |value: Option<String>| value.filter(|_| !is_sensitive).map(Str::from);
         let config_source = levels
             .first()

@@ -32,11 +32,13 @@ impl Access {
         matches!(self, Access::Open | Access::Session { .. })
     }
 
-    /// The reason to close the connection instead of starting a request that arrived at `received_at`.
+    /// The reason to close the connection instead of starting a request now. As in Kafka, a request that arrived within the session
+    /// but waited behind others until after its end does not start.
     pub(super) fn rejection(
         self,
         api: ApiKey,
         received_at: Instant,
+        now: Instant,
         mutants: &mut Mutants,
     ) -> Option<CloseWhy> {
         let is_expected = match self {
@@ -46,8 +48,9 @@ impl Access {
                 api == ApiKey::SaslAuthenticate || mutants.has(Mutant::ServeDuringLogin)
             }
             Access::Session { until, .. } => {
-                let is_expired = until.is_some_and(|until| received_at > until)
+                let is_expired = until.is_some_and(|until| now > until)
                     && api != ApiKey::SaslHandshake
+                    && !(Some(received_at) <= until && mutants.has(Mutant::CheckExpiryOnArrival))
                     && !mutants.has(Mutant::IgnoreSessionExpiry);
                 return is_expired.then_some(CloseWhy::SessionExpired);
             }

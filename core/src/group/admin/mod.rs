@@ -61,7 +61,7 @@ impl Groups {
     ) {
         // Kafka takes a state with blanks around it, and a type without.
         let passes = |group: &Group| {
-            let is_state = |own: &Str| own.trim().eq_ignore_ascii_case(group.state());
+            let is_state = |own: &Str| own.trim_ascii().eq_ignore_ascii_case(group.state());
             let is_type = |own: &Str| own.eq_ignore_ascii_case(group.type_name());
             (states.is_empty() || states.iter().any(is_state))
                 && (types.is_empty() || types.iter().any(is_type))

@@ -61,13 +61,16 @@ pub(super) fn check(
         return Err(refuse(ErrorCode::UNSUPPORTED_VERSION, why));
     }
     let invalid = |why: &str| Err(refuse(ErrorCode::INVALID_REQUEST, why));
-    let is_blank = |text: &Option<Str>| text.as_ref().is_some_and(|text| text.trim().is_empty());
+    let is_blank = |text: &Option<Str>| {
+        text.as_ref()
+            .is_some_and(|text| text.trim_ascii().is_empty())
+    };
     let epoch = request.member_epoch;
     let needs_id = version >= OWN_MEMBER_ID_FROM || epoch > JOIN || epoch == LEAVE;
-    if needs_id && request.member_id.trim().is_empty() {
+    if needs_id && request.member_id.trim_ascii().is_empty() {
         return invalid("MemberId must not be empty.");
     }
-    if request.group_id.trim().is_empty() {
+    if request.group_id.trim_ascii().is_empty() {
         return invalid("GroupId must not be empty.");
     }
     if is_blank(&request.instance_id) {

@@ -248,14 +248,14 @@ fn a_broker_refuses_what_it_cannot_go_by() {
 }
 
 #[test]
-fn a_controller_takes_what_no_broker_has_seen() {
+fn a_controller_listener_checks_broker_properties_too() {
     let mut world = World::ready();
     let conn = world.connect_at(ListenerId(1));
     let broker = Resource::BROKER;
     let cases: &[(&[Asked], &[ErrorCode])] = &[
         (
             &[(broker, "", &[("num.partitions", SET, Some("4"))])],
-            &[ErrorCode::NONE],
+            &[ErrorCode::INVALID_REQUEST],
         ),
         (
             &[(broker, "7", &[])],
@@ -280,7 +280,6 @@ fn a_controller_takes_what_no_broker_has_seen() {
         let codes: Vec<_> = codes.into_iter().map(|(code, _)| code).collect();
         assert_eq!(codes, *expected, "{asked:?}");
     }
-    // Stored, but it is not what the broker goes by.
     let conn = world.connect();
     let shown = described(&mut world, conn, broker, "1", "num.partitions");
     assert_eq!(shown, ("1".to_owned(), 5));

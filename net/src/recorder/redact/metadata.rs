@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_core::config::table::{self, Kind};
 use trialog_core::config::{authorizer, cache};
+use trialog_core::sasl::url;
 use trialog_core::wire::batch::{self, BatchView, Compression, LOG_OVERHEAD, PREFIX_LEN, varlong};
 use trialog_core::wire::{MetadataRecord, Str};
 
@@ -40,8 +41,13 @@ pub fn is_secret(property: &str) -> bool {
     !dots.any(|(dot, _)| is_public(&prefixed[dot + 1..]))
 }
 
+/// As [`is_secret`], and true for a URL that may hold a password.
+pub(in crate::recorder) fn has_secret(property: &str, value: &str) -> bool {
+    is_secret(property) || url::is_secret(property, value)
+}
+
 pub(super) fn erase_if_secret(mask: &mut Mask<'_>, property: &str, value: Option<&Str>) {
-    if let Some(value) = value.filter(|_| is_secret(property)) {
+    if let Some(value) = value.filter(|value| has_secret(property, value)) {
         mask.erase(value.as_bytes());
     }
 }

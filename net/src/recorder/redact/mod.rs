@@ -26,6 +26,7 @@ use trialog_core::work::clean::KeyMap;
 use files::Files;
 use frames::Connections;
 use mask::zeros;
+pub(super) use metadata::has_secret;
 pub use metadata::is_secret;
 
 /// Tracks what each file and connection carries.

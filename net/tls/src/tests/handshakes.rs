@@ -282,3 +282,28 @@ fn plaintext_gets_an_alert() {
     session.flush(&mut alert).unwrap();
     assert_eq!(alert, [21, 3, 3, 0, 2, 2, 50]);
 }
+
+#[test]
+fn key_usages_are_checked_for_both_roles() {
+    let trust = "ssl.client.auth=required;ssl.truststore.location=@usage-ca.pem";
+    for version in VERSIONS {
+        let with = |name| format!("{};{version};{trust}", pem(name));
+        let (good_server, good_client) = (server(&with("signing")), client(&with("signing")));
+        for (name, reason) in [
+            ("any-usage", None),
+            ("key-agreement", Some("without digitalSignature")),
+            ("netscape-email", Some("nsCertType")),
+            ("by-crl-signer", Some("lacks keyCertSign")),
+            ("by-directory-ca", Some("directory-name constraint")),
+        ] {
+            let as_client = connect(&good_server, &client(&with(name)), "localhost");
+            let as_server = connect(&server(&with(name)), &good_client, "localhost");
+            let Some(reason) = reason else {
+                assert!(as_client.is_ok() && as_server.is_ok(), "{name}");
+                continue;
+            };
+            assert_says(&as_client.unwrap_err()[0], reason);
+            assert_says(&as_server.unwrap_err()[1], reason);
+        }
+    }
+}

@@ -80,3 +80,11 @@ fn rules_map_names_as_in_kafka() {
         assert!(MappingRules::parse(rules).is_err(), "{rules}");
     }
 }
+
+#[test]
+fn a_rule_neither_folds_nor_trims_unicode() {
+    let rules = MappingRules::parse(r"RULE:(?i)^CN=kafka\s*$/admin/").unwrap();
+    assert_eq!(rules.apply("CN=Kafka ").as_deref(), Some("admin"));
+    assert_eq!(rules.apply("CN=\u{212a}afka"), None);
+    assert_eq!(rules.apply("CN=kafka\u{a0}"), None);
+}

@@ -124,7 +124,11 @@ pub(super) fn validate(
         request.rack_id.as_ref(),
     ];
     require(
-        is_complete && names.iter().flatten().all(|name| !name.trim().is_empty()),
+        is_complete
+            && names
+                .iter()
+                .flatten()
+                .all(|name| !name.trim_ascii().is_empty()),
         ErrorCode::INVALID_REQUEST,
     )?;
     let is_offered = |wanted: &Str| {
