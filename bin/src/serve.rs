@@ -1,11 +1,13 @@
 //! Runs one node: opens what its configuration names, steps it until it halts, and passes on the operator's signals.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use sd_notify::NotifyState;
 use tokio::sync::{mpsc, oneshot};
 use trialog_core::api::connection_quotas::ListenerRole;
 use trialog_core::config::Config;
@@ -186,7 +188,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         boot_id: machine::boot_id(),
         log_dirs: roots
             .iter()
-            .map(|(dir, path)| trialog_net::disk::fingerprint::describe(*dir, path))
+            .map(|(dir, path)| trialog_net::disk::fingerprint::describe(*dir, &absolute(path)))
             .collect(),
         listeners: published,
     };
@@ -219,7 +221,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
     let node = Node::new(config, seed, boot);
     let announce = async {
         if is_ready.await.is_ok() {
-            notify_systemd(NotifyState::Ready);
+            notify_systemd("READY=1\n");
             if let Some(on_ready) = serve.ready {
                 on_ready(&bound);
             }
@@ -242,6 +244,15 @@ async fn node(serve: Serve) -> Result<(), Failure> {
             "a second signal interrupted the controlled shutdown. The node will recover its logs at the next start.",
         )),
     }
+}
+
+/// The path as Kafka reports it: absolute and without redundant slashes, but with its `.`, `..` and symbolic links.
+fn absolute(path: &Path) -> PathBuf {
+    let joined = std::env::current_dir().unwrap_or_default().join(path);
+    let names = joined.as_os_str().as_bytes().split(|byte| *byte == b'/');
+    let mut absolute = PathBuf::from(if joined.has_root() { "/" } else { "" });
+    absolute.extend(names.filter(|name| !name.is_empty()).map(OsStr::from_bytes));
+    absolute
 }
 
 fn serve_metrics(
@@ -310,16 +321,25 @@ fn record(
 fn stop_requests() -> Result<mpsc::Receiver<Stop>, Failure> {
     let (sender, receiver) = mpsc::channel(4);
     signals::spawn_handler(move || {
-        notify_systemd(NotifyState::Stopping);
+        notify_systemd("STOPPING=1\n");
         // The channel is full or closed only if the node is already stopping.
         let _ = sender.try_send(Stop::Gracefully);
     })?;
     Ok(receiver)
 }
 
-/// Does nothing unless `NOTIFY_SOCKET` is set.
-fn notify_systemd(state: NotifyState) {
-    if let Err(error) = sd_notify::notify(false, &[state]) {
+/// Sends a message of sd_notify(3), if `NOTIFY_SOCKET` is set. A leading `@` names an abstract socket.
+fn notify_systemd(message: &str) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else {
+        return;
+    };
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&socket),
+    };
+    let sent = address
+        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address));
+    if let Err(error) = sent {
         tracing::warn!("Cannot notify systemd through NOTIFY_SOCKET: {error}.");
     }
 }

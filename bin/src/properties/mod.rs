@@ -3,6 +3,7 @@
 
 mod directories;
 mod environment;
+mod literals;
 pub mod providers;
 pub mod text;
 
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use trialog_core::config::{Config, properties, unknown, zookeeper};
+use trialog_core::config::{Config, LogConfig, flush, properties, unknown, zookeeper};
 
 use crate::exit::Failure;
 
@@ -73,7 +74,7 @@ impl std::str::FromStr for Override {
         match text.split_once('=') {
             Some((name, value)) if !name.trim().is_empty() => Ok(Override {
                 name: name.trim().into(),
-                value: value.trim().into(),
+                value: value.trim_ascii().into(),
             }),
             _ => Err("expected name=value, as in log.dirs=/var/lib/trialog".into()),
         }
@@ -256,6 +257,16 @@ impl Properties {
         {
             self.values.insert(METADATA.to_owned(), known.to_owned());
         }
+        const CORDONED: &str = "cordoned.log.dirs";
+        if let Some(cordoned) = self
+            .get(CORDONED)
+            .filter(|cordoned| !cordoned.trim().is_empty())
+        {
+            let entries = cordoned.split(',');
+            let entries = entries.map(|entry| directories::name_in(&list, entry).unwrap_or(entry));
+            let cordoned = Vec::from_iter(entries).join(",");
+            self.values.insert(CORDONED.to_owned(), cordoned);
+        }
         Ok(())
     }
 
@@ -277,7 +288,7 @@ impl Properties {
             .into_iter()
             .filter(|error| !has_zookeeper || self.is_said(&error.name))
             .filter(|error| !self.is_echo(&error.name))
-            .map(|error| self.at(&error.name, &(error.message + self.quotes(&error.name))))
+            .map(|error| self.at(&error.name, &(error.message + &self.advice(&error.name))))
             .collect();
         // One of them may have been meant to be what is missing.
         let unknown = self.values.keys().filter(|name| Config::is_unknown(name));
@@ -305,7 +316,8 @@ impl Properties {
             Some(name) if self.is_said(&name) => self.at(&name, note),
             _ => note.clone(),
         });
-        notes.chain(self.notes.iter().cloned()).collect()
+        let notes = notes.chain(self.notes.iter().cloned());
+        notes.chain(self.surprises(config)).collect()
     }
 
     /// Is `name` another name of what was said, which has the same fault?
@@ -314,13 +326,35 @@ impl Properties {
         self.get(name).is_none() && names.any(|name| self.is_said(name))
     }
 
-    /// What to add where somebody quoted a value, as a shell has it.
-    fn quotes(&self, name: &str) -> &'static str {
-        let value = self.get(name).unwrap_or_default();
-        match value.starts_with(['"', '\'']) {
-            true => ". Leave out the quotes: they are part of the value",
-            false => "",
+    /// The sentences to append to a message about `name`, if its value has quotes, a comment or the like.
+    fn advice(&self, name: &str) -> String {
+        let mistakes = literals::mistakes(name, self.get(name).unwrap_or_default());
+        mistakes.iter().flat_map(|advice| [". ", advice]).collect()
+    }
+
+    /// Warnings about valid values that probably do not do what the operator expects.
+    fn surprises(&self, config: &Config) -> Vec<String> {
+        let defaults = LogConfig::resolve(config, &BTreeMap::new());
+        let is_relaxed = config.roles().broker
+            && trialog_core::log::LogConfig::from(&defaults).has_relaxed_flush();
+        let mut warnings = Vec::new();
+        for (name, value) in self
+            .values
+            .iter()
+            .filter(|(name, _)| !Config::is_unknown(name))
+        {
+            let advice = self.advice(name);
+            if !advice.is_empty() {
+                let what = match directories::NAMES.contains(&name.as_str()) {
+                    true => format!("{name} is taken literally, as `{value}`{advice}"),
+                    false => format!("{name} is taken literally{advice}"),
+                };
+                warnings.push(self.at(name, &what));
+            }
+            let flush = flush::warning(name, value).filter(|_| is_relaxed);
+            warnings.extend(flush.map(|warning| self.at(name, &warning)));
         }
+        warnings
     }
 
     fn is_said(&self, name: &str) -> bool {

@@ -5,9 +5,12 @@
 pub mod authorizer;
 pub mod cache;
 pub mod connections;
+mod directories;
 mod double;
 pub mod dynamic;
 pub mod effective;
+pub mod flush;
+pub mod limits;
 pub mod listeners;
 pub mod log;
 mod offset_reset;
@@ -48,6 +51,8 @@ pub struct Config {
     controller_listeners: Vec<String>,
     advertised_controller: Vec<Listener>,
     log_dirs: Vec<String>,
+    /// The absolute paths of `log_dirs`; empty until a node starts with this configuration.
+    absolute_dirs: Vec<String>,
     voters: Vec<Voter>,
     authorizer: Option<authorizer::Authorizer>,
     /// By address.
@@ -116,6 +121,7 @@ impl Config {
             controller_listeners: Vec::new(),
             advertised_controller: Vec::new(),
             log_dirs: Vec::new(),
+            absolute_dirs: Vec::new(),
             voters: Vec::new(),
             authorizer: None,
             max_connections_overrides: BTreeMap::new(),
@@ -392,22 +398,22 @@ impl Config {
         for item in self
             .text(KEY)
             .split(',')
-            .map(str::trim)
+            .map(str::trim_ascii)
             .filter(|item| !item.is_empty())
         {
             let (name, protocol) = item.rsplit_once(':').ok_or_else(|| {
                 ConfigError::invalid(KEY, item, "expected items of the form NAME:PROTOCOL")
             })?;
-            let protocol = SecurityProtocol::from_name(protocol.trim()).ok_or_else(|| {
+            let protocol = SecurityProtocol::from_name(protocol.trim_ascii()).ok_or_else(|| {
                 ConfigError::new(
                     KEY,
                     format!(
                         "Invalid security protocol `{}` defined in {KEY}",
-                        protocol.trim()
+                        protocol.trim_ascii()
                     ),
                 )
             })?;
-            map.insert(name.trim().to_ascii_uppercase(), protocol);
+            map.insert(name.trim_ascii().to_ascii_uppercase(), protocol);
         }
         let secured = |name: &str| matches!(SecurityProtocol::from_name(name), Some(p) if p != SecurityProtocol::Plaintext);
         let controllers = self.list("controller.listener.names");

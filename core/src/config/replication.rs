@@ -13,8 +13,9 @@ impl Config {
     #[must_use]
     pub fn is_cordoned(&self, dir: usize) -> bool {
         let mut cordoned = self.list(CORDONED).iter();
-        let path = self.data_dirs().get(dir);
-        path.is_some_and(|path| cordoned.any(|entry| entry == path || entry == ALL_DIRECTORIES))
+        dir < self.data_dirs().len()
+            && cordoned
+                .any(|entry| entry == ALL_DIRECTORIES || self.find_data_dir(entry) == Some(dir))
     }
 
     /// True if a leader sends consumers to a replica in their rack.
@@ -45,7 +46,7 @@ impl Config {
         }
         let unknown = cordoned
             .iter()
-            .filter(|dir| !self.data_dirs().contains(dir));
+            .filter(|dir| self.find_data_dir(dir).is_none());
         let unknown: Vec<&str> = unknown.map(String::as_str).collect();
         require(unknown.is_empty(), CORDONED, &|| {
             format!(

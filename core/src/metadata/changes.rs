@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Delta, Image, Resource};
-use crate::config::effective;
-use crate::event::{BrokerState, ClusterEvent, Event};
+use crate::config::{effective, flush};
+use crate::event::{BrokerState, ClusterEvent, Event, Level};
 use crate::ids::{NodeId, PartitionIndex};
 use crate::io::Cx;
 use crate::wire::{MetadataRecord, RegisterBrokerRecord, Str};
@@ -19,12 +19,12 @@ pub(crate) struct ChangeReporter {
 }
 
 impl ChangeReporter {
-    /// Starts from the image of a node that has just become ready, so that replayed history is not reported. Reports each ignored
+    /// Starts from the image of a node that has just become ready, so that replayed history is not reported. Warns of each
     /// property once, however many topics set it.
     pub fn start(cx: &mut Cx, image: &Image) -> ChangeReporter {
         let mut seen = BTreeSet::new();
         for resource in image.configs.keys() {
-            report_ignored(cx, image, resource, |name| {
+            report_properties(cx, image, resource, |name| {
                 seen.insert((resource.kind, name))
             });
         }
@@ -39,7 +39,7 @@ impl ChangeReporter {
 
     pub fn report(&mut self, cx: &mut Cx, image: &Image, delta: &Delta) {
         for resource in &delta.configs {
-            report_ignored(cx, image, resource, |_| true);
+            report_properties(cx, image, resource, |_| true);
         }
         if !delta.cluster {
             return;
@@ -75,7 +75,8 @@ fn state(broker: &RegisterBrokerRecord, before: Option<BrokerState>) -> BrokerSt
     }
 }
 
-fn report_ignored<'a>(
+/// Warns of the properties of `resource` that are ignored or weaken durability.
+fn report_properties<'a>(
     cx: &mut Cx,
     image: &'a Image,
     resource: &Resource,
@@ -87,8 +88,18 @@ fn report_ignored<'a>(
         Resource::GROUP => "group",
         _ => "client-metrics",
     };
-    for name in image.config(resource).keys() {
-        if !effective::is_effective_dynamically(name) && is_new(name) {
+    for (name, value) in image.config(resource) {
+        if let Some(warning) = flush::warning(name, value)
+            && name.starts_with("log.") == (resource.kind == Resource::BROKER)
+            && is_new(name)
+        {
+            let message = match resource.name.as_str() {
+                "" => format!("The dynamic default of all brokers: {warning}."),
+                name => format!("The configuration of {kind} {name}: {warning}."),
+            };
+            let level = Level::Warn;
+            cx.out.event(Event::Note { level, message });
+        } else if !effective::is_effective_dynamically(name) && is_new(name) {
             let (resource, property) = (resource.name.clone(), Str::from(name.to_string()));
             cx.out.event(Event::PropertyIgnored {
                 kind,

@@ -69,9 +69,9 @@ fn alter(
     if topic.len() + 1 + index.to_string().len() > LOG_NAME_MAX {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    let mut paths = logs.config.data_dirs().iter();
-    let dir = paths
-        .position(|known| known.trim_end_matches('/') == path.trim_end_matches('/'))
+    let dir = logs
+        .config
+        .find_data_dir(path)
         .ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
     if !logs.store.directory_online(dir) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);

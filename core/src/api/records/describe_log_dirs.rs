@@ -1,6 +1,6 @@
 //! DescribeLogDirs: the logs in each of this broker's directories, and their sizes (KIP-113).
 //!
-//! The size of a disk is reported as unknown, and so is its usable space unless it is full.
+//! The size of a disk is reported as unknown, and so is its usable space unless it is full. A stalled directory has REQUEST_TIMED_OUT.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,8 +55,7 @@ pub fn handle(
         topics.entry(log.topic).or_default().push(partition);
     }
     let has_cordons = image.metadata_version() >= CORDONED_DIRECTORIES_FROM;
-    let paths = config.data_dirs().iter().enumerate();
-    let results = paths.map(|(at, path)| {
+    let results = (0..config.data_dirs().len()).map(|at| {
         let topics = found.remove(&at).unwrap_or_default().into_iter();
         let topics = topics.map(|(name, partitions)| DescribeLogDirsTopic {
             name: Str::from(name.to_owned()),
@@ -65,10 +64,11 @@ pub fn handle(
         });
         DescribeLogDirsResult {
             error_code: match store.directory_online(at) {
+                true if store.is_stalled(at) => ErrorCode::REQUEST_TIMED_OUT,
                 true => ErrorCode::NONE,
                 false => ErrorCode::KAFKA_STORAGE_ERROR,
             },
-            log_dir: Str::from(path.clone()),
+            log_dir: Str::from(config.absolute_dir(at).to_owned()),
             topics: topics.collect(),
             usable_bytes: if store.is_full(at) { 0 } else { -1 },
             is_cordoned: has_cordons && config.is_cordoned(at),
