@@ -107,6 +107,13 @@ groups:
           summary: "{{ $labels.path }} on {{ $labels.instance }} is full."
           description: "Free some space. The node resumes without a restart."
 
+      - alert: TrialogDiskStalled
+        expr: trialog_log_dir_stalled > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} has stalled."
+          description: "Check whether its file system is frozen or its device hangs. The node resumes without a restart."
+
       - alert: TrialogSlowSyncs
         expr: histogram_quantile(0.99, rate(trialog_sync_duration_seconds_bucket[5m])) > 1
         for: 10m
@@ -122,6 +129,21 @@ groups:
         annotations:
           summary: "Consumer groups keep rebalancing."
           description: "The brokers log each rebalance with its group and reason."
+
+      - alert: TrialogLimitNearlyReached
+        expr: trialog_limit_used / trialog_limit_capacity > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.property }}."
+          description: "Find the client that keeps creating producers, transactional ids or groups, or raise the property."
+
+      - alert: TrialogLimitReached
+        expr: increase(trialog_limit_rejections_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects new clients at {{ $labels.property }}."
+          description: "The broker logs limit_reached with the rejected id or partition. Raise the property with kafka-configs.sh."
 
       - alert: TrialogUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0

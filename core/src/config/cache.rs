@@ -1,4 +1,4 @@
-//! `trialog.cache.bytes`, the one property that Kafka does not have: the memory for cached records.
+//! `trialog.cache.bytes`: the memory for cached records. Its default depends on the machine, so it is not in the property table.
 
 use std::collections::BTreeMap;
 

@@ -227,7 +227,7 @@ impl Property {
     /// # Errors
     /// The text is not of the type, or the value is not allowed.
     pub fn parse(&self, text: &str) -> Result<Value, ConfigError> {
-        let mut value = self.read(text.trim(), text)?;
+        let mut value = self.read(text.trim_ascii(), text)?;
         if let (Value::List(items), Allowed::Items { .. }) = (&mut value, &self.allowed) {
             without_repeats(items);
         }
@@ -264,7 +264,7 @@ impl Property {
             Kind::List => Ok(Value::List(
                 trimmed
                     .split(',')
-                    .map(|item| item.trim().to_owned())
+                    .map(|item| item.trim_ascii().to_owned())
                     .collect(),
             )),
             Kind::String | Kind::Class | Kind::Password => Ok(Value::Text(trimmed.to_owned())),
@@ -527,7 +527,7 @@ mod tests {
 
     #[test]
     fn every_row_is_read_and_every_default_is_allowed() {
-        assert_eq!((BROKER.len(), TOPIC.len()), (379, 38));
+        assert_eq!((BROKER.len(), TOPIC.len()), (384, 38));
         assert_eq!((GROUP.len(), CLIENT_METRICS.len()), (27, 3));
         for row in BROKER
             .iter()

@@ -8,6 +8,7 @@
 //! they use the committed state.
 
 mod committed;
+mod id_map;
 mod invariants;
 mod load;
 mod timers;
@@ -32,6 +33,8 @@ use crate::wire::{ErrorCode, Str};
 use crate::work::ValidBatch;
 
 use committed::{Committed, Write};
+pub(crate) use id_map::IdMap;
+pub use id_map::Usage;
 use load::Load;
 pub use timers::Timers;
 pub use trace::{Cause, Trace, TraceEvent};
@@ -238,7 +241,11 @@ impl<M: Machine> Coordinator<M> {
 
     /// The next answer that may leave.
     pub fn next_answer(&mut self) -> Option<(Waiter, M::Response)> {
-        let (waiter, response) = self.answers.pop_front()?;
+        let Some((waiter, response)) = self.answers.pop_front() else {
+            // A request for very many groups must not leave its memory behind.
+            self.answers.shrink_to(1024);
+            return None;
+        };
         self.trace
             .push(|| TraceEvent::Response(waiter, response.clone()));
         Some((waiter, response))

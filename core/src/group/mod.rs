@@ -8,6 +8,7 @@ pub mod classic;
 pub mod consumer;
 mod foreign;
 mod gauges;
+mod limits;
 pub mod offsets;
 mod reads;
 pub mod refused;
@@ -17,7 +18,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use crate::coordinator::{Machine, Record, Timers, Waiter};
+use crate::coordinator::{IdMap, Machine, Record, Timers, Waiter};
 use crate::ids::ProducerId;
 use crate::metadata::{OFFSETS_TOPIC, Resource};
 use crate::mutant::Mutant;
@@ -145,7 +146,7 @@ pub enum Timer {
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Groups {
-    groups: BTreeMap<Str, Group>,
+    groups: IdMap<Group>,
     offsets: Offsets,
     timers: Timers<Timer>,
     /// Records of group types that this release does not know, as they are: whoever does finds them again.
@@ -418,7 +419,7 @@ impl Machine for Groups {
     }
 
     fn check(&self) {
-        for (name, group) in &self.groups {
+        for (name, group) in self.groups.iter() {
             match group {
                 Group::Classic(group) => group.check(name, &self.timers),
                 Group::Consumer(group) => group.check(name),

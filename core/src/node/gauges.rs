@@ -3,6 +3,8 @@
 //! The node keeps running between chunks, so a scan is not an atomic snapshot. Cursors are keys, so nothing is counted twice.
 
 use super::Node;
+use crate::config::limits::Limit;
+use crate::coordinator::Usage;
 use crate::group::Groups;
 use crate::group::offsets::OffsetKey;
 use crate::ids::{NodeId, Offset, PartitionIndex};
@@ -37,6 +39,8 @@ pub struct Gauges {
     pub directories: Vec<DirectoryGauges>,
     /// The replication throttles of the leader and of the follower.
     pub throttles: [ThrottleStatus; 2],
+    /// The usage of each limit, indexed by [`Limit`]. A limit that applies to each partition shows the fullest one.
+    pub limits: [Usage; Limit::ALL.len()],
     /// Counts that include what has no row.
     pub totals: Totals,
     /// The topics with a local replica, in name order.
@@ -60,6 +64,8 @@ pub struct DirectoryGauges {
     pub is_offline: bool,
     /// Whether it rejects writes for lack of space.
     pub is_full: bool,
+    /// Whether its disk has stopped completing writes or syncs.
+    pub is_stalled: bool,
     /// Whether it is in `cordoned.log.dirs`.
     pub is_cordoned: bool,
 }
@@ -178,6 +184,7 @@ impl Scan {
                 path: path.clone(),
                 is_offline: node.is_ready() && !node.store().directory_online(index),
                 is_full: node.is_ready() && node.store().is_full(index),
+                is_stalled: node.store().is_stalled(index),
                 is_cordoned: node.config().is_cordoned(index),
             });
         let gauges = Gauges {
@@ -189,6 +196,7 @@ impl Scan {
             connections: node.connections_by_listener().to_vec(),
             directories: directories.collect(),
             throttles: node.throttles(),
+            limits: coordinator_limits(node),
             totals: Totals {
                 topics: node.image().topics.len(),
                 moving_replicas: node.store().move_count(),
@@ -298,6 +306,9 @@ impl Gauges {
             );
             return;
         };
+        self.limits[Limit::ProducerIds as usize].used += log.producers;
+        let fullest = &mut self.limits[Limit::PartitionProducerIds as usize].used;
+        *fullest = log.producers.max(*fullest);
         totals.offline_replicas += usize::from(log.offline.is_some());
         totals.uncleanable_replicas += usize::from(log.is_uncleanable);
         let local = node.partitions().find(topic.id, PartitionIndex(index));
@@ -339,6 +350,25 @@ impl Totals {
             self.omitted_rows += 1;
         }
     }
+}
+
+/// The usage of the coordinators' limits. The scan of the partitions adds that of the producer ids.
+fn coordinator_limits(node: &Node) -> [Usage; Limit::ALL.len()] {
+    let (config, image) = (node.config(), node.image());
+    let mut limits = Limit::ALL.map(|limit| Usage {
+        used: 0,
+        capacity: config.limit(limit),
+    });
+    let groups = node.groups().machines();
+    let groups = groups.flat_map(|(.., groups)| groups.usage(config, image));
+    let ids = node.coordinators.transactions.machines();
+    let ids = ids.map(|(.., ids)| (Limit::TransactionalIds, ids.usage(config, image)));
+    for (limit, usage) in groups.chain(ids) {
+        if usage.used >= limits[limit as usize].used {
+            limits[limit as usize] = usage;
+        }
+    }
+    limits
 }
 
 fn partition_after<'a>(

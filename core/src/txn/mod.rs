@@ -21,7 +21,9 @@ pub use metadata::{Metadata, State};
 use transitions::Decision;
 
 use crate::config::Config;
-use crate::coordinator::{Machine, Record, Timers, Waiter, partition_for};
+use crate::config::limits::Limit;
+use crate::coordinator::{IdMap, Machine, Record, Timers, Usage, Waiter, partition_for};
+use crate::event::Event;
 use crate::ids::{PartitionIndex, ProducerId};
 use crate::metadata::{Image, TRANSACTIONS_TOPIC, features};
 use crate::mutant::Mutant;
@@ -135,7 +137,7 @@ pub struct Ending {
 /// The transactional ids of one partition of `__transaction_state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transactions {
-    ids: BTreeMap<Str, Metadata>,
+    ids: IdMap<Metadata>,
     /// The timeout of each open transaction, and the expiry of each idle id.
     deadlines: Timers<Str>,
     /// Requests that wait for the markers of their id, oldest first.
@@ -225,8 +227,25 @@ fn transaction_version(image: &Image) -> i16 {
 }
 
 impl Transactions {
+    /// How much of its share of the limit on transactional ids this partition uses.
+    pub(crate) fn usage(&self, config: &Config, image: &Image) -> Usage {
+        let (limit, used) = (Limit::TransactionalIds, self.ids.weight());
+        Usage::of_partition(config, image, TRANSACTIONS_TOPIC, limit, used)
+    }
+
     /// Decides a write, or parks it until `deadline`.
     fn write(&mut self, turn: &mut Turn, id: &Str, request: Parked) {
+        if matches!(request.write, Write::Init { .. })
+            && !self.ids.contains_key(id)
+            && !self.usage(turn.config, turn.image).fits(id)
+            && !turn.mutants.has(Mutant::ExceedTransactionalIdLimit)
+        {
+            turn.out.event(Event::LimitReached {
+                property: Limit::TransactionalIds.property(),
+                resource: id.clone(),
+            });
+            return turn.reply(request.sender.waiter, Err(ErrorCode::POLICY_VIOLATION));
+        }
         let context = transitions::Context {
             now_ms: turn.now.wall.0,
             version: transaction_version(turn.image),
@@ -400,7 +419,7 @@ impl Machine for Transactions {
     }
 
     fn check(&self) {
-        for (id, current) in &self.ids {
+        for (id, current) in self.ids.iter() {
             let has_deadline = self.deadlines.when(id).is_some();
             assert!(
                 !(has_deadline && current.marker().is_some()),
@@ -432,8 +451,8 @@ impl Machine for Transactions {
 
     fn replay(&mut self, record: &Record, _producer: Option<ProducerId>) -> Result<(), String> {
         match metadata::decode(record)? {
-            Some((id, Some(current))) => _ = self.ids.insert(id, current),
-            Some((id, None)) => _ = self.ids.remove(&id),
+            Some((id, Some(current))) => self.ids.insert(id, current),
+            Some((id, None)) => self.ids.remove(&id),
             None => {}
         }
         Ok(())

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use trialog_core::config::Config;
+use trialog_core::config::limits::Limit;
 use trialog_core::config::quotas::QuotaKind;
 use trialog_core::event::EvictionReason;
 use trialog_core::node::gauges::{
@@ -49,6 +50,7 @@ impl Collector for Snapshot {
             self.partitions(out)?;
             self.cleaner(out)?;
             self.groups(out)?;
+            self.limits(out)?;
         }
         process(out)
     }
@@ -141,6 +143,32 @@ impl Snapshot {
             kinds
                 .iter()
                 .map(|(labels, (_, sum))| (*labels, sum.as_secs_f64())),
+        )
+    }
+
+    fn limits(&self, out: &mut Encoder) -> fmt::Result {
+        let labels = |limit: Limit| [("property", Text(limit.property()))];
+        let usage = |limit: Limit| self.gauges.limits[limit as usize];
+        out.gauges(
+            "trialog_limit_used",
+            "Producer ids, transactional ids, groups or offsets that count towards a limit. For a limit on each partition, those of the fullest one.",
+            Limit::ALL.map(|limit| (labels(limit), usage(limit).used)),
+        )?;
+        out.gauges(
+            "trialog_limit_capacity",
+            "The value of trialog_limit_used at which new ids are rejected.",
+            Limit::ALL.map(|limit| (labels(limit), usage(limit).capacity)),
+        )?;
+        let rejections = &self.counters.limit_rejections;
+        out.counters(
+            "trialog_limit_rejections_total",
+            "New producer ids, transactional ids and groups that a limit rejected.",
+            Limit::ALL.map(|limit| {
+                (
+                    labels(limit),
+                    rejections.get(limit.property()).copied().unwrap_or(0),
+                )
+            }),
         )
     }
 
@@ -270,6 +298,11 @@ impl Snapshot {
             "trialog_log_dir_full",
             "1 while a log directory rejects writes for lack of space.",
             directories().map(|(labels, directory)| (labels, u32::from(directory.is_full))),
+        )?;
+        out.gauges(
+            "trialog_log_dir_stalled",
+            "1 while the disk of a log directory completes no writes or no syncs.",
+            directories().map(|(labels, directory)| (labels, u32::from(directory.is_stalled))),
         )?;
         out.gauges(
             "trialog_log_dir_cordoned",

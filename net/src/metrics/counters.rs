@@ -55,6 +55,8 @@ pub struct Counters {
     pub logins: u64,
     pub failed_logins: u64,
     pub denials: BTreeMap<ResourceType, u64>,
+    /// By the property that sets the limit.
+    pub limit_rejections: BTreeMap<&'static str, u64>,
     /// In the order of [`ConnectionWarning::TLS`].
     pub tls_failures: [u64; ConnectionWarning::TLS.len()],
     pub rebalances: BTreeMap<RebalanceReason, u64>,
@@ -167,6 +169,9 @@ impl Observer for SharedCounters {
             Event::Login(LoginEvent::Failed { .. }) => self.lock().failed_logins += 1,
             Event::Denied(denial) => {
                 *self.lock().denials.entry(denial.resource_type).or_default() += 1
+            }
+            Event::LimitReached { property, .. } => {
+                *self.lock().limit_rejections.entry(property).or_default() += 1
             }
             Event::Cluster(event) => self.lock().count_cluster_event(event),
             Event::Group(_, GroupEvent::RebalanceStarted { reason, .. }) => {

@@ -70,6 +70,8 @@ pub enum Call {
         /// From where.
         from: i64,
     },
+    /// Request a fetch session with this partition, as a consumer.
+    OpenSession((String, i32)),
     /// Look up an offset: -2 earliest, -1 latest, -3 greatest timestamp, else the first at or after a time.
     Offset {
         /// Of which partition.
@@ -84,8 +86,8 @@ pub enum Call {
         /// The first that stays.
         offset: i64,
     },
-    /// Get a producer id.
-    Init,
+    /// Get a producer id, with or without a transactional id.
+    Init(Option<String>),
     /// Where did a leader's epoch end?
     Epoch {
         /// Of which partition.
@@ -121,6 +123,8 @@ pub enum Call {
     Controller,
     /// Which node coordinates a group?
     Coordinator(String),
+    /// Which node coordinates a transactional id?
+    TransactionCoordinator(String),
     /// Commit an offset of a group without members.
     Commit {
         /// The group.
@@ -146,6 +150,7 @@ impl Call {
         match self {
             Call::Produce { tp, .. }
             | Call::Read { tp, .. }
+            | Call::OpenSession(tp)
             | Call::Offset { tp, .. }
             | Call::Trim { tp, .. }
             | Call::Epoch { tp, .. } => Some(tp),
@@ -153,7 +158,7 @@ impl Call {
             | Call::Delete(_)
             | Call::Grow(..)
             | Call::List
-            | Call::Init
+            | Call::Init(_)
             | Call::Describe(_)
             | Call::Configure(..)
             | Call::ConfigureBroker(..)
@@ -163,6 +168,7 @@ impl Call {
             | Call::Feature(..)
             | Call::Controller
             | Call::Coordinator(_)
+            | Call::TransactionCoordinator(_)
             | Call::Commit { .. }
             | Call::Committed { .. } => None,
         }

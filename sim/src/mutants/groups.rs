@@ -97,4 +97,8 @@ bank! {
 
     /// OffsetDelete removes offsets of a topic that the group is subscribed to.
     DeleteSubscribedOffsets: on 1 [GroupModel],
+
+    /// A coordinator creates groups beyond `trialog.max.groups`.
+    ExceedGroupLimit: on 1 [GroupModel]
+        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
 }

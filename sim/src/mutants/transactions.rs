@@ -55,4 +55,16 @@ bank! {
 
     /// The log takes the second TxnOffsetCommit of a producer epoch for a retry of the first, and drops it.
     DeduplicateOffsetBatches: on 1 [GroupModel, Replay, Atomicity, NodeInvariant],
+
+    /// A coordinator creates transactional ids beyond `trialog.max.transactional.ids`.
+    ExceedTransactionalIdLimit: on 1 []
+        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
+
+    /// A leader accepts new producer ids beyond its limits.
+    ExceedProducerIdLimit: on 1 []
+        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
+
+    /// A leader at a limit on producer ids also rejects the producers that it knows.
+    RejectKnownProducerAtLimit: on 1 []
+        missed "no drawn plan reaches the limit; the scenario cluster_state_limits does",
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use trialog_core::mutant::Mutant;
 
 use crate::client::caller::{Call, Copies, Writer};
+use crate::disk::stall::Stall;
 use crate::disk::{Cut, KINDS};
 use crate::faults::Fault;
 use crate::machine::{CHUNK, Target, root_at};
@@ -58,11 +59,15 @@ enum Command {
     Directories(String),
     Full(bool),
     Contended,
+    /// `None` ends the stall.
+    Stall(Option<Stall>),
     /// A new world with so many log directories: `/data/0`, which has the metadata log, and so on.
     LogDirs(usize),
     /// A new cluster.
     Nodes {
         nodes: usize,
+        /// The first so many nodes have that role.
+        controllers: usize,
         log_dirs: usize,
         quorum: Option<DynamicQuorum>,
         properties: BTreeMap<String, String>,
@@ -81,7 +86,11 @@ enum Command {
     Settle,
     BackUp(MachineId),
     DestroyDisks(MachineId, Fault),
+    /// Deletes a file of the metadata log on these machines.
+    RemoveFile(String, Vec<MachineId>),
+    Survivors,
     Copies(String, i32),
+    Sessions((String, i32)),
     Lead((String, i32), i32),
 }
 
@@ -162,6 +171,7 @@ impl Order {
             Command::Rot(dir, at) => world.script_rot(machine, &dir, at),
             Command::Directories(dir) => world.script_directories(machine, &dir),
             Command::Full(full) => world.script_full(machine, full),
+            Command::Stall(stall) => world.script_stall(machine, stall),
             Command::Contended => world.script_contended(machine),
             Command::LogDirs(log_dirs) => {
                 *world = World::for_script(mutant, log_dirs);
@@ -176,13 +186,15 @@ impl Order {
             Command::Voters => world.script_voters(),
             Command::Nodes {
                 nodes,
+                controllers,
                 log_dirs,
                 quorum,
                 properties,
                 off,
             } => {
+                let counts = (nodes, controllers);
                 let (new, told) =
-                    World::for_cluster(mutant, nodes, log_dirs, quorum, &properties, off)?;
+                    World::with_controllers(mutant, counts, log_dirs, quorum, &properties, off)?;
                 *world = new;
                 told
             }
@@ -196,8 +208,13 @@ impl Order {
                 let error = world.destroy_disks(machine, fault).err();
                 error.unwrap_or("done").to_owned()
             }
+            Command::RemoveFile(name, machines) => {
+                world.script_remove_file(&name, &named(machines))
+            }
+            Command::Survivors => world.script_survivors(),
             Command::Heal => world.script_heal(),
             Command::Settle => world.script_settle(),
+            Command::Sessions((topic, index)) => world.script_sessions(&topic, index),
             Command::Copies(topic, index) => world.script_copies(&topic, index),
             Command::Lead(tp, node) => world.script_lead(tp, node),
         })
@@ -217,6 +234,7 @@ impl Command {
             | Command::Rot(..)
             | Command::Directories(_)
             | Command::Full(_)
+            | Command::Stall(_)
             | Command::Contended => true,
             Command::Call(_)
             | Command::Send(_)
@@ -238,7 +256,10 @@ impl Command {
             | Command::Settle
             | Command::BackUp(_)
             | Command::DestroyDisks(..)
+            | Command::RemoveFile(..)
+            | Command::Survivors
             | Command::Copies(..)
+            | Command::Sessions(_)
             | Command::Lead(..) => false,
         }
     }
@@ -289,7 +310,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         }
         ["relocate", tp, path] => call(Call::Relocate(partition(tp)?, (*path).to_owned())),
         ["directories", tp] => partition(tp).map(|_| Command::Directories((*tp).to_owned())),
-        ["init"] => call(Call::Init),
+        ["init"] => call(Call::Init(None)),
         ["send", words @ ..] => match parse(words, nodes)? {
             Command::Call(call) => Some(Command::Send(call)),
             Command::ChangeVoter {
@@ -327,6 +348,11 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
         ["disk", "full"] => Some(Command::Full(true)),
         ["disk", "has", "room"] => Some(Command::Full(false)),
         ["disk", "full", "to", "stay"] => Some(Command::Contended),
+        ["disk", how @ ("freezes" | "hangs"), place @ ..] => Some(Command::Stall(Some(Stall {
+            blocks_syncs: *how == "hangs",
+            root: target(how, place)?.root,
+        }))),
+        ["disk", "resumes"] => Some(Command::Stall(None)),
         ["log", "directories", count @ ("1" | "2" | "3")] => {
             Some(Command::LogDirs(count.parse().ok()?))
         }
@@ -356,7 +382,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
     }
 }
 
-/// `nodes COUNT [[static] voters COUNT] [directories COUNT] [off] [PROPERTY=VALUE...]`.
+/// `nodes COUNT [[static] voters COUNT | controllers COUNT] [directories COUNT] [off] [PROPERTY=VALUE...]`.
 fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
     let (quorum, options) = match options {
         ["voters", voters, rest @ ..] | ["static", "voters", voters, rest @ ..] => {
@@ -370,6 +396,10 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
         }
         _ => (None, options),
     };
+    let (controllers, options) = match options {
+        ["controllers", count, rest @ ..] if quorum.is_none() => (machine(count, nodes)? + 1, rest),
+        _ => (nodes, options),
+    };
     let (log_dirs, options): (usize, &[&str]) = match options {
         ["directories", count @ ("1" | "2" | "3"), rest @ ..] => (count.parse().ok()?, rest),
         _ => (1, options),
@@ -381,6 +411,7 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
     let properties = properties.iter().map(|property| pair(property));
     Some(Command::Nodes {
         nodes,
+        controllers,
         log_dirs,
         quorum,
         properties: properties.collect::<Option<_>>()?,
@@ -467,6 +498,8 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         }
         ["controller"] => call(Call::Controller),
         ["coordinator", group] => call(Call::Coordinator((*group).to_owned())),
+        ["coordinator", "transaction", id] => call(Call::TransactionCoordinator((*id).to_owned())),
+        ["init", id] => call(Call::Init(Some((*id).to_owned()))),
         ["commit", group, tp, offset] => call(Call::Commit {
             group: (*group).to_owned(),
             tp: partition(tp)?,
@@ -479,6 +512,15 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         ["back", "up", node] => Some(Command::BackUp(machine(node, nodes)?)),
         ["restore", node] => destroy(node, Fault::DisksRestored),
         ["roll", "back", node] => destroy(node, Fault::DisksRolledBack),
+        [
+            "remove",
+            name @ ("quorum-state" | "trialog-vote"),
+            machines @ ..,
+        ] => Some(Command::RemoveFile(
+            (*name).to_owned(),
+            several(machines, nodes)?,
+        )),
+        ["survivors"] => Some(Command::Survivors),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
         [verb @ ("add" | "remove"), "voter", node] => Some(Command::ChangeVoter {
             voter: machine(node, nodes)?,
@@ -489,6 +531,8 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         ["voters"] => Some(Command::Voters),
         ["heal"] => Some(Command::Heal),
         ["settle"] => Some(Command::Settle),
+        ["open", "session", tp] => call(Call::OpenSession(partition(tp)?)),
+        ["sessions", tp] => Some(Command::Sessions(partition(tp)?)),
         ["copies", tp] => {
             let (topic, index) = partition(tp)?;
             Some(Command::Copies(topic, index))

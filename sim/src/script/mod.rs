@@ -41,6 +41,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
 
   nodes 3 [off] [PROPERTY=VALUE...]   a new cluster of 3, 4 or 5 nodes; the first is the active controller, or all are off
   nodes 5 [static] voters 3 ...       the same with a dynamic quorum of the first nodes; `feature kraft.version 1` upgrades a static one
+  nodes 3 controllers 1 ...           the same with a static quorum of the first nodes; the others are only brokers
   nodes 3 directories 2 ...           the same with two log directories on each node
   log directories 2                   a new node with two log directories
   create TOPIC PARTITIONS [PROPERTY=VALUE...]
@@ -56,6 +57,7 @@ begin with # before a block are comments. Without `nodes`, it runs on one node.
   sleep 500ms|20s
   crash | power cut [keeps all] | stop | start
   fail KIND [in DIR] | hold KIND [in DIR] | no room for FILE | disk full [to stay] | disk has room
+  disk freezes [in DIR] | disk hangs [in DIR] | disk resumes     writes block; syncs block; both complete again
   rot TOPIC-N byte=AT | slow work | memory BYTES | metadata batches of RECORDS | wait for transaction
 
 In a cluster only:
@@ -66,9 +68,13 @@ In a cluster only:
   back up NODE                        copy its disk; the next three commands need the node to be down
   restore NODE | roll back NODE       bring the backup back as a file copy; as a block-level snapshot
   wipe NODE                           replace its disk with a freshly formatted one
+  remove quorum-state|trialog-vote [NODE...]    delete that file on these nodes, or on all; they must be down
+  survivors                           after the only controller has lost its disk: each broker's metadata log, and how often it exited
   cut off NODE [from NODE] | heal     links between nodes; clients still reach all of them
   settle                              wait until brokers and partitions no longer change
   describe TOPIC | copies TOPIC-N     leaders and ISRs; what the disk of each replica holds
+  open session TOPIC-N                request a consumer's fetch session
+  sessions TOPIC-N                    count the followers that replicate it in a fetch session
   configure TOPIC PROPERTY=[VALUE]... | feature NAME LEVEL
   configure broker NODE|default PROPERTY=[VALUE]...    a broker accepts only its own: write `on NODE` first
   elect TOPIC-N NODE|preferred|unclean | move TOPIC-N NODE,NODE...
@@ -77,6 +83,7 @@ In a cluster only:
   wait for election                   until a new quorum leader has appended its first record
   controller | coordinator GROUP      print its node id; the next two commands go to the coordinator
   commit GROUP TOPIC-N OFFSET | committed GROUP TOPIC-N
+  coordinator transaction ID | init ID                 the same for a transactional id, and its InitProducerId
 ";
 
 /// Why a story cannot be told.

@@ -52,6 +52,9 @@ impl Groups {
                 self.remove_empty_consumer_group(turn, &request.group_id);
                 true
             }
+            None if self.check_limits(turn, &request.group_id).is_err() => {
+                return refuse(turn, ErrorCode::POLICY_VIOLATION);
+            }
             None => true,
         };
         if created {

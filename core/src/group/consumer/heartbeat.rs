@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::admission::{Refused, check};
+use super::admission::{Refused, check, refuse};
 use super::member::{AWAY, JOIN, LEAVE, Position, Subscription};
 use super::records::by_topic;
 use super::{Asked, TopicPartition, settings};
 use crate::group::{Groups, Response, Turn};
 use crate::wire::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use crate::wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
-use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
+use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, Str};
 
 impl Groups {
     pub(in crate::group) fn consumer_group_heartbeat(
@@ -43,6 +43,14 @@ impl Groups {
         let owned = request.topic_partitions.as_deref().map(flattened);
         let owned = owned.as_deref();
         let group = self.heard_group(turn, &request.group_id, joins)?;
+        self.check_limits(turn, &request.group_id)
+            .map_err(|limit| {
+                let why = format!(
+                    "The coordinator accepts no new group, because it has reached {}.",
+                    limit.property()
+                );
+                refuse(ErrorCode::POLICY_VIOLATION, why)
+            })?;
         let id = match &request.member_id {
             id if id.is_empty() => Str::from(turn.new_id().to_string()),
             id => id.clone(),

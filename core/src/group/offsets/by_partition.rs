@@ -13,37 +13,48 @@ pub(super) type Topics<V> = BTreeMap<Str, BTreeMap<i32, V>>;
 
 /// Values by group, topic and partition. No inner map is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ByPartition<V>(BTreeMap<Str, Topics<V>>);
+pub(super) struct ByPartition<V> {
+    groups: BTreeMap<Str, Topics<V>>,
+    /// The number of values.
+    len: usize,
+}
 
 impl<V> Default for ByPartition<V> {
     fn default() -> ByPartition<V> {
-        ByPartition(BTreeMap::new())
+        ByPartition {
+            groups: BTreeMap::new(),
+            len: 0,
+        }
     }
 }
 
 impl<V> ByPartition<V> {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
     /// Everything of `group`.
     pub(super) fn group(&self, group: &str) -> Option<&Topics<V>> {
-        self.0.get(group)
+        self.groups.get(group)
     }
 
     /// The topics and partitions in which `group` has something.
     pub(super) fn partitions(&self, group: &str) -> impl Iterator<Item = (&Str, i32)> {
-        let topics = self.0.get(group).into_iter().flatten();
+        let topics = self.groups.get(group).into_iter().flatten();
         topics.flat_map(|(topic, own)| own.keys().map(move |partition| (topic, *partition)))
     }
 
     /// The first group after `after`, by name.
     pub(super) fn next_group(&self, after: Option<&Str>) -> Option<&Str> {
         let after = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut groups = self.0.range::<Str, _>((after, Bound::Unbounded));
+        let mut groups = self.groups.range::<Str, _>((after, Bound::Unbounded));
         groups.next().map(|(name, _)| name)
     }
 
     /// The entries after `last`, in key order.
     pub(super) fn after(&self, last: &OffsetKey) -> impl Iterator<Item = (OffsetKey, &V)> {
         let (last_group, last_topic, last_partition) = last;
-        self.0
+        self.groups
             .range::<Str, _>(last_group..)
             .flat_map(move |(group, topics)| {
                 let start = if group == last_group {
@@ -68,7 +79,7 @@ impl<V> ByPartition<V> {
     }
 
     pub(super) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&V> {
-        self.0.get(group)?.get(topic)?.get(&partition)
+        self.groups.get(group)?.get(topic)?.get(&partition)
     }
 
     /// The partition's value, made if there is none. The names are copied, so that they hold no frame or batch in memory.
@@ -76,19 +87,23 @@ impl<V> ByPartition<V> {
     where
         V: Default,
     {
-        let topics = named(&mut self.0, group);
-        named(topics, topic).entry(partition).or_default()
+        let topics = named(&mut self.groups, group);
+        named(topics, topic).entry(partition).or_insert_with(|| {
+            self.len += 1;
+            V::default()
+        })
     }
 
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) -> Option<V> {
-        let topics = self.0.get_mut(group)?;
+        let topics = self.groups.get_mut(group)?;
         let partitions = topics.get_mut(topic)?;
         let removed = partitions.remove(&partition);
+        self.len -= usize::from(removed.is_some());
         if partitions.is_empty() {
             topics.remove(topic);
         }
         if topics.is_empty() {
-            self.0.remove(group);
+            self.groups.remove(group);
         }
         removed
     }

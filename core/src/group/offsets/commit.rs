@@ -158,6 +158,10 @@ impl Groups {
         } else {
             self.check_commit(turn, asked.version, &request, &topics)
                 .and_then(|()| check_size(turn, &request, &topics))
+                .and_then(|()| {
+                    self.check_limits(turn, &request.group_id)
+                        .map_err(|_| ErrorCode::POLICY_VIOLATION)
+                })
                 .err()
         };
         for topic in topics {

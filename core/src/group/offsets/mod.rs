@@ -106,6 +106,11 @@ fn key(group: &Str, topic: &Str, partition: i32) -> OffsetCommitKey {
 }
 
 impl Offsets {
+    /// The number of committed offsets of all groups.
+    pub(super) fn committed_count(&self) -> usize {
+        self.committed.len()
+    }
+
     /// The committed offsets after `after`, in key order.
     pub(super) fn committed_after(
         &self,

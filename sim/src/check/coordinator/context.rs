@@ -32,6 +32,8 @@ pub(super) struct Context<'a> {
     pub decision: Decision<'a>,
     /// The group that the model is working on.
     pub group: Str,
+    /// The group does not exist, and a limit forbids creating it.
+    pub is_at_limit: bool,
     /// The responses that this step must produce.
     pub expected: BTreeMap<Waiter, Outcome>,
     /// The step changed state that must survive a failover.
@@ -48,6 +50,7 @@ impl<'a> Context<'a> {
             config,
             decision: Decision::default(),
             group: Str::EMPTY,
+            is_at_limit: false,
             expected: BTreeMap::new(),
             must_write: false,
             invalid_choice: None,

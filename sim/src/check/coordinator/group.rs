@@ -130,6 +130,7 @@ impl Group {
             }
             Kind::Consumer(_) | Kind::Absent => {
                 require(request.member_id.is_empty(), ErrorCode::UNKNOWN_MEMBER_ID)?;
+                require(!cx.is_at_limit, ErrorCode::POLICY_VIOLATION)?;
                 let mut group = Classic::default();
                 group.store(cx);
                 self.kind = Kind::Classic(group);
@@ -204,6 +205,7 @@ impl Group {
                 });
             }
             _ if epoch != 0 => None,
+            Kind::Absent if cx.is_at_limit => return Err(ErrorCode::POLICY_VIOLATION),
             Kind::Absent => Some(Consumer::new(1)),
             Kind::Classic(group) => migration::upgrade(cx, group),
         };

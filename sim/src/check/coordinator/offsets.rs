@@ -108,7 +108,9 @@ impl Group {
         }
         let admitted = match &mut self.kind {
             _ if known.is_empty() => Ok(()),
-            Kind::Absent if request.generation_id_or_member_epoch < 0 => Ok(()),
+            Kind::Absent if request.generation_id_or_member_epoch < 0 => {
+                require(!cx.is_at_limit, ErrorCode::POLICY_VIOLATION)
+            }
             Kind::Absent if version >= 9 => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Kind::Absent => Err(ErrorCode::ILLEGAL_GENERATION),
             Kind::Classic(group) => group.admit_commit(cx, request),

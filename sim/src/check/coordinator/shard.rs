@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use trialog_core::coordinator::Cause;
 use trialog_core::group::{Asked, Request, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
+use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::time::Instant;
 use trialog_core::wire::{ErrorCode, Str};
 
@@ -109,7 +110,28 @@ impl Shard {
             .filter(|_| self.phase == Phase::Serving)
     }
 
+    /// Whether the group of the request is new, and does not fit this partition's share of the limits.
+    fn is_at_limit(&self, cx: &Context) -> bool {
+        let exists = |group: &Group| !matches!(group.kind, Kind::Absent);
+        if self.groups.get(&cx.group).is_some_and(exists) {
+            return false;
+        }
+        let topic = cx.image.topics.by_name(OFFSETS_TOPIC);
+        let partitions = topic.map_or(1, |topic| topic.partitions.len());
+        let weight = |id: &Str| id.len().div_ceil(256).max(1);
+        let (mut groups, mut offsets) = (weight(&cx.group), weight(&cx.group));
+        for (id, group) in self.groups.iter().filter(|(_, group)| exists(group)) {
+            groups += weight(id);
+            offsets += group.offsets.len();
+        }
+        groups > cx.limit("trialog.max.groups").div_ceil(partitions)
+            || offsets
+                > cx.limit("trialog.max.committed.offsets")
+                    .div_ceil(partitions)
+    }
+
     pub(super) fn handle(&mut self, cx: &mut Context, from: &Asked, request: &Request) {
+        cx.is_at_limit = self.is_at_limit(cx);
         self.touched = vec![cx.group.clone()];
         let group = self.groups.entry(cx.group.clone()).or_default();
         if let Err(error) = group.handle(cx, from, request) {

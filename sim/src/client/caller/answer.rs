@@ -90,6 +90,14 @@ impl Caller {
                 lines.push(format!("high watermark {}", told.high_watermark));
                 or(told.error_code, lines.join("\n"))
             }
+            Call::OpenSession(_) => {
+                let response = S::decode::<FetchRequest>(cx, version, frame)?;
+                let result = match response.session_id {
+                    0 => "no session",
+                    _ => "opened",
+                };
+                or(response.error_code, result.to_owned())
+            }
             Call::Offset { .. } => {
                 let answer = S::decode::<ListOffsetsRequest>(cx, version, frame)?;
                 let told = answer.topics.first()?.partitions.first()?;
@@ -112,7 +120,7 @@ impl Caller {
                 let good = format!("epoch {} ends at {}", told.leader_epoch, told.end_offset);
                 or(told.error_code, good)
             }
-            Call::Init => {
+            Call::Init(_) => {
                 let answer = S::decode::<InitProducerIdRequest>(cx, version, frame)?;
                 let good = format!(
                     "producer id {} epoch {}",
@@ -164,7 +172,7 @@ impl Caller {
                 let told = answer.topics.first()?.partitions.first()?;
                 or(told.error_code, format!("controller {}", told.leader_id))
             }
-            Call::Coordinator(_) => {
+            Call::Coordinator(_) | Call::TransactionCoordinator(_) => {
                 let answer = S::decode::<FindCoordinatorRequest>(cx, version, frame)?;
                 let told = answer.coordinators.first()?;
                 or(told.error_code, format!("coordinator {}", told.node_id))

@@ -184,6 +184,22 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
+            Call::OpenSession(tp) => {
+                let body = FetchRequest {
+                    session_epoch: 0,
+                    topics: vec![FetchTopic {
+                        topic_id: self.topic_id(&tp.0),
+                        topic: tp.0.into(),
+                        partitions: vec![FetchPartition {
+                            partition: tp.1,
+                            ..Default::default()
+                        }],
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                };
+                self.session.request(cx, &body, call);
+            }
             Call::Offset { tp, timestamp } => {
                 let body = ListOffsetsRequest {
                     replica_id: -1,
@@ -233,10 +249,10 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
-            Call::Init => {
+            Call::Init(id) => {
                 let body = InitProducerIdRequest {
-                    transactional_id: None,
-                    transaction_timeout_ms: i32::MAX,
+                    transaction_timeout_ms: if id.is_some() { 60_000 } else { i32::MAX },
+                    transactional_id: id.map(Str::from),
                     ..Default::default()
                 };
                 self.session.request(cx, &body, call);
@@ -341,9 +357,10 @@ impl Caller {
                 };
                 self.session.request(cx, &body, call);
             }
-            Call::Coordinator(group) => {
+            Call::Coordinator(key) | Call::TransactionCoordinator(key) => {
                 let body = FindCoordinatorRequest {
-                    coordinator_keys: vec![group.into()],
+                    key_type: matches!(call, Call::TransactionCoordinator(_)).into(),
+                    coordinator_keys: vec![key.into()],
                     ..Default::default()
                 };
                 self.session.request(cx, &body, call);

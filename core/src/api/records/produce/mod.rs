@@ -4,6 +4,7 @@
 //! failure closes its connection. It stays pending until it is written, so that its client cannot outrun the disk.
 
 mod append;
+mod producer_limits;
 mod request;
 mod response;
 mod transactional;
@@ -11,6 +12,7 @@ mod transactional;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use append::{Outcome, State};
+use producer_limits::ProducerLimits;
 use request::{PendingProduce, Validation};
 pub use request::{TOPIC_IDS_SINCE, has_transactions};
 
@@ -36,6 +38,7 @@ use crate::work::Facts;
 pub struct Produces {
     /// The most partitions of one request that a step appends to.
     pub appends_per_step: usize,
+    limits: ProducerLimits,
     requests: Delayed<PendingProduce>,
     validations: Pending<Validation>,
     /// For each connection, its requests that are not fully appended, oldest first.
@@ -52,6 +55,7 @@ impl Default for Produces {
     fn default() -> Produces {
         Produces {
             appends_per_step: Sizes::default().appends,
+            limits: ProducerLimits::default(),
             requests: Delayed::default(),
             validations: Pending::new(Room::Api),
             queues: BTreeMap::new(),
@@ -146,7 +150,9 @@ impl Produces {
                 let deadline = produce.logs_deadline;
                 return self.requests.set_deadline(id, Some(deadline));
             }
-            if let Some(verification) = produce.append_chunk(cx, logs, self.appends_per_step) {
+            if let Some(verification) =
+                produce.append_chunk(cx, logs, &mut self.limits, self.appends_per_step)
+            {
                 self.verifications.push_back(verification);
                 return self.requests.set_deadline(id, None);
             }

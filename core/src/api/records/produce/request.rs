@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::append::{Outcome, State, append_batch};
+use super::producer_limits::ProducerLimits;
 use super::transactional::Transaction;
 use crate::api::context::RequestContext;
 use crate::api::delayed::{NEW_LOG_TIMEOUT, millis};
@@ -226,6 +227,7 @@ impl PendingProduce {
         &mut self,
         cx: &mut Cx,
         logs: &mut LocalLogs,
+        producer_limits: &mut ProducerLimits,
         limit: usize,
     ) -> Option<(crate::coordinator::Waiter, Verification)> {
         let mut left = limit;
@@ -246,6 +248,12 @@ impl PendingProduce {
                 records: Vec::new(),
             };
             let checked = std::mem::replace(checked.as_mut(), Err(placeholder));
+            if let Ok(batch) = &checked
+                && let Err(outcome) = producer_limits.admit(cx, logs, log, &batch.header)
+            {
+                slot.state = State::Done(*outcome);
+                continue;
+            }
             slot.state = append_batch(cx, logs, log, checked, self.acks);
             if let State::Appended { end, .. } = slot.state
                 && let Some(partition) = logs.partitions.of_mut(log)

@@ -1,0 +1,252 @@
+//! The limits on producer ids, transactional ids and groups, with a real process.
+
+use kafka_protocol::records::Compression;
+use trialog_core::wire::join_group_request::JoinGroupRequestProtocol;
+use trialog_core::wire::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use trialog_core::wire::{
+    ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ErrorCode, JoinGroupRequest,
+    OffsetCommitRequest,
+};
+use trialog_tests::broker::{Broker, Kind, Setup, free_port};
+use trialog_tests::client::{Client, PLAIN, Producer, batch};
+use trialog_tests::cluster::until;
+use trialog_tests::metrics;
+use trialog_tests::transactional::{Transactional, call};
+
+const OK: ErrorCode = ErrorCode::NONE;
+const REJECTED: ErrorCode = ErrorCode::POLICY_VIOLATION;
+
+/// A node with the topic `t` of three partitions.
+struct Node {
+    broker: Broker,
+    setup: Setup,
+    metrics: String,
+    _home: tempfile::TempDir,
+}
+
+impl Node {
+    fn start(limits: &[(&str, &str)]) -> Node {
+        let home = tempfile::tempdir().unwrap();
+        let metrics = format!("127.0.0.1:{}", free_port());
+        let setup = Setup::new(Kind::Trialog, home.path(), &home.path().join("data"))
+            .with("offsets.topic.num.partitions", "1")
+            .with("transaction.state.log.num.partitions", "1")
+            .with_arguments(&["--metrics", &metrics]);
+        let setup = limits
+            .iter()
+            .fold(setup, |setup, (name, value)| setup.with(name, value));
+        setup.format();
+        let broker = setup.start();
+        broker.client().create_topic("t", 3, &[]).unwrap();
+        Node {
+            broker,
+            setup,
+            metrics,
+            _home: home,
+        }
+    }
+
+    fn restart_with(&mut self, name: &str, value: &str) {
+        self.broker.kill();
+        self.broker = self.setup.clone().with(name, value).start();
+    }
+
+    /// Checks the metrics of a limit, and that the log names it.
+    fn expect_reported(&self, property: &str, [used, capacity, rejections]: [u32; 3]) {
+        let (_, page) = metrics::get(&self.metrics, "/metrics").unwrap();
+        for (metric, value) in [
+            ("used", used),
+            ("capacity", capacity),
+            ("rejections_total", rejections),
+        ] {
+            let line = format!("trialog_limit_{metric}{{property=\"{property}\"}} {value}");
+            let series = page
+                .lines()
+                .filter(|line| line.starts_with("trialog_limit"));
+            let series = Vec::from_iter(series);
+            assert!(series.contains(&line.as_str()), "no {line} in {series:#?}");
+        }
+        until("the log names the limit", || {
+            let log = std::fs::read_to_string(self.broker.log_path()).unwrap();
+            log.lines()
+                .any(|line| line.contains("limit_reached") && line.contains(property))
+        });
+    }
+
+    fn transactional(&self, id: &str) -> Transactional {
+        Transactional::connect(&self.broker.bootstrap(), id, "t")
+    }
+
+    /// A client of the group coordinator, once that has loaded.
+    fn group_client(&self) -> Client {
+        self.transactional("unused").stable_offset().unwrap();
+        self.broker.client()
+    }
+}
+
+fn produce(client: &mut Client, partition: i32, id: i64, sequence: i32) -> (ErrorCode, i64) {
+    let producer = if id < 0 {
+        PLAIN
+    } else {
+        Producer {
+            id,
+            epoch: 0,
+            sequence,
+        }
+    };
+    let records = batch(&[b"a".to_vec()], producer, Compression::None);
+    let (error, offset) = client.produce("t", partition, -1, records).unwrap();
+    (ErrorCode(error), offset)
+}
+
+fn commit(client: &mut Client, group: &str, partition: i32) -> ErrorCode {
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned().into(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: vec![OffsetCommitRequestPartition {
+                partition_index: partition,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    call(client, 8, &request).topics[0].partitions[0].error_code
+}
+
+fn join(client: &mut Client, group: &'static str) -> ErrorCode {
+    let request = JoinGroupRequest {
+        group_id: group.into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".into(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    call(client, 3, &request).error_code
+}
+
+fn heartbeat(client: &mut Client, group: &'static str) -> ErrorCode {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: group.into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    call(client, 1, &request).error_code
+}
+
+fn delete(client: &mut Client, group: &str) {
+    let request = DeleteGroupsRequest {
+        groups_names: vec![group.to_owned().into()],
+        ..Default::default()
+    };
+    assert_eq!(call(client, 2, &request).results[0].error_code, OK);
+}
+
+#[test]
+fn new_producer_ids_are_rejected_at_the_limits_and_known_ones_continue() {
+    const BROKER: &str = "trialog.max.producer.ids";
+    const PARTITION: &str = "trialog.max.producer.ids.per.partition";
+    let mut node = Node::start(&[(PARTITION, "2"), (BROKER, "3")]);
+    let client = &mut node.broker.client();
+    assert_eq!(produce(client, 0, 101, 0), (OK, 0));
+    assert_eq!(produce(client, 0, 102, 0), (OK, 1));
+    assert_eq!(produce(client, 0, 103, 0), (REJECTED, -1));
+    assert_eq!(produce(client, 1, 103, 0), (OK, 0));
+    assert_eq!(produce(client, 2, 104, 0), (REJECTED, -1));
+    assert_eq!(produce(client, 0, -1, 0), (OK, 2));
+    node.expect_reported(PARTITION, [2, 2, 1]);
+    node.expect_reported(BROKER, [3, 3, 1]);
+
+    // Recovery keeps all producers, although they exceed the lower limit.
+    node.restart_with(PARTITION, "1");
+    let client = &mut node.broker.client();
+    assert_eq!(
+        produce(client, 0, 102, 0),
+        (OK, 1),
+        "a retry is deduplicated"
+    );
+    assert_eq!(produce(client, 0, 101, 1), (OK, 3));
+    assert_eq!(produce(client, 0, 103, 0), (REJECTED, -1));
+    let mut producer = node.transactional("a");
+    assert_eq!(producer.init(4, false), OK);
+    assert_eq!(producer.produce(12, 0, 0, "a"), OK);
+}
+
+#[test]
+fn new_transactional_ids_are_rejected_at_the_limit_and_known_ones_continue() {
+    const LIMIT: &str = "trialog.max.transactional.ids";
+    let mut node = Node::start(&[(LIMIT, "3")]);
+    let long = "l".repeat(257);
+    for (id, expected) in [
+        ("a", OK),
+        (&"l".repeat(513), REJECTED),
+        (&long, OK),
+        ("b", REJECTED),
+    ] {
+        assert_eq!(node.transactional(id).init(4, false), expected, "{id}");
+    }
+    node.expect_reported(LIMIT, [3, 3, 2]);
+
+    node.restart_with(LIMIT, "1");
+    assert_eq!(node.transactional("b").init(4, false), REJECTED);
+    for id in ["a", &long] {
+        let mut producer = node.transactional(id);
+        assert_eq!(producer.init(4, false), OK);
+        assert_eq!(producer.produce(12, 0, 0, "a"), OK);
+        assert_eq!(producer.end(5, true), OK);
+    }
+}
+
+#[test]
+fn no_request_creates_a_group_at_the_limit_and_known_groups_continue() {
+    const LIMIT: &str = "trialog.max.groups";
+    let mut node = Node::start(&[(LIMIT, "4")]);
+    let client = &mut node.group_client();
+    let long = "l".repeat(257);
+    assert_eq!(commit(client, &"l".repeat(1025), 0), REJECTED);
+    for group in ["classic", "consumer", &long] {
+        assert_eq!(commit(client, group, 0), OK);
+    }
+    assert_eq!(commit(client, "new", 0), REJECTED);
+    assert_eq!(join(client, "new"), REJECTED);
+    assert_eq!(heartbeat(client, "new"), REJECTED);
+    let mut producer = node.transactional("new");
+    assert_eq!(producer.init(4, false), OK);
+    assert_eq!(producer.commit_offset(5, 1, -1), REJECTED);
+    node.expect_reported(LIMIT, [4, 4, 5]);
+
+    delete(client, &long);
+    assert_eq!(producer.commit_offset(5, 1, -1), OK);
+    assert_eq!(producer.end(5, true), OK);
+
+    node.restart_with(LIMIT, "1");
+    let client = &mut node.group_client();
+    assert_eq!(commit(client, "newer", 0), REJECTED);
+    assert_eq!(commit(client, "new", 1), OK);
+    assert_eq!(join(client, "classic"), OK);
+    assert_eq!(heartbeat(client, "consumer"), OK);
+}
+
+#[test]
+fn too_many_committed_offsets_keep_new_groups_out() {
+    const LIMIT: &str = "trialog.max.committed.offsets";
+    let node = Node::start(&[(LIMIT, "2")]);
+    let client = &mut node.group_client();
+    for partition in [0, 1, 2, 2] {
+        assert_eq!(commit(client, "old", partition), OK);
+    }
+    assert_eq!(commit(client, "new", 0), REJECTED);
+    node.expect_reported(LIMIT, [3, 2, 1]);
+    delete(client, "old");
+    assert_eq!(commit(client, "new", 0), OK);
+}
