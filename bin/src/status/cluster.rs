@@ -10,7 +10,7 @@ use trialog_core::wire::describe_cluster_response::DescribeClusterBroker;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 
 use super::transactions::Blocking;
-use super::{Probes, Responses};
+use super::{LOST_QUORUM_ADVICE, Probes, Responses, is_silent, stalled};
 use crate::output::counted;
 
 /// A node that has not fetched metadata for this long is lagging; a controller-only node counts as down. Nodes fetch
@@ -55,11 +55,18 @@ pub struct Node {
     pub full_log_dirs: Vec<String>,
     /// Log directories that failed.
     pub offline_log_dirs: Vec<String>,
+    /// Log directories whose disk does not complete writes.
+    pub stalled_log_dirs: Vec<String>,
 }
 
 impl Node {
     fn has_bad_disk(&self) -> bool {
-        !self.full_log_dirs.is_empty() || !self.offline_log_dirs.is_empty()
+        let bad = [
+            &self.full_log_dirs,
+            &self.offline_log_dirs,
+            &self.stalled_log_dirs,
+        ];
+        bad.iter().any(|dirs| !dirs.is_empty())
     }
 }
 
@@ -276,6 +283,8 @@ fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
         {
             if dir.error_code == ErrorCode::KAFKA_STORAGE_ERROR {
                 node.offline_log_dirs.push(dir.log_dir.to_string());
+            } else if dir.error_code == ErrorCode::REQUEST_TIMED_OUT {
+                node.stalled_log_dirs.push(dir.log_dir.to_string());
             } else if dir.usable_bytes == 0 {
                 node.full_log_dirs.push(dir.log_dir.to_string());
             }
@@ -298,7 +307,10 @@ fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
     for voter in &quorum.current_voters {
         node(&mut nodes, voter.replica_id).is_controller = true;
     }
-    for replica in quorum.current_voters.iter().chain(&quorum.observers) {
+    // The leader lists a replaced disk for some minutes. The entry with the latest fetch comes last, and describes the node.
+    let mut replicas = Vec::from_iter(quorum.current_voters.iter().chain(&quorum.observers));
+    replicas.sort_by_key(|replica| replica.last_fetch_timestamp);
+    for replica in replicas {
         // A broker that was unregistered is remembered as an observer for a while.
         let Some(node) = nodes.get_mut(&replica.replica_id) else {
             continue;
@@ -321,12 +333,24 @@ fn problems_of_nodes(
     nodes: &BTreeMap<i32, Node>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if let Err(why) = &responses.quorum {
+    if responses
+        .quorum
+        .as_ref()
+        .is_err_and(|why| why == stalled::REASON)
+    {
         problems.push(Problem {
             what: format!(
-                "No active controller was found: the queried broker {why}. Without one, topics cannot be changed and partitions get no new leaders."
+                "The partitions and the quorum are unknown: the only broker that responds {}.",
+                stalled::REASON
             ),
-            to_do: "Start the controllers that are down: the quorum needs a majority of them.".into(),
+            to_do: "Fix that disk, or start another broker.".into(),
+        });
+    } else if let Err(why) = &responses.quorum {
+        problems.push(Problem {
+            what: format!(
+                "No active controller was found: the queried broker {why}. The metadata quorum has no majority, so topics cannot be changed and partitions get no new leaders."
+            ),
+            to_do: LOST_QUORUM_ADVICE.into(),
         });
     }
     if let Ok(quorum) = &responses.quorum {
@@ -347,7 +371,17 @@ fn problems_of_nodes(
     for node in nodes.values() {
         let id = node.id;
         let lag_ms = node.metadata_lag_ms.unwrap_or(0);
+        let failure = probes.get(&id).and_then(|probe| probe.as_ref().err());
+        let failure = failure.map_or("", String::as_str);
         let (what, to_do) = match node.state {
+            // The stalled disk is the cause, and is reported with the other disks.
+            State::Up | State::Fenced if !node.stalled_log_dirs.is_empty() => continue,
+            State::Down | State::Unreachable if responses.quorum.is_err() && is_silent(failure) => {
+                (
+                    format!("Node {id} accepts connections, but has not joined the cluster."),
+                    "It waits for the metadata quorum, or hangs. A voter with a new disk cannot vote. Check its log.",
+                )
+            }
             State::Down => (
                 format!("Node {id} is down."),
                 "Start it. If it exited on its own, the end of its log says why.",
@@ -358,12 +392,8 @@ fn problems_of_nodes(
             ),
             State::Unreachable => (
                 format!(
-                    "Broker {id} at {} {}.",
+                    "Broker {id} at {} {failure}.",
                     node.address.as_deref().unwrap_or("?"),
-                    probes
-                        .get(&id)
-                        .and_then(|probe| probe.as_ref().err())
-                        .map_or("", String::as_str)
                 ),
                 "If it is down, start it. If it is running, check that its advertised.listeners are reachable from this machine.",
             ),
@@ -389,7 +419,11 @@ fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
         what: format!("Log directory {path} on broker {id} is offline."),
         to_do: "Find the I/O error in the broker's log, repair or replace the disk, then restart the broker.".to_owned(),
     });
-    full.chain(offline)
+    let hanging = node.stalled_log_dirs.iter().map(move |path| Problem {
+        what: format!("Log directory {path} on broker {id} has stalled: its disk does not complete writes."),
+        to_do: "Check that disk and its file system, which may be frozen. The broker catches up without a restart when the disk responds again.".to_owned(),
+    });
+    full.chain(offline).chain(hanging)
 }
 
 /// The next step that brings the replicas on the nodes `wanted` back into their ISRs.

@@ -5,6 +5,7 @@
 mod cluster;
 mod mixed;
 mod show;
+mod stalled;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const TOPIC: i8 = 2;
 const DENIED: &str =
     "denied the request: `trialog status` needs an ACL that allows describe on the cluster";
+const LOST_QUORUM_ADVICE: &str = "Start the controllers that are down: the quorum needs a majority of its voters. If a majority has lost its disks, or all voters have new addresses, stop every node and run `trialog recover`. Each node's log says which voters are missing.";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// What `trialog status` takes.
@@ -50,7 +52,10 @@ pub struct Args {
 /// Prints the status of the cluster. Fails if it has a problem.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let (servers, connector) = args.bootstrap.load()?;
-    let responses = query_any(&servers, &connector)?;
+    let responses = query_any(&servers, &connector).or_else(|failure| {
+        let through = |server: &String| stalled::query_through(server, &connector);
+        servers.iter().find_map(through).ok_or(failure)
+    })?;
     let probes = probe_brokers(&responses);
     let cluster = Cluster::of(&responses, &probes, transactions::find(&responses, &probes));
     match args.json {
@@ -93,12 +98,21 @@ fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses
         thread::spawn(move || drop(sender.send((Responses::of(&server, connector), server))));
     }
     drop(sender);
+    let mut advice =
+        "Pass the address of a running broker with --bootstrap-server HOST:PORT.".to_owned();
     let (mut without_quorum, mut rejected, mut reasons) = (None, None, Vec::new());
     for (responses, server) in receiver {
         match responses {
             Ok(responses) if responses.quorum.is_ok() => return Ok(responses),
             Ok(responses) => without_quorum = Some(responses),
-            Err(error) if error.is_retriable => reasons.push(error.of(server).message),
+            Err(error) if error.is_retriable => {
+                if is_silent(&error.message) {
+                    advice = format!(
+                        "A node is also silent while it starts, and while it has found no metadata quorum. {LOST_QUORUM_ADVICE}"
+                    );
+                }
+                reasons.push(error.of(server).message);
+            }
             Err(error) => rejected = Some(error.of(server)),
         }
     }
@@ -108,10 +122,15 @@ fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses
     without_quorum.ok_or_else(|| Failure {
         code: 2,
         message: format!(
-            "cannot get the cluster status: {}. Pass the address of a running broker with --bootstrap-server HOST:PORT.",
+            "cannot get the cluster status: {}. {advice}",
             plain(&reasons.join("; "))
         ),
     })
+}
+
+/// Did the node accept the connection, and then send nothing? A broker does so until it has registered with the active controller.
+fn is_silent(failure: &str) -> bool {
+    failure.starts_with("does not respond")
 }
 
 /// Contacts every broker. The controller may not have noticed yet that one is down, and its advertised address may be wrong.
@@ -153,7 +172,10 @@ impl Responses {
         let responses =
             Responses::query(&mut client, connector).map_err(|cause| client.error(cause))?;
         match &responses.quorum {
-            Err(why) if why == DENIED => Err(Error::fatal(DENIED)),
+            Err(why) if why == DENIED => Err(Error::fatal(format_args!(
+                "{DENIED} for {}",
+                responses.connector.user()
+            ))),
             Ok(_) | Err(_) => Ok(responses),
         }
     }

@@ -64,6 +64,7 @@ fn row(node: &Node, active: Option<i32>) -> [String; 7] {
         (false, _) => "controller",
     };
     let state = match node.state {
+        State::Up | State::Fenced if !node.stalled_log_dirs.is_empty() => "DISK STALLED",
         State::Up if !node.full_log_dirs.is_empty() => "DISK FULL",
         State::Up => "up",
         State::Fenced => "fenced",
