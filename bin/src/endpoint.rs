@@ -15,7 +15,17 @@ impl std::str::FromStr for Endpoint {
     fn from_str(text: &str) -> Result<Endpoint, Self::Err> {
         const EXPECTED: &str =
             "expected HOST:PORT, such as 127.0.0.1:9404, or 0.0.0.0:9404 for all interfaces";
-        let (host, port) = text
+        let address = match text.split_once("://") {
+            None => text,
+            Some((prefix, address))
+                if prefix.eq_ignore_ascii_case("http")
+                    || prefix.eq_ignore_ascii_case("PLAINTEXT") =>
+            {
+                address.trim_end_matches('/')
+            }
+            Some(_) => return Err("expected HOST:PORT: this endpoint has neither TLS nor SASL"),
+        };
+        let (host, port) = address
             .rsplit_once(':')
             .filter(|(host, _)| !host.is_empty())
             .ok_or(EXPECTED)?;

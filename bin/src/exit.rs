@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use trialog_core::escape;
+
 /// A command that did not do what was asked.
 #[derive(Debug)]
 pub struct Failure {
@@ -39,12 +41,13 @@ impl Failure {
     }
 }
 
-/// Writes a line of the result on stdout. A reader that has seen enough (`| head`) ends the command without a word.
+/// Writes a line of text or JSON to stdout, with invisible characters escaped. A closed pipe (`| head`) ends the command silently.
 ///
 /// # Errors
 /// What cannot be written is not lost in silence: exit code 1, or 141 as of a command that a closed pipe ended.
 pub fn print(line: impl fmt::Display) -> Result<(), Failure> {
-    writeln!(io::stdout().lock(), "{line}").map_err(|error| unwritten(&error))
+    writeln!(io::stdout().lock(), "{}", escape::output(&line.to_string()))
+        .map_err(|error| unwritten(&error))
 }
 
 /// What becomes of a command whose result cannot be written.
@@ -58,10 +61,14 @@ pub fn unwritten(error: &io::Error) -> Failure {
     }
 }
 
-/// Tells the operator on stderr.
+/// Writes a message to stderr, with invisible characters escaped.
 pub fn say(line: impl fmt::Display) {
     // Whoever read it may be gone, or its disk full: no reason to end differently.
-    let _ = writeln!(io::stderr(), "trialog: {line}");
+    let _ = writeln!(
+        io::stderr(),
+        "trialog: {}",
+        escape::output(&line.to_string())
+    );
 }
 
 /// A panic anywhere is a broken invariant of ours: nothing may go on as if it held. After `last`, the process ends with exit

@@ -1,11 +1,11 @@
 //! Sets up a node's log on stderr.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use trialog_core::escape;
 use trialog_net::background_writer::BackgroundWriter;
 
 use crate::exit;
@@ -32,18 +32,18 @@ pub fn init(format: LogFormat) {
         Ok(filter) => (filter, None),
         Err(error) => (EnvFilter::new("info"), Some(error)),
     };
-    let writer = match BackgroundWriter::start("log", QUEUED_BYTES_MAX, io::stderr()) {
-        Ok(writer) => BoxMakeWriter::new(Arc::clone(WRITER.get_or_init(|| writer))),
-        Err(_) => BoxMakeWriter::new(io::stderr),
-    };
+    if let Ok(writer) = BackgroundWriter::start("log", QUEUED_BYTES_MAX, io::stderr()) {
+        WRITER.get_or_init(|| writer);
+    }
+    let has_colours = format == LogFormat::Text && io::stderr().is_terminal();
     let logger = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_target(false)
-        .with_writer(writer)
+        .with_writer(move || LineWriter { has_colours })
         // Reporting a failed write to stderr on stderr would panic.
         .log_internal_errors(false);
     match FORMAT.get_or_init(|| format) {
-        LogFormat::Text => logger.with_ansi(io::stderr().is_terminal()).init(),
+        LogFormat::Text => logger.with_ansi(has_colours).init(),
         LogFormat::Json => logger.json().flatten_event(true).init(),
     }
     if let Some(error) = error {
@@ -51,6 +51,45 @@ pub fn init(format: LogFormat) {
             "Ignoring TRIALOG_LOG: {error}. Set a log level, such as TRIALOG_LOG=debug."
         );
     }
+}
+
+/// Escapes the invisible characters in a log line, and writes it. The logger passes each line in one call.
+struct LineWriter {
+    has_colours: bool,
+}
+
+impl Write for LineWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        let text = match self.has_colours {
+            true => escape_except_colours(&text).into(),
+            false => escape::output(&text),
+        };
+        match WRITER.get().map(Arc::as_ref) {
+            Some(mut writer) => writer.write_all(text.as_bytes())?,
+            None => io::stderr().write_all(text.as_bytes())?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Keeps the logger's own sequences, such as `ESC [ 32 m`.
+fn escape_except_colours(line: &str) -> String {
+    let mut parts = line.split("\x1b[");
+    let mut escaped = escape::output(parts.next().unwrap_or_default()).into_owned();
+    for part in parts {
+        let command = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        escaped += match command.starts_with('m') {
+            true => "\x1b[",
+            false => "\\u001b[",
+        };
+        escaped += &escape::output(part);
+    }
+    escaped
 }
 
 /// Parses `TRIALOG_LOG`. `EnvFilter` takes a misspelled level for a target, and disables all targets that are not named. Either would
@@ -84,5 +123,16 @@ pub fn fatal(message: &str) {
         flush();
     } else {
         exit::say(message);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_coloured_line_keeps_only_its_colours() {
+        let line = escape_except_colours("\x1b[1;32mINFO\x1b[0m \x1b[2J\x1b]0;\u{202e}\n");
+        assert_eq!(line, "\x1b[1;32mINFO\x1b[0m \\u001b[2J\\u001b]0;\\u202e\n");
     }
 }

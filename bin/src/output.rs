@@ -1,11 +1,14 @@
 //! Text for the terminal: tables, counts, and escaping of text that brokers and other clients chose.
 
 use comfy_table::{Table, presets};
+use trialog_core::escape;
 
-/// Escapes control characters, so that the text cannot drive the terminal.
+/// Escapes control and invisible characters, so that the text cannot drive the terminal.
 pub fn plain(text: &str) -> String {
     let escaped = text.escape_debug().to_string();
-    escaped.replace("\\\"", "\"").replace("\\'", "'")
+    escape::line(&escaped)
+        .replace("\\\"", "\"")
+        .replace("\\'", "'")
 }
 
 /// `1 topic`, `2 topics`.

@@ -12,6 +12,7 @@ pub mod config;
 pub mod controller;
 mod controller_client;
 pub mod coordinator;
+pub mod escape;
 pub mod event;
 pub mod fetch;
 pub mod format;

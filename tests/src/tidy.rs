@@ -46,7 +46,7 @@ pub const LAYERS: &[&[&str]] = &[
     &["event", "situation"],
     &["work", "acl"],
     &["wire"],
-    &["ids", "time", "rng", "mark", "mutant", "config"],
+    &["ids", "time", "rng", "mark", "mutant", "config", "escape"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

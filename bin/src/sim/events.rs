@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, Stdout, Write};
 use std::time::Duration;
 
+use trialog_core::escape;
 use trialog_sim::trace::{Event, Filter, Rank, Snapshot};
 
 use crate::exit::{self, Failure};
@@ -51,6 +52,9 @@ enum Detail {
 
 /// Nanoseconds. A bare number is in seconds, as the event log prints it.
 fn time(text: &str) -> Result<u64, String> {
+    if text.starts_with('+') {
+        return Err("a time counts from the start of the run, so it has no sign".to_owned());
+    }
     let duration = humantime::parse_duration(text).ok().or_else(|| {
         Duration::try_from_secs_f64(
             text.strip_suffix('s')
@@ -174,7 +178,7 @@ impl Printer<'_> {
 
     fn line(&mut self, line: impl Display) {
         if self.written.is_ok() {
-            self.written = writeln!(self.out, "{line}");
+            self.written = writeln!(self.out, "{}", escape::output(&line.to_string()));
         }
     }
 }

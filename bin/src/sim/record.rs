@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use trialog_core::escape;
 use trialog_sim::Violation;
 use trialog_sim::client::{MILLISECOND, topic_name};
 
@@ -160,6 +161,6 @@ impl Record {
 
     /// One line of JSON.
     pub fn json(&self) -> String {
-        serde_json::json!(self).to_string()
+        escape::output(&serde_json::json!(self).to_string()).into_owned()
     }
 }

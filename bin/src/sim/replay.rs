@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
+use trialog_core::escape;
 use trialog_sim::Verdict;
 use trialog_sim::trace::Rank;
 
@@ -62,7 +63,7 @@ pub fn run(
     }
     for line in explanation.iter().filter(|_| !selection.is_given()) {
         // A closed stderr does not change the verdict.
-        let _ = writeln!(io::stderr(), "{line}");
+        let _ = writeln!(io::stderr(), "{}", escape::output(line));
     }
     if !prints_events {
         exit::say(

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use trialog_core::escape;
 use trialog_core::mutant::Mutant;
 use trialog_sim::script::{BYTES_MAX, COMMANDS, Difference, Mistake, Story, Told};
 
@@ -73,7 +74,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             exit::print("")?;
         }
         for difference in &told.differences {
-            let _ = io::stderr().write_all(shown(&file, difference).as_bytes());
+            let _ = io::stderr().write_all(escape::output(&shown(&file, difference)).as_bytes());
         }
     }
     match wrong {

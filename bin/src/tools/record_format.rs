@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
+use serde_json::ser::{Formatter, Serializer};
+use trialog_core::escape;
 
 use crate::client::TopicPartition;
 use crate::client::records::Record;
@@ -142,6 +144,19 @@ fn payload(bytes: &[u8]) -> Payload<'_> {
         })
 }
 
+/// Compact JSON that also escapes the invisible characters which JSON allows in strings.
+struct EscapingFormatter;
+
+impl Formatter for EscapingFormatter {
+    fn write_string_fragment<W: ?Sized + Write>(
+        &mut self,
+        out: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
+        out.write_all(escape::output(fragment).as_bytes())
+    }
+}
+
 /// Writes one record as a line of JSON.
 pub fn write_json(
     out: &mut impl Write,
@@ -161,6 +176,9 @@ pub fn write_json(
         value: record.value.map(payload),
         headers: headers.collect(),
     };
-    serde_json::to_writer(&mut *out, &record)?;
+    record.serialize(&mut Serializer::with_formatter(
+        &mut *out,
+        EscapingFormatter,
+    ))?;
     out.write_all(b"\n")
 }

@@ -7,6 +7,7 @@ use prometheus_client::encoding::{
     MetricEncoder, NoLabelSet,
 };
 use prometheus_client::metrics::MetricType;
+use trialog_core::escape::is_invisible;
 
 use super::counters::Histogram;
 
@@ -110,15 +111,21 @@ impl Encoder<'_> {
 impl EncodeLabelValue for Label<'_> {
     fn encode(&self, out: &mut LabelValueEncoder) -> fmt::Result {
         let is_special =
-            |character: char| matches!(character, '"' | '\\') || character.is_control();
+            |character: char| matches!(character, '"' | '\\') || is_invisible(character);
         match self {
             Label::Number(number) => EncodeLabelValue::encode(number, out),
             Label::Text(text) if !text.contains(is_special) => out.write_str(text),
-            Label::Text(text) => text.chars().try_for_each(|character| match character {
-                '"' | '\\' | '\n' => write!(out, "{}", character.escape_default()),
-                // The format has no escape for these, so the label's value gets the text `\u{1b}`.
-                _ if character.is_control() => write!(out, "\\{}", character.escape_unicode()),
-                _ => out.write_char(character),
+            Label::Text(text) => text.char_indices().try_for_each(|(index, character)| {
+                // A name that spells out an escape must not share a series with the name that has the character.
+                let looks_escaped = text[index..].starts_with("\\u{");
+                match character {
+                    '"' | '\\' | '\n' if !looks_escaped => {
+                        write!(out, "{}", character.escape_default())
+                    }
+                    // The format has no escape for these, so the label's value gets the text `\u{1b}`.
+                    _ if is_special(character) => write!(out, "\\{}", character.escape_unicode()),
+                    _ => out.write_char(character),
+                }
             }),
         }
     }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use trialog_core::escape;
 
 use crate::trace::printable;
 
@@ -297,7 +298,7 @@ fn string_len(text: &str) -> usize {
 pub(super) fn format(value: &impl Serialize) -> String {
     let pretty = serde_json::to_string_pretty(value).expect("plans have only string keys");
     let (mut text, mut element_indent) = (String::new(), None);
-    for line in pretty.lines() {
+    for line in escape::output(&pretty).lines() {
         let content = line.trim_start();
         let indent = line.len() - content.len();
         text += if element_indent.is_some() {

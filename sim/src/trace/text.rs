@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::Value;
+use trialog_core::escape;
 
 use super::event::{Change, Event, Group, Kind, Member, Message, Partition, Replica, Role, Status};
 use crate::check::coordinator::short_id;
@@ -220,20 +221,10 @@ impl fmt::Display for Member {
     }
 }
 
-/// Escapes control characters, so that a name can neither forge a line nor command a terminal.
+/// Escapes control and invisible characters, so that a name can neither forge a line nor command a terminal.
 #[must_use]
 pub fn printable(text: String) -> String {
-    if !text.contains(char::is_control) {
-        return text;
-    }
-    let escape = |c: char| {
-        if c.is_control() {
-            c.escape_default().to_string()
-        } else {
-            c.to_string()
-        }
-    };
-    text.chars().map(escape).collect()
+    escape::line(&text).into_owned()
 }
 
 /// A time such as `12.345 s`.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use trialog_core::escape::is_invisible;
 
 use super::event::{Event, Kind, Rank};
 use super::explain::Trace;
@@ -96,7 +97,25 @@ pub fn html(plan: &Plan, report: &Report, trace: &Trace, replay: &str) -> String
     // Without `<`, no text can end the script element. The data goes in last, so no placeholder in it is expanded.
     PAGE.replacen("/* style */", STYLE, 1)
         .replacen("/* script */", SCRIPT, 1)
-        .replacen("/* data */", &data.replace('<', "\\u003c"), 1)
+        .replacen(
+            "/* data */",
+            &show_invisible(&data).replace('<', "\\u003c"),
+            1,
+        )
+}
+
+/// Makes the strings in `json` spell out their invisible characters. A browser obeys bidirectional controls even in text nodes.
+fn show_invisible(json: &str) -> String {
+    let mut shown = String::with_capacity(json.len());
+    for character in json.chars() {
+        if is_invisible(character) {
+            shown.push('\\');
+            shown.extend(character.escape_unicode());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
 }
 
 fn rows(trace: &Trace) -> (Vec<String>, Vec<Row<'_>>) {
