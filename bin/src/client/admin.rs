@@ -57,10 +57,10 @@ pub fn create_topic(client: &mut Client, topic: CreatableTopic) -> Result<bool> 
     Ok(is_new)
 }
 
-/// Triggers the automatic creation of a missing topic, if the brokers allow it.
-pub fn auto_create_topic(client: &mut Client, name: &Str) -> Result<()> {
+/// Triggers the automatic creation of a missing topic, if the brokers allow it. Returns whether the topic is new.
+pub fn auto_create_topic(client: &mut Client, name: &Str) -> Result<bool> {
     if client.find_topic(name)?.is_some() || is_auto_creation_disabled(client).unwrap_or(false) {
-        return Ok(());
+        return Ok(false);
     }
     client.retry(|client| {
         let response = client.metadata(Some(std::slice::from_ref(name)), true)?;
@@ -73,7 +73,8 @@ pub fn auto_create_topic(client: &mut Client, name: &Str) -> Result<()> {
             None,
             format_args!("create topic {name} automatically"),
         )
-    })
+    })?;
+    Ok(true)
 }
 
 /// Deletes a topic that exists.

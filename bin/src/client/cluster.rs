@@ -4,6 +4,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use trialog_core::config::unknown::edit_distance;
 use trialog_core::ids::Uuid;
 use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
@@ -35,6 +36,8 @@ pub struct Client {
     /// Cached routes, cleared after every error.
     leaders: BTreeMap<TopicPartition, i32>,
     coordinators: BTreeMap<Str, String>,
+    /// The API of the last request. An authorization error in its response does not say which operation was denied.
+    last_api: ApiKey,
 }
 
 /// Partitions by the address of their leader.
@@ -80,6 +83,7 @@ impl Client {
             topic_ids: BTreeMap::new(),
             leaders: BTreeMap::new(),
             coordinators: BTreeMap::new(),
+            last_api: ApiKey::ApiVersions,
         }
     }
 
@@ -92,6 +96,11 @@ impl Client {
                 Err(error) => self.recover(&mut backoff, error)?,
             }
         }
+    }
+
+    /// How long an operation is retried.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Starts the timeout of an operation.
@@ -111,7 +120,7 @@ impl Client {
         if let Some(next) = others.skip(1).chain(self.brokers.values()).next() {
             self.default_broker = next.clone();
         }
-        backoff.wait(error)
+        backoff.wait(error.explain_denial(self.last_api, || self.connector.user()))
     }
 
     /// Leaves time to retry on another broker after one has hung.
@@ -140,8 +149,11 @@ impl Client {
                 Err(cause) => Err(cause.of("(from a broker's advertised.listeners)")),
             },
         };
-        let result = connection
-            .and_then(|connection| operation(connection).map_err(|cause| connection.error(cause)));
+        let result = connection.and_then(|connection| {
+            let value = operation(connection).map_err(|cause| connection.error(cause))?;
+            self.last_api = connection.last_api();
+            Ok(value)
+        });
         result.map_err(|error| {
             self.connections.remove(broker);
             error.of(broker)
@@ -255,6 +267,9 @@ impl Client {
             allow_auto_topic_creation: auto_create,
             ..Default::default()
         })?;
+        if auto_create {
+            self.last_api = ApiKey::CreateTopics;
+        }
         Error::check(response.error_code, None, "fetch metadata")?;
         if response.brokers.is_empty() {
             return Err(Error::retriable("the cluster has no live broker"));
@@ -332,8 +347,29 @@ impl Client {
     /// The metadata of a topic that must exist.
     pub fn topic(&mut self, name: &Str) -> Result<MetadataResponseTopic> {
         self.find_topic(name)?.ok_or_else(|| {
-            Error::fatal(format_args!("topic {name} does not exist. See `trialog topic list`, or create it with `trialog topic create {name}`"))
+            let suggestion = self.suggest_topic(name);
+            Error::fatal(format_args!("topic {name} does not exist.{suggestion} See `trialog topic list`, or create it with `trialog topic create {name}`"))
         })
+    }
+
+    /// ` Did you mean orders?` if another topic is spelt almost like `name`, and otherwise nothing.
+    pub fn suggest_topic(&mut self, name: &Str) -> String {
+        let typed = name.to_ascii_lowercase();
+        let distance_max = (typed.len() / 4).min(2);
+        let topics = self.metadata(None, false).map(|response| response.topics);
+        let names = topics.into_iter().flatten().filter_map(|topic| topic.name);
+        let similar = names
+            .filter(|other| other != name && other.len().abs_diff(name.len()) <= distance_max)
+            .map(|other| {
+                let folded = other.to_ascii_lowercase();
+                (edit_distance(typed.as_bytes(), folded.as_bytes()), other)
+            });
+        match similar.min() {
+            Some((distance, other)) if distance <= distance_max => {
+                format!(" Did you mean {other}?")
+            }
+            _ => String::new(),
+        }
     }
 
     /// The partitions of `topics`, which must exist: those with the given indexes, or all if `indexes` is empty.

@@ -1,5 +1,5 @@
 //! One connection to one broker, with at most one request in flight. Starts TLS, negotiates API versions (KIP-35), logs in with SASL
-//! and renews that session (KIP-368). It never retries.
+//! and renews that session (KIP-368). It never retries a request.
 //!
 //! Errors are phrases that follow the broker's address, such as "cannot be reached". Drop the connection after an error.
 
@@ -26,6 +26,15 @@ const RESPONSE_BYTES_MAX: u32 = 256 << 20;
 /// Supported since Kafka 2.4.
 const API_VERSIONS_VERSION: i16 = 3;
 const CLOSED_AT_ONCE: &str = "closed the connection without a response; it may require TLS or SASL, which --command-config enables";
+const CLOSED_IN_HANDSHAKE: &str =
+    "closed the connection during the TLS handshake; the port may not use TLS";
+const CLOSED: &str = "closed the connection";
+const AT_LIMIT: &str = "closes new connections before any request: it is at a connection limit (max.connections.per.ip, a connection rate or its open file limit), or it is starting or stopping. Its log names the limit";
+/// A broker at `max.connections` leaves new connections waiting.
+const SILENCE_CAUSES: &str =
+    "although it accepts connections: it is at its connection limit (max.connections), or it hangs";
+/// A node at its open file limit gives a new connection 2 s to prove that it comes from a broker.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An open connection whose API versions are known.
 pub struct Connection {
@@ -40,7 +49,8 @@ pub struct Connection {
     frames: FrameDecoder,
     /// The broker's lowest and highest version, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
-    /// The correlation id and version of the last request.
+    /// The API, correlation id and version of the last request.
+    api: ApiKey,
     correlation_id: i32,
     version: i16,
     timeout: Duration,
@@ -79,9 +89,28 @@ impl Connection {
         connector: &Arc<Connector>,
         timeout: Duration,
     ) -> Result<Connection, Error> {
-        let stream = connect(address.trim(), timeout).map_err(Error::retriable)?;
+        let new_stream = || connect(address.trim(), timeout).map_err(Error::retriable);
+        match Connection::start(new_stream()?, address, connector, timeout) {
+            // A connection limit and the wrong protocol look the same, but only the limit closes a connection that has sent nothing.
+            Err(error) if [CLOSED_AT_ONCE, CLOSED_IN_HANDSHAKE].contains(&&*error.message) => {
+                let stream = new_stream()?;
+                if is_closed_while_silent(&stream, timeout) {
+                    return Err(Error::retriable(AT_LIMIT));
+                }
+                Connection::start(stream, address, connector, timeout)
+            }
+            result => result,
+        }
+    }
+
+    fn start(
+        stream: TcpStream,
+        address: &str,
+        connector: &Arc<Connector>,
+        timeout: Duration,
+    ) -> Result<Connection, Error> {
         let socket: Box<dyn Socket> = match &connector.tls {
-            Some(context) => Box::new(start_tls(context, address.trim(), stream)?),
+            Some(context) => Box::new(start_tls(context, address.trim(), stream, timeout)?),
             None => Box::new(stream),
         };
         let mut connection = Connection {
@@ -93,6 +122,7 @@ impl Connection {
             buffer: vec![0; 256 << 10],
             frames: FrameDecoder::new(RESPONSE_BYTES_MAX),
             versions: BTreeMap::from([(ApiKey::ApiVersions.code(), (0, API_VERSIONS_VERSION))]),
+            api: ApiKey::ApiVersions,
             correlation_id: 0,
             version: 0,
             timeout,
@@ -106,8 +136,10 @@ impl Connection {
 
     /// Classifies the cause of a failed call.
     pub fn error(&self, cause: String) -> Error {
-        if cause == CLOSED_AT_ONCE
+        // A SASL listener closes an anonymous connection at the second request.
+        if cause == CLOSED
             && self.correlation_id == 2
+            && self.connector.login.is_none()
             && let Some(mechanisms) = self.required_mechanisms()
         {
             return Error::fatal(format_args!(
@@ -137,6 +169,11 @@ impl Connection {
         (version >= *api.versions().start().max(lowest)).then_some(version)
     }
 
+    /// The API of the last request.
+    pub fn last_api(&self) -> ApiKey {
+        self.api
+    }
+
     /// Sends a request and waits for its response.
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, String> {
         self.send(request)?;
@@ -151,6 +188,7 @@ impl Connection {
         self.version = self
             .version(R::API)
             .ok_or_else(|| format!("does not serve {:?} to clients", R::API))?;
+        self.api = R::API;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = request_frame(
             self.version,
@@ -164,13 +202,17 @@ impl Connection {
             request,
         )
         .map_err(|error| format!("cannot be sent the request: {error}"))?;
-        self.socket.write_all(&frame.to_bytes()).map_err(dropped)
+        let written = self.socket.write_all(&frame.to_bytes());
+        written.map_err(|error| self.closed(Some(error)))
     }
 
     /// Waits for the response to the last request.
     pub fn receive<R: Request>(&mut self) -> Result<R::Response, String> {
         self.poll::<R>(self.timeout)?
-            .ok_or_else(|| format!("does not respond within {} s", self.timeout.as_secs_f32()))
+            .ok_or_else(|| match self.correlation_id {
+                1 => never_responded(self.timeout),
+                _ => format!("does not respond within {} s", self.timeout.as_secs_f32()),
+            })
     }
 
     /// The response to the last request, if it arrives within `wait`.
@@ -299,21 +341,46 @@ impl Connection {
             .set_read_timeout(Some(wait))
             .map_err(dropped)?;
         match self.socket.read(&mut self.buffer) {
-            // A SASL listener closes at the second request. Apache Kafka may close a TLS listener's connection without an alert.
-            Ok(0) if self.correlation_id <= 2 && self.connector.login.is_none() => {
-                return Err(CLOSED_AT_ONCE.to_owned());
-            }
-            Ok(0) => return Err("closed the connection".to_owned()),
+            Ok(0) => return Err(self.closed(None)),
             Ok(count) => self.frames.push(&self.buffer[..count]),
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
             Err(error) if is_about_certificate(&error) => {
                 return self.reject(format!("failed the TLS handshake: {error}"));
             }
-            Err(error) => return Err(dropped(error)),
+            Err(error) => return Err(self.closed(Some(error))),
         }
         Ok(())
     }
+
+    /// Describes the end of the connection, which was orderly unless there is an `error`.
+    fn closed(&self, error: Option<io::Error>) -> String {
+        match error {
+            Some(error) if self.correlation_id != 1 || Failure::of(&error).is_some() => {
+                dropped(error)
+            }
+            // Apache Kafka may close a TLS listener's connection without an alert.
+            _ if self.correlation_id == 1 => CLOSED_AT_ONCE.to_owned(),
+            _ => CLOSED.to_owned(),
+        }
+    }
+}
+
+/// Sends nothing, and reports whether the broker closes the connection. Restores the read `timeout`.
+fn is_closed_while_silent(stream: &TcpStream, timeout: Duration) -> bool {
+    let peeked = stream
+        .set_read_timeout(Some(REJECTION_TIMEOUT))
+        .and_then(|()| stream.peek(&mut [0]));
+    let is_open = match peeked {
+        Ok(count) => count > 0,
+        Err(error) => matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
+    };
+    !is_open || stream.set_read_timeout(Some(timeout)).is_err()
+}
+
+fn never_responded(timeout: Duration) -> String {
+    let seconds = timeout.as_secs_f32();
+    format!("does not respond within {seconds} s, {SILENCE_CAUSES}")
 }
 
 fn connect(address: &str, timeout: Duration) -> Result<TcpStream, String> {
@@ -339,6 +406,7 @@ fn start_tls(
     context: &trialog_tls::Context,
     address: &str,
     stream: TcpStream,
+    timeout: Duration,
 ) -> Result<Stream<TcpStream>, Error> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let session = context
@@ -350,10 +418,8 @@ fn start_tls(
             _ if Failure::of(&error).is_some() => {
                 Error::fatal(format_args!("failed the TLS handshake: {error}"))
             }
-            ErrorKind::WouldBlock => Error::retriable("does not respond to the TLS handshake"),
-            _ => Error::retriable(
-                "closed the connection during the TLS handshake; the port may not use TLS",
-            ),
+            ErrorKind::WouldBlock => Error::retriable(never_responded(timeout)),
+            _ => Error::retriable(CLOSED_IN_HANDSHAKE),
         })
 }
 

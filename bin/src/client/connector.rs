@@ -1,14 +1,16 @@
-//! How the commands connect: the properties of `--command-config`.
+//! How the commands connect: the bootstrap addresses, and the properties of `--command-config`.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use trialog_core::config::properties;
+use trialog_core::config::properties::{self, Entry};
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
 use trialog_tls::{CLIENT_PROPERTIES, Context};
 
+use super::bootstrap::{self, Protocol};
+use super::librdkafka::{self, Translation};
 use crate::properties::{providers, text};
 use crate::security::Login;
 
@@ -18,75 +20,86 @@ pub struct Connector {
     pub(super) tls: Option<Context>,
     pub(super) login: Option<Login>,
     pub(super) client_id: Option<Str>,
-    /// `bootstrap.servers`
+    /// The bootstrap addresses as `HOST:PORT`. Empty if the user gave none.
     pub servers: Vec<String>,
 }
 
 impl Connector {
-    /// Reads a Java client's properties file. Also returns warnings. Messages have no final period, and contain no secret.
-    pub fn load(path: &Path) -> Result<(Connector, Vec<String>), String> {
-        let bytes =
-            std::fs::read(path).map_err(|error| format!("cannot read the file: {error}"))?;
-        let entries = properties::entries(&text::decode(&bytes)?);
-        let entries =
-            entries.map_err(|error| format!("line {} has a malformed \\u escape", error.line))?;
-        let mut values = BTreeMap::from_iter(
-            entries
-                .iter()
-                .map(|entry| (entry.name.clone(), entry.value.clone())),
-        );
+    /// Reads the properties file of a Java or librdkafka client, if there is one. `addresses` override its `bootstrap.servers`.
+    ///
+    /// Also returns warnings. Messages have no final period, and contain no secret.
+    pub fn load(
+        path: Option<&Path>,
+        addresses: &[String],
+    ) -> Result<(Connector, Vec<String>), String> {
+        let entries = path.map(read_entries).transpose()?.unwrap_or_default();
+        let pairs = entries.iter().cloned();
+        let mut values = pairs.map(|entry| (entry.name, entry.value)).collect();
         providers::resolve(&mut values).map_err(|(name, why)| format!("{name}: {why}"))?;
-        let read = RefCell::new(BTreeSet::new());
-        let connector = Connector::new(&|name| {
-            read.borrow_mut().insert(name.to_owned());
-            values.get(name).map(|value| value.trim().to_owned())
-        })?;
-        let mut warnings = connector
-            .tls
-            .iter()
-            .flat_map(Context::warnings)
-            .collect::<Vec<_>>();
-        let unread = entries.iter().filter(|entry| {
-            !read.borrow().contains(&entry.name) && !entry.name.starts_with("config.providers")
+        let mut file = Translation::new(values)?;
+
+        let listed = file.get("bootstrap.servers").unwrap_or_default();
+        let listed = listed.split(',').filter(|address| !address.is_empty());
+        let listed = Vec::from_iter(listed.map(str::to_owned));
+        // The prefixes in the file count even if its addresses are overridden, as its security.protocol would.
+        let all = [addresses, &listed].concat();
+        let protocol = Protocol::select(configured_protocol(&file)?, &all)?;
+        file.add_security(protocol)?;
+
+        let used = ["bootstrap.servers", "security.protocol"].map(str::to_owned);
+        let used = RefCell::new(BTreeSet::from(used));
+        let connector = Connector::new(protocol, &|name| {
+            used.borrow_mut().insert(name.to_owned());
+            file.get(name)
         });
-        // A line that is no property may be the rest of a key or a password.
-        let is_name = |name: &str| {
-            name == "acks"
-                || (name.contains('.') && name.bytes().all(|c| c == b'.' || c.is_ascii_lowercase()))
+        let mut connector = connector.map_err(|why| file.explain(why))?;
+        let servers = if addresses.is_empty() {
+            &listed
+        } else {
+            addresses
         };
-        let unread = Vec::from_iter(unread.map(|entry| match is_name(&entry.name) {
-            true => entry.name.clone(),
-            false => format!("line {}", entry.line),
-        }));
-        if !unread.is_empty() {
-            warnings.push(format!(
-                "these settings have no effect with {}: {}",
-                connector.protocol(),
-                unread.join(", ")
-            ));
+        let servers = servers.iter().map(|address| bootstrap::split(address).1);
+        connector.servers = servers.map(str::to_owned).collect();
+
+        let mut used = used.into_inner();
+        for (name, java) in file.origins {
+            if used.contains(java) {
+                used.insert(name);
+            }
         }
+        let mut warnings = Vec::from_iter(connector.tls.iter().flat_map(Context::warnings));
+        warnings.extend(unused_warning(&entries, &used, protocol));
         Ok((connector, warnings))
     }
 
-    fn new(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Connector, String> {
+    /// The user, for messages. Brokers derive a principal from a certificate by rules that a client cannot know.
+    pub fn user(&self) -> String {
+        match (&self.login, self.tls.as_ref().and_then(Context::subject)) {
+            (Some(login), _) => login.user().map_or_else(
+                || "the user of the token".to_owned(),
+                |name| format!("User:{name}"),
+            ),
+            (None, Some(subject)) => format!("the user of the certificate \"{subject}\""),
+            (None, None) => "User:ANONYMOUS".to_owned(),
+        }
+    }
+
+    fn new(
+        protocol: Protocol,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Connector, String> {
         let set = |name| lookup(name).filter(|value| !value.is_empty());
         if let Some(classes) = set("security.providers") {
             return Err(format!(
                 "security.providers={classes} selects Java classes, which Trialog cannot load. Remove the property"
             ));
         }
-        let protocol = lookup("security.protocol").map(|name| name.to_ascii_uppercase());
-        let (has_tls, has_sasl) = match protocol.as_deref() {
-            None | Some("PLAINTEXT") => (false, false),
-            Some("SSL") => (true, false),
-            Some("SASL_PLAINTEXT") => (false, true),
-            Some("SASL_SSL") => (true, true),
-            Some(other) => {
-                return Err(format!(
-                    "security.protocol={other} is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
-                ));
-            }
-        };
+        if protocol.has_sasl && set("sasl.mechanism").is_none() {
+            return Err(format!(
+                "{} needs sasl.mechanism and credentials in --command-config. Choose PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER: Kafka's default, Kerberos, is not supported",
+                protocol.name()
+            ));
+        }
         let client_id = set("client.id");
         if client_id
             .as_ref()
@@ -94,28 +107,55 @@ impl Connector {
         {
             return Err(format!("client.id is longer than {STRING_BYTES_MAX} bytes"));
         }
-        let tls = has_tls.then(|| {
+        let tls = protocol.has_tls.then(|| {
             Context::client(&|name| CLIENT_PROPERTIES.contains(&name).then(|| lookup(name))?)
         });
-        let servers = set("bootstrap.servers");
         Ok(Connector {
             tls: tls.transpose().map_err(|error| error.to_string())?,
-            login: has_sasl.then(|| Login::new(lookup)).transpose()?,
+            login: protocol.has_sasl.then(|| Login::new(lookup)).transpose()?,
             client_id: client_id.map(Str::from),
-            servers: servers
-                .iter()
-                .flat_map(|list| list.split(','))
-                .map(|server| server.trim().to_owned())
-                .collect(),
+            servers: Vec::new(),
         })
     }
+}
 
-    fn protocol(&self) -> &'static str {
-        match (&self.tls, &self.login) {
-            (None, None) => "security.protocol=PLAINTEXT",
-            (Some(_), None) => "security.protocol=SSL",
-            (None, Some(_)) => "security.protocol=SASL_PLAINTEXT",
-            (Some(_), Some(_)) => "security.protocol=SASL_SSL",
-        }
-    }
+fn read_entries(path: &Path) -> Result<Vec<Entry>, String> {
+    let bytes = std::fs::read(path).map_err(|error| format!("cannot read the file: {error}"))?;
+    properties::entries(&librdkafka::protect_backslashes(&text::decode(&bytes)?))
+        .map_err(|error| format!("line {} has a malformed \\u escape", error.line))
+}
+
+fn configured_protocol(file: &Translation) -> Result<Option<Protocol>, String> {
+    let protocol = file.get("security.protocol").map(|name| {
+        Protocol::parse(&name).ok_or_else(|| {
+            format!("security.protocol={name} is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+        })
+    });
+    protocol.transpose()
+}
+
+fn unused_warning(
+    entries: &[Entry],
+    used: &BTreeSet<String>,
+    protocol: Protocol,
+) -> Option<String> {
+    let unused = entries
+        .iter()
+        .filter(|entry| !used.contains(&entry.name) && !entry.name.starts_with("config.providers"));
+    // A line that is no property may be the rest of a key or a password.
+    let is_name = |name: &str| {
+        name == "acks"
+            || (name.contains('.') && name.bytes().all(|c| c == b'.' || c.is_ascii_lowercase()))
+    };
+    let unused = Vec::from_iter(unused.map(|entry| match is_name(&entry.name) {
+        true => entry.name.clone(),
+        false => format!("line {}", entry.line),
+    }));
+    (!unused.is_empty()).then(|| {
+        format!(
+            "these settings have no effect with security.protocol={}: {}",
+            protocol.name(),
+            unused.join(", ")
+        )
+    })
 }

@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use trialog_core::wire::{ErrorCode, Str};
+use trialog_core::wire::{ApiKey, ErrorCode, Str};
+
+use super::denial;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -19,6 +21,8 @@ pub struct Error {
     pub is_retriable: bool,
     /// May contain unescaped text from a broker.
     pub message: String,
+    /// What the client tried to do, if a broker returned the error. It completes "cannot …".
+    pub action: Option<String>,
 }
 
 impl Error {
@@ -27,6 +31,7 @@ impl Error {
             code: ErrorCode::NONE,
             is_retriable: false,
             message: message.to_string(),
+            action: None,
         }
     }
 
@@ -65,8 +70,8 @@ impl Error {
         }
         let detail = detail
             .map(|text| text.trim_end_matches('.'))
-            .filter(|text| !text.is_empty());
-        let message = match denial(code).or(detail).or(explanation(code)) {
+            .filter(|text| !text.is_empty() && code != ErrorCode::SECURITY_DISABLED);
+        let message = match detail.or(explanation(code)) {
             Some(detail) => format!("cannot {action}: {detail} ({code})"),
             None => format!("cannot {action}: {code}"),
         };
@@ -76,30 +81,24 @@ impl Error {
             code,
             is_retriable,
             message,
+            action: Some(action.to_string()),
         })
     }
-}
 
-/// Replaces a broker's message, which is either empty or a dump of the request.
-fn denial(code: ErrorCode) -> Option<&'static str> {
-    Some(match code {
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            "no ACL allows this user that operation on the cluster"
+    /// If the ACLs denied a request of `api`, names the user and the missing permission.
+    pub fn explain_denial(mut self, api: ApiKey, user: impl FnOnce() -> String) -> Error {
+        if let Some(resource) = denial::resource(self.code)
+            && let Some(action) = self.action.take()
+        {
+            self.message = format!(
+                "cannot {action}: the ACLs do not allow {} {} ({})",
+                user(),
+                denial::permission(api, resource),
+                self.code
+            );
         }
-        ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-            "no ACL allows this user that operation on the group"
-        }
-        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-            "no ACL allows this user that operation on the topic"
-        }
-        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => {
-            "no ACL allows this user that operation on the transactional id"
-        }
-        ErrorCode::SECURITY_DISABLED => {
-            "the cluster has no authorizer; set authorizer.class.name on all its nodes"
-        }
-        _ => return None,
-    })
+        self
+    }
 }
 
 /// Explains the common errors that brokers return without a message.
@@ -107,6 +106,9 @@ fn explanation(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE => {
             "there is no coordinator; a new cluster needs offsets.topic.replication.factor brokers for groups, and transaction.state.log.replication.factor for transactions"
+        }
+        ErrorCode::POLICY_VIOLATION => {
+            "a policy or limit of the cluster forbids it, such as trialog.max.groups; see the broker's log"
         }
         ErrorCode::GROUP_ID_NOT_FOUND => "the group does not exist",
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
@@ -119,6 +121,9 @@ fn explanation(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::NON_EMPTY_GROUP => "the group has members; stop its consumers first",
         ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
             "fewer than min.insync.replicas replicas are in sync"
+        }
+        ErrorCode::SECURITY_DISABLED => {
+            "the cluster has no authorizer; set authorizer.class.name on all its nodes"
         }
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "it does not exist",
         _ => return None,

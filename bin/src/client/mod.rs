@@ -5,13 +5,16 @@
 pub mod acls;
 pub mod admin;
 pub mod assignor;
+mod bootstrap;
 mod cluster;
 pub mod configs;
 mod connection;
 mod connector;
+mod denial;
 mod error;
 pub mod fetcher;
 pub mod groups;
+mod librdkafka;
 pub mod member;
 pub mod membership;
 pub mod offsets;

@@ -1,5 +1,6 @@
 //! Positions in a partition, as users write them, and their lookup with ListOffsets.
 
+use std::ops::Range;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,6 +15,8 @@ use super::topic_partition::{Offsets, TopicPartition, by_topic};
 pub const EARLIEST: i64 = -2;
 /// The ListOffsets timestamp for the high watermark, or the last stable offset.
 pub const LATEST: i64 = -1;
+/// The years 1973 to 5138, in milliseconds since the epoch.
+const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// Whether records of open and aborted transactions are visible (KIP-98).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,27 +32,51 @@ pub enum Position {
     End,
     Offset(i64),
     BeforeEnd(i64),
+    /// This many offsets after the current position.
+    Ahead(i64),
     /// The first record at or after this time, in milliseconds since the epoch.
     Time(i64),
 }
 
 impl FromStr for Position {
-    type Err = &'static str;
+    type Err = String;
 
-    fn from_str(text: &str) -> std::result::Result<Position, Self::Err> {
+    fn from_str(text: &str) -> std::result::Result<Position, String> {
         let position = match (text, text.split_at_checked(1)) {
             ("start" | "earliest" | "beginning", _) => Some(Position::Start),
             ("end" | "latest", _) => Some(Position::End),
-            (_, Some(("@", time))) => parse_time(time).map(Position::Time),
+            (_, Some(("@", time))) => match parse_number(time) {
+                Some(number) => Some(Position::Time(check_milliseconds(number)?)),
+                None => parse_time(time).map(Position::Time),
+            },
             (_, Some(("-", count))) => parse_number(count).map(Position::BeforeEnd),
+            (_, Some(("+", count))) => parse_number(count).map(Position::Ahead),
             _ => parse_number(text).map(Position::Offset),
         };
-        position.ok_or("expected start, end, an offset, -N (before the end), or a time: @1767225600000, @2026-01-01T00:00:00Z, @-15m")
+        position.ok_or_else(|| "expected start, end, an offset, +N (ahead), -N (before the end), or a time: @1767225600000, @2026-01-01T00:00:00Z, @-15m".to_owned())
     }
 }
 
-fn parse_number(text: &str) -> Option<i64> {
-    text.parse().ok().filter(|number| *number >= 0)
+/// Parses digits without a sign.
+pub fn parse_number(text: &str) -> Option<i64> {
+    let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
+    text.parse().ok().filter(|_| is_unsigned)
+}
+
+/// A time in the wrong unit would silently select the start or the end of every partition.
+fn check_milliseconds(number: i64) -> std::result::Result<i64, String> {
+    const DATE: &str = "a date such as @2026-01-01T12:00:00Z";
+    if (1..PLAUSIBLE_MS.start).contains(&number) {
+        return Err(format!(
+            "{number} looks like seconds, but a time is in milliseconds. Write @{number}000, or {DATE}"
+        ));
+    }
+    if number >= PLAUSIBLE_MS.end {
+        return Err(format!(
+            "{number} looks like microseconds or nanoseconds, but a time is in milliseconds. Write 13 digits, or {DATE}"
+        ));
+    }
+    Ok(number)
 }
 
 fn parse_time(text: &str) -> Option<i64> {
@@ -60,7 +87,7 @@ fn parse_time(text: &str) -> Option<i64> {
     }
     let date_time = humantime::parse_rfc3339_weak(text)
         .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")));
-    parse_number(text).or(date_time.ok().map(epoch_ms))
+    date_time.ok().map(epoch_ms)
 }
 
 /// Milliseconds since the epoch; 0 for earlier times.
@@ -70,10 +97,13 @@ pub fn epoch_ms(time: SystemTime) -> i64 {
 }
 
 /// The offset of `position` in each partition, clamped to the partition's start and end.
+///
+/// [`Position::Ahead`] counts from `current`, or from the start of a partition that it lacks.
 pub fn resolve(
     client: &mut Client,
     partitions: &[TopicPartition],
     position: Position,
+    current: &Offsets,
     isolation: Isolation,
 ) -> Result<Offsets> {
     let mut list = |timestamp| {
@@ -87,13 +117,19 @@ pub fn resolve(
         Position::Start => return list(EARLIEST),
         Position::End => return list(LATEST),
         Position::Time(time) => (list(LATEST)?, list(time)?),
-        Position::Offset(_) | Position::BeforeEnd(_) => (list(LATEST)?, list(EARLIEST)?),
+        Position::Offset(_) | Position::BeforeEnd(_) | Position::Ahead(_) => {
+            (list(LATEST)?, list(EARLIEST)?)
+        }
     };
     for (partition, offset) in &mut offsets {
         let (lower, end) = (lower[partition], *offset);
         *offset = match position {
             Position::Offset(wanted) => wanted.min(end).max(lower),
             Position::BeforeEnd(count) => end.saturating_sub(count).max(lower),
+            Position::Ahead(count) => {
+                let base = current.get(partition).copied().unwrap_or(lower);
+                base.saturating_add(count).min(end).max(lower)
+            }
             _ if lower < 0 => end,
             _ => lower,
         };
@@ -204,6 +240,8 @@ mod tests {
             ("end", Position::End),
             ("7", Position::Offset(7)),
             ("-7", Position::BeforeEnd(7)),
+            ("+7", Position::Ahead(7)),
+            ("@0", Position::Time(0)),
             ("@1767225600000", new_year),
             ("@2026-01-01", new_year),
             ("@2026-01-01T00:00:00Z", new_year),
@@ -215,6 +253,12 @@ mod tests {
             "",
             "@",
             "--1",
+            "-+1",
+            "++1",
+            "@+1767225600000",
+            "@1767225600",
+            "@20260101",
+            "@1767225600000000",
             "@-1",
             "é",
             "9223372036854775808",

@@ -105,12 +105,15 @@ struct Row {
 /// Runs an `acl` subcommand.
 pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     let (verb, acls) = match command {
-        Command::List(selection) => (
-            None,
-            acls::list(&mut options.connect()?, &selection.filters(MATCH))?,
-        ),
+        Command::List(selection) => {
+            selection.warn_of_patterns();
+            let filters = selection.filters(MATCH);
+            (None, acls::list(&mut options.connect()?, &filters)?)
+        }
         Command::Add { selection, rights } => {
             let acls = rights.acls(selection)?;
+            selection.reject_impossible_topics()?;
+            selection.warn_of_patterns();
             for other in selection
                 .principal
                 .iter()
@@ -130,6 +133,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             all,
             dry_run,
         } => {
+            selection.warn_of_patterns();
             let filters = match all {
                 true if selection.principal.is_empty() && selection.resources().is_empty() => {
                     return Err(Failure::usage("--all needs --principal or a resource."));
@@ -183,6 +187,41 @@ impl Selection {
             .into_iter()
             .flat_map(|(resource, names)| names.iter().map(move |name| (resource, name.clone())))
             .collect()
+    }
+
+    /// An ACL for a name that no topic can have would neither allow nor deny anything.
+    fn reject_impossible_topics(&self) -> Result<(), Failure> {
+        let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        let mut named = self.topic.iter().filter(|name| name.as_str() != "*");
+        let Some(name) = named.find(|name| !name.chars().all(is_legal)) else {
+            return Ok(());
+        };
+        let advice = pattern_advice("topic", name).unwrap_or_else(|| {
+            "A topic's name has only a-z A-Z 0-9 . _ and -. For several topics, repeat --topic."
+                .to_owned()
+        });
+        Err(Failure::usage(plain(&format!(
+            "--topic '{name}' matches no topic. {advice}"
+        ))))
+    }
+
+    /// The names of groups, transactional ids and users may contain `*`, and an ACL with such a name may exist.
+    fn warn_of_patterns(&self) {
+        for (resource, name) in self.resources() {
+            let flag = kebab_case(resource.name());
+            if let Some(advice) = pattern_advice(&flag, &name) {
+                exit::say(plain(&format!(
+                    "--{flag} '{name}' is taken literally. {advice}"
+                )));
+            }
+        }
+        for principal in &self.principal {
+            if principal.contains('*') && principal.as_str() != "User:*" {
+                exit::say(plain(&format!(
+                    "--principal '{principal}' is taken literally. The only wildcard is User:*, for all users."
+                )));
+            }
+        }
     }
 
     /// One filter for each principal and resource. `pattern` applies to names without `--prefixed`.
@@ -358,6 +397,19 @@ impl Row {
         ]
         .map(str::to_owned)
     }
+}
+
+/// What to write instead of a name that uses `*` as in a shell or a regular expression.
+fn pattern_advice(flag: &str, name: &str) -> Option<String> {
+    let (prefix, _) = name.split_once('*').filter(|_| name != "*")?;
+    Some(match prefix {
+        "" | "." => format!(
+            "A * is a wildcard only on its own: use --{flag} '*' for all names, or --prefixed with the beginning of a name."
+        ),
+        _ => format!(
+            "A * is a wildcard only on its own: for all names that begin with '{prefix}', use --{flag} '{prefix}' --prefixed."
+        ),
+    })
 }
 
 /// `describe-configs` for `DescribeConfigs`.

@@ -16,7 +16,7 @@ use crate::client::fetcher::{FetchedBatch, Fetcher};
 use crate::client::member::{Member, existing_partitions};
 use crate::client::offsets::{self, Isolation, Position};
 use crate::client::records::Batch;
-use crate::client::{Client, Offsets, TopicPartition};
+use crate::client::{Client, Offsets, TopicPartition, groups};
 use crate::exit::{self, Failure};
 use crate::output::{joined, plain};
 use crate::signals;
@@ -34,11 +34,11 @@ pub struct Args {
     /// The topics to read.
     #[arg(required = true, value_name = "TOPIC", value_parser = name)]
     topics: Vec<Str>,
-    /// Where to begin in each partition: start, end, an offset, -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and
+    /// Where to begin in each partition: start, end, an offset, +N (after the start), -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and
     /// epoch milliseconds). A group's committed offsets take precedence. Default: start.
     #[arg(short, long, value_name = "POSITION", allow_negative_numbers = true)]
     offset: Option<Position>,
-    /// Exit before this position, or at the current end if that comes first.
+    /// Exit before this position, or at the current end if that comes first. +N counts from where the command begins.
     #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
     until: Option<Position>,
     /// Exit at the current end instead of waiting for new records. The same as --until end.
@@ -91,7 +91,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         Isolation::ReadUncommitted
     };
     let initial = client.partitions(&args.topics, &args.partition)?;
-    let until = args.until.or(args.exit.then_some(Position::End));
+    let limits = limits(&mut client, args, &initial, isolation)?;
     let mut consumer = Consumer {
         args,
         isolation,
@@ -100,9 +100,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             .iter()
             .map(|topic| client.topic_id(topic))
             .collect(),
-        limits: until
-            .map(|until| offsets::resolve(&mut client, &initial, until, isolation))
-            .transpose()?,
+        limits,
         member: args
             .group
             .as_ref()
@@ -123,6 +121,28 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         member.leave();
     }
     result
+}
+
+/// The offsets of `--until` or `--exit`.
+fn limits(
+    client: &mut Client,
+    args: &Args,
+    partitions: &[TopicPartition],
+    isolation: Isolation,
+) -> Result<Option<Offsets>, Failure> {
+    let Some(until) = args.until.or(args.exit.then_some(Position::End)) else {
+        return Ok(None);
+    };
+    let mut first = Offsets::new();
+    if let Position::Ahead(_) = until {
+        let position = args.offset.unwrap_or(Position::Start);
+        first = offsets::resolve(client, partitions, position, &first, isolation)?;
+        if let Some(group) = &args.group {
+            first.extend(groups::committed(client, group, true)?);
+        }
+    }
+    let limits = offsets::resolve(client, partitions, until, &first, isolation)?;
+    Ok(Some(limits))
 }
 
 impl Consumer<'_> {
@@ -252,6 +272,7 @@ impl Consumer<'_> {
                 &mut self.client,
                 &partitions,
                 position,
+                &Offsets::new(),
                 self.isolation,
             )?);
         }
@@ -315,6 +336,7 @@ impl Consumer<'_> {
             &mut self.client,
             std::slice::from_ref(&partition),
             Position::Offset(old),
+            &Offsets::new(),
             self.isolation,
         )?;
         exit::say(plain(&format!(

@@ -44,7 +44,7 @@ enum Command {
 struct Reset {
     #[arg(value_parser = name)]
     group: Str,
-    /// The new position: start, end, an offset, -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and epoch milliseconds).
+    /// The new position: start, end, an offset, +N (after the committed offset), -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and epoch milliseconds).
     #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
     to: Position,
     /// Reset these topics. Default: all partitions for which the group has an offset.
@@ -244,7 +244,20 @@ fn reset(client: &mut Client, args: &Reset) -> Result<Vec<Change>, Failure> {
             plain(group)
         )));
     }
-    let new = offsets::resolve(client, &partitions, args.to, Isolation::ReadUncommitted)?;
+    if let Position::Ahead(count) = args.to
+        && let Some(partition) = partitions.iter().find(|key| !old.contains_key(key))
+    {
+        return Err(Failure::failed(plain(&format!(
+            "+{count} counts from the committed offset, and group {group} has none for {partition}. Pass an absolute position, or select other partitions with --partition."
+        ))));
+    }
+    let new = offsets::resolve(
+        client,
+        &partitions,
+        args.to,
+        &old,
+        Isolation::ReadUncommitted,
+    )?;
     if !args.dry_run {
         groups::commit(client, &Generation::none(group), &new)?;
     }

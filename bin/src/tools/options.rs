@@ -15,7 +15,7 @@ use crate::output::plain;
 /// Which cluster to connect to, and how.
 #[derive(clap::Args)]
 pub struct Bootstrap {
-    /// Brokers to connect to, separated by commas. Default: bootstrap.servers of --command-config, else those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
+    /// Brokers to connect to, separated by commas. A prefix such as PLAINTEXT:// or SSL:// is accepted. Default: bootstrap.servers of --command-config, else those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
     #[arg(
         short,
         long,
@@ -25,7 +25,7 @@ pub struct Bootstrap {
         env = "TRIALOG_BOOTSTRAP_SERVER"
     )]
     bootstrap_server: Vec<String>,
-    /// A Kafka client's properties file, with security.protocol, ssl.* and sasl.*.
+    /// The properties file of a Java client or of kcat, with security.protocol, ssl.* and sasl.*.
     #[arg(
         long,
         global = true,
@@ -38,18 +38,16 @@ pub struct Bootstrap {
 impl Bootstrap {
     /// The bootstrap addresses, of which there is at least one, and the settings of `--command-config`.
     pub fn load(&self) -> Result<(Vec<String>, Arc<Connector>), Failure> {
-        let mut connector = Connector::default();
-        if let Some(path) = &self.command_config {
-            let sentence = |text| plain(&format!("--command-config {}: {text}.", path.display()));
-            let warnings;
-            (connector, warnings) =
-                Connector::load(path).map_err(|why| Failure::config(sentence(why)))?;
-            warnings.into_iter().map(sentence).for_each(exit::say);
-        }
-        let given = [&self.bootstrap_server, &connector.servers]
-            .into_iter()
-            .find(|servers| !servers.is_empty());
-        let servers = given.cloned().or_else(dev::addresses);
+        let path = self.command_config.as_deref();
+        let sentence = |text| match path {
+            Some(path) => plain(&format!("--command-config {}: {text}.", path.display())),
+            None => plain(&format!("{text}.")),
+        };
+        let (connector, warnings) = Connector::load(path, &self.bootstrap_server)
+            .map_err(|why| Failure::config(sentence(why)))?;
+        warnings.into_iter().map(sentence).for_each(exit::say);
+        let given = Some(connector.servers.clone()).filter(|servers| !servers.is_empty());
+        let servers = given.or_else(dev::addresses);
         Ok((
             servers.unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
             Arc::new(connector),

@@ -54,7 +54,12 @@ pub struct Args {
 /// Produces until stdin ends. Succeeds only if every record was acknowledged.
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut client = args.options.connect()?;
-    admin::auto_create_topic(&mut client, &args.topic)?;
+    if admin::auto_create_topic(&mut client, &args.topic)? {
+        let (topic, suggestion) = (&args.topic, client.suggest_topic(&args.topic));
+        exit::say(plain(&format!(
+            "topic {topic} did not exist, so the cluster created it (auto.create.topics.enable).{suggestion} If that was a mistake, run `trialog topic delete {topic}`."
+        )));
+    }
     let partitions =
         client.partitions(std::slice::from_ref(&args.topic), args.partition.as_slice())?;
     let mut producer = Producer::new(client, partitions, args.compression)?;

@@ -32,7 +32,7 @@ enum Command {
         #[arg(short, long)]
         partition: i32,
         /// The offset of the transaction's first record.
-        #[arg(long, value_name = "OFFSET")]
+        #[arg(long, value_name = "OFFSET", value_parser = offset)]
         start_offset: i64,
     },
 }
@@ -63,4 +63,8 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             })
         }
     }
+}
+
+fn offset(text: &str) -> Result<i64, &'static str> {
+    crate::client::offsets::parse_number(text).ok_or("expected an offset, without a sign")
 }

@@ -68,10 +68,10 @@ fn nearest(name: &str) -> Option<&'static str> {
     let all = table::BROKER.iter().filter_map(|row| {
         let letters = letters(row.name);
         let may_be = letters.len().abs_diff(written.len()) <= most;
-        may_be.then(|| (slips(&written, &letters), row.name))
+        may_be.then(|| (edit_distance(&written, &letters), row.name))
     });
-    let (slips, near) = all.min()?;
-    (slips <= most).then_some(near)
+    let (distance, near) = all.min()?;
+    (distance <= most).then_some(near)
 }
 
 /// `processRoles` and `PROCESS_ROLES` are `process.roles`.
@@ -81,7 +81,8 @@ fn letters(name: &str) -> Vec<u8> {
 }
 
 /// How many letters were left out, added, changed or swapped with the next to get from one to the other.
-fn slips(one: &[u8], other: &[u8]) -> usize {
+#[must_use]
+pub fn edit_distance(one: &[u8], other: &[u8]) -> usize {
     let (mut before_last, mut last) = (Vec::new(), (0..=other.len()).collect::<Vec<_>>());
     for (at, letter) in one.iter().enumerate() {
         let mut row = vec![at + 1];

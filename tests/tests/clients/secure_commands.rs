@@ -142,20 +142,20 @@ fn manage_users_and_acls(node: &Node) {
         ("produce orders", "TOPIC_AUTHORIZATION_FAILED"),
         (
             "group describe billing",
-            "no ACL allows this user that operation on the group",
+            "the ACLs do not allow User:alice the operation describe on the group",
         ),
         (
             "user list",
-            "no ACL allows this user that operation on the cluster",
+            "the ACLs do not allow User:alice the operation describe on the cluster",
         ),
-        ("acl list", "cannot list the ACLs: no ACL allows"),
+        ("acl list", "cannot list the ACLs: the ACLs do not allow"),
         (
             "acl add --principal alice --cluster --operation all",
-            "cannot add the ACLs: no ACL allows",
+            "cannot add the ACLs: the ACLs do not allow User:alice the operation alter",
         ),
         (
             "acl remove --principal alice --all",
-            "cannot remove the ACLs: no ACL allows",
+            "cannot remove the ACLs: the ACLs do not allow User:alice the operation alter",
         ),
     ] {
         alice.spawn(command).fails(1, message);
@@ -207,7 +207,7 @@ fn manage_users_and_acls(node: &Node) {
     admin.text(&format!("acl add {denial}"));
     alice
         .spawn("consume orders --exit")
-        .fails(1, "no ACL allows this user that operation on the topic");
+        .fails(1, "User:alice the operation read on the topic");
     assert_eq!(count(&format!("acl remove {denial} --dry-run")), 1);
     assert_eq!(
         [1, 0].map(|_| count(&format!("acl remove {denial}"))),

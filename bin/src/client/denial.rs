@@ -1,0 +1,60 @@
+//! Names the permission that an authorization error stands for. A broker's own message is empty, or a dump of the request.
+
+use trialog_core::wire::{ApiKey, ErrorCode};
+
+/// The type of resource that `code` denies, if it is an authorization error.
+pub fn resource(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "cluster",
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => "group",
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => "topic",
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "transactional id",
+        _ => return None,
+    })
+}
+
+/// What a request of `api` needs on `resource`, in the words of `trialog acl`.
+pub fn permission(api: ApiKey, resource: &str) -> String {
+    use ApiKey::*;
+    let operation = match api {
+        InitProducerId if resource == "cluster" => {
+            return "the operation write on any topic".to_owned();
+        }
+        Produce | InitProducerId => "write",
+        Fetch | OffsetCommit | JoinGroup | SyncGroup | Heartbeat | LeaveGroup
+        | DescribeProducers => "read",
+        Metadata
+        | ListOffsets
+        | OffsetFetch
+        | FindCoordinator
+        | DescribeGroups
+        | ConsumerGroupDescribe
+        | ListGroups
+        | DescribeAcls
+        | DescribeLogDirs
+        | DescribeQuorum
+        | DescribeTransactions
+        | DescribeUserScramCredentials
+        | ListPartitionReassignments => "describe",
+        CreateTopics => "create",
+        DeleteTopics | DeleteGroups => "delete",
+        DescribeConfigs => "describe-configs",
+        IncrementalAlterConfigs => "alter-configs",
+        // Only a controller's listener denies DescribeCluster.
+        DescribeCluster
+        | CreatePartitions
+        | CreateAcls
+        | DeleteAcls
+        | AlterUserScramCredentials
+        | AlterPartitionReassignments
+        | ElectLeaders
+        | WriteTxnMarkers
+        | UpdateFeatures
+        | AddRaftVoter
+        | RemoveRaftVoter
+        | UnregisterBroker
+        | UnregisterController => "alter",
+        _ => return format!("{} requests on the {resource}", api.name()),
+    };
+    format!("the operation {operation} on the {resource}")
+}
