@@ -180,7 +180,8 @@ pub fn await_assignments(client: &mut Client, is_current: &dyn Fn(&Assignments) 
     });
 }
 
-fn by_partition(metadata: MetadataResponse) -> Assignments {
+/// The partitions of a Metadata response.
+pub fn by_partition(metadata: MetadataResponse) -> Assignments {
     let topics = metadata.topics.into_iter();
     topics
         .flat_map(|topic| partitions_of(&topic).into_iter().zip(topic.partitions))

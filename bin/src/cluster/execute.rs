@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::obstacles::{self, Obstacles};
 use super::plan::{Move, Plan, named};
 use super::progress::Progress;
 use super::snapshot::Snapshot;
@@ -22,6 +23,9 @@ use crate::signals;
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(800);
 
+/// The sizes of new replicas, by partition and broker.
+type Replicated = BTreeMap<(TopicPartition, i32), u64>;
+
 /// Runs `plan` with at most `parallel` moves at a time.
 pub fn run(
     client: &mut Client,
@@ -33,14 +37,23 @@ pub fn run(
     let (sender, interrupts) = mpsc::channel();
     signals::on_stop(move || sender.send(()).unwrap_or(()))?;
     let moved = move_replicas(client, plan, throttle, parallel, &interrupts);
-    moved.and_then(|()| throttle.end(client)).map_err(|error| {
+    let ended = moved.and_then(|obstacles| throttle.end(client).map(|()| obstacles));
+    let obstacles = ended.map_err(|error| {
         Failure::failed(format_args!(
             "{}. Moves in progress continue. Run the command again to complete the plan and remove its throttles.",
             plain(&error.message)
         ))
     })?;
-    let assignments = verify(client, plan)?;
-    Ok(elect_leaders(client, snapshot, &assignments)?)
+    let mut assignments = verify(client, plan, &obstacles)?;
+    assignments.retain(|name, _| !obstacles.contains_key(name));
+    elect_leaders(client, snapshot, &assignments)?;
+    match obstacles.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed(format_args!(
+            "{}. Any other moves are complete. See `trialog status`, start the brokers that are down, and run the command again. If the target of a move is lost for good, `trialog cluster drain` of that broker cancels the move.",
+            plain(&obstacles::describe(&obstacles))
+        ))),
+    }
 }
 
 /// Reads each ISR again first, because it may have changed while the plan waited for its confirmation.
@@ -64,13 +77,14 @@ fn cancel(client: &mut Client, plan: &Plan) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns when all moves have ended, or when all remaining ones have had obstacles for the client's timeout. Returns those obstacles.
 fn move_replicas(
     client: &mut Client,
     plan: &Plan,
     throttle: &mut Throttle,
     parallel: usize,
     interrupts: &Receiver<()>,
-) -> Result<(), Error> {
+) -> Result<Obstacles, Error> {
     cancel(client, plan)?;
     let all = Vec::from_iter(&plan.moves);
     throttle.begin(client, &all)?;
@@ -80,6 +94,7 @@ fn move_replicas(
 
     let (mut queue, mut progress) = (VecDeque::from(queue), Progress::new(plan));
     let (mut done_moves, mut done_bytes, mut interval) = (0, 0_u64, POLL_INTERVAL_MIN);
+    let (mut replicated, mut blocked_since) = (Replicated::new(), None);
     loop {
         let in_progress = client.retry(reassignments::list)?;
         let is_moving = |step: &Move| in_progress.contains_key(&step.partition);
@@ -91,13 +106,26 @@ fn move_replicas(
             interval = POLL_INTERVAL_MIN;
         }
         if running.is_empty() && queue.is_empty() {
-            return Ok(());
+            return Ok(Obstacles::new());
+        }
+
+        let remaining = Vec::from_iter(running.iter().chain(&queue).copied());
+        let obstacles = client.retry(|client| obstacles::find(client, &remaining, &in_progress))?;
+        let is_blocked = |step: &Move| obstacles.contains_key(&step.partition);
+        progress.report_obstacles(&obstacles, client.timeout());
+        if !remaining.iter().all(|step| is_blocked(step)) {
+            blocked_since = None;
+        } else if blocked_since.get_or_insert_with(Instant::now).elapsed() >= client.timeout() {
+            return Ok(obstacles);
         }
 
         // If a reassignment replaces another, the controller no longer waits for the replicas that the first one added.
+        let active = running.iter().filter(|step| !is_blocked(step)).count();
         let mut batch = Vec::new();
-        while running.len() + batch.len() < parallel
-            && let Some(index) = queue.iter().position(|step| !is_moving(step))
+        while active + batch.len() < parallel
+            && let Some(index) = queue
+                .iter()
+                .position(|step| !is_moving(step) && !is_blocked(step))
         {
             batch.extend(queue.remove(index));
         }
@@ -105,7 +133,8 @@ fn move_replicas(
         start(client, &batch)?;
         running.extend(batch);
 
-        let bytes = done_bytes.saturating_add(replicated_bytes(client, &running));
+        measure(client, &running, &mut replicated);
+        let bytes = done_bytes.saturating_add(replicated_bytes(&running, &replicated));
         progress.update(done_moves, bytes, &running);
         if interrupts.recv_timeout(interval).is_ok() {
             return Err(Error::fatal("interrupted"));
@@ -124,34 +153,41 @@ fn start(client: &mut Client, moves: &[&Move]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The bytes that the new replicas of `moves` have so far. A broker that does not respond counts as having none.
-fn replicated_bytes(client: &mut Client, moves: &[&Move]) -> u64 {
-    let mut total = 0_u64;
+/// Updates `replicated` for the new replicas of `moves`. A broker that does not respond keeps its last known sizes.
+fn measure(client: &mut Client, moves: &[&Move], replicated: &mut Replicated) {
     for (id, address) in client.brokers().unwrap_or_default() {
         let incoming = moves
             .iter()
             .filter(|step| step.replicas.added().any(|added| added == id));
-        let expected: BTreeMap<TopicPartition, u64> = incoming
-            .map(|step| (step.partition.clone(), step.replica_bytes))
-            .collect();
-        if expected.is_empty() {
+        let partitions = Vec::from_iter(incoming.map(|step| step.partition.clone()));
+        if partitions.is_empty() {
             continue;
         }
-        let partitions = Vec::from_iter(expected.keys().cloned());
         let dirs = reassignments::log_dirs(client, &address, Some(&partitions));
-        for (name, size) in reassignments::sizes(&dirs.unwrap_or_default()) {
-            total = total.saturating_add(size.min(expected.get(&name).copied().unwrap_or(0)));
+        let sizes = reassignments::sizes(&dirs.unwrap_or_default());
+        replicated.extend(sizes.into_iter().map(|(name, size)| ((name, id), size)));
+    }
+}
+
+/// The part of the planned bytes of `moves` that their new replicas have.
+fn replicated_bytes(moves: &[&Move], replicated: &Replicated) -> u64 {
+    let mut total = 0_u64;
+    for step in moves {
+        for id in step.replicas.added() {
+            let size = replicated.get(&(step.partition.clone(), id)).copied();
+            total = total.saturating_add(size.unwrap_or(0).min(step.replica_bytes));
         }
     }
     total
 }
 
 /// A reassignment also ends when somebody cancels it, so this compares the result with the plan.
-fn verify(client: &mut Client, plan: &Plan) -> Result<Assignments, Failure> {
+fn verify(client: &mut Client, plan: &Plan, obstacles: &Obstacles) -> Result<Assignments, Failure> {
     // A later move of a partition overwrites its adopted one.
     let targets: BTreeMap<&TopicPartition, &Vec<i32>> = plan
         .moves
         .iter()
+        .filter(|step| !obstacles.contains_key(&step.partition))
         .map(|step| (&step.partition, &step.replicas.to))
         .collect();
     let deviations = |assignments: &Assignments| {

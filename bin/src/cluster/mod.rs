@@ -8,6 +8,7 @@ mod config;
 mod execute;
 mod moves;
 mod nodes;
+mod obstacles;
 mod plan;
 mod planner;
 mod progress;

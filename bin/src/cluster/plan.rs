@@ -22,6 +22,7 @@ pub struct Move {
     pub replicas: Reassignment,
     /// The broker that sends the data.
     pub leader: Option<i32>,
+    /// 0 without a leader.
     pub replica_bytes: u64,
     /// The move was in progress before this run.
     pub is_adopted: bool,
@@ -32,6 +33,11 @@ impl Move {
     pub fn bytes(&self) -> u64 {
         let added = self.replicas.added().count() as u64;
         self.replica_bytes.saturating_mul(added)
+    }
+
+    /// Only a leader is sure to have all the data.
+    fn is_size_known(&self) -> bool {
+        self.leader.is_some() || self.replicas.added().next().is_none()
     }
 }
 
@@ -134,6 +140,14 @@ impl Plan {
             .iter()
             .map(Move::bytes)
             .fold(0, u64::saturating_add)
+    }
+
+    /// How many moves [`Plan::bytes`] omits.
+    pub fn unknown_sizes(&self) -> usize {
+        self.moves
+            .iter()
+            .filter(|step| !step.is_size_known())
+            .count()
     }
 
     fn new_replicas(&self) -> usize {
@@ -258,7 +272,10 @@ impl Plan {
                     step.partition.to_string(),
                     joined(&step.replicas.from),
                     joined(&step.replicas.to),
-                    DecimalBytes(step.bytes()).to_string(),
+                    match step.is_size_known() {
+                        true => DecimalBytes(step.bytes()).to_string(),
+                        false => "unknown".to_owned(),
+                    },
                     note.to_owned(),
                 ]
             });
@@ -294,11 +311,15 @@ impl Plan {
         if self.is_empty() {
             return "Nothing to move.".to_owned();
         }
+        let size = match (DecimalBytes(self.bytes()), self.unknown_sizes()) {
+            (bytes, 0) => bytes.to_string(),
+            (DecimalBytes(0), _) => "size unknown".to_owned(),
+            (bytes, _) => format!("at least {bytes}"),
+        };
         let mut summary = format!(
-            "Plan: {} with {} ({}), and {}.",
+            "Plan: {} with {} ({size}), and {}.",
             counted(self.moves.len(), "move"),
             counted(self.new_replicas(), "new replica"),
-            DecimalBytes(self.bytes()),
             counted(self.leader_changes, "leader change")
         );
         if let (Some(rate), Some(seconds @ 1..)) = (self.rate, self.estimated_seconds) {
@@ -324,6 +345,7 @@ impl Plan {
                 "from": step.replicas.from,
                 "to": step.replicas.to,
                 "bytes": step.bytes(),
+                "size_known": step.is_size_known(),
                 "adopted": step.is_adopted,
             })
         });

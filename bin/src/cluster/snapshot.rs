@@ -92,7 +92,12 @@ impl Snapshot {
                 let address = address(&registered.host, registered.port);
                 let mut dirs = reassignments::log_dirs(client, &address, None)?;
                 let sizes = reassignments::sizes(&dirs);
-                for partition in &mut self.partitions {
+                // Without a leader, the live replicas may have only a part of the data.
+                for partition in self
+                    .partitions
+                    .iter_mut()
+                    .filter(|each| each.leader.is_some())
+                {
                     let size = sizes.get(&partition.name).copied().unwrap_or(0);
                     partition.bytes = partition.bytes.max(size);
                 }
