@@ -225,6 +225,12 @@ catalogue! {
     CorruptReplica "corrupt-replica": Disk, on Node, nodes 2, seeds 30 every 6;
     /// A node crashes, or its disk fails, while it completes a move between log directories or starts a repair.
     DeathInRename "death-in-rename": Targeted, on Any, nodes 1, seeds 40 every 10, involves [ProcessCrash, PowerCut, DiskError];
+    /// The file system is frozen, as by `fsfreeze`: writes block, and no error is reported.
+    LastingDiskFreeze "lasting-disk-freeze": Lasting, on Node, nodes 2, involves [SlowDisk];
+    /// The device hangs: writes reach the page cache, but no sync completes.
+    LastingDiskHang "lasting-disk-hang": Lasting, on Node, nodes 2, involves [SlowDisk];
+    /// One node crashes, or all. From then on, a start script deletes each controller's `quorum-state` at every start.
+    QuorumStateDeleted "quorum-state-deleted": Operator, on Node, nodes 2, seeds 20 every 15, involves [ProcessCrash];
 }
 
 impl Fault {

@@ -69,6 +69,8 @@ pub enum ClusterEvent {
     QuorumUnavailable {
         /// For how long.
         seconds: u64,
+        /// What this node can see of the cause, and what the operator can do, in complete sentences.
+        cause: String,
     },
     /// A connection to another node failed while a request needed it.
     PeerFailed {

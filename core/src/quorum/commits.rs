@@ -3,6 +3,7 @@
 //! A leader has its own batches at hand; whatever another leader wrote, or an earlier life, is read from the log, a piece a step. Owns no
 //! rule of what is committed.
 
+use super::divergence::Witness;
 use super::{
     Batch, Content, Control, MetadataLog, PIECE_BYTES, Quorum, QuorumEvent, Role, records,
 };
@@ -86,7 +87,18 @@ impl Quorum {
     fn hand(&mut self, cx: &mut Cx, batch: Batch, own: bool) {
         self.handed = batch.last.next();
         self.snapshots.last_timestamp = batch.timestamp;
-        let Batch { last, epoch, .. } = batch;
+        let Batch {
+            base,
+            last,
+            epoch,
+            timestamp,
+            ..
+        } = batch;
+        self.divergence.witness = Some(Witness {
+            base,
+            epoch,
+            timestamp,
+        });
         match batch.content {
             Content::Records(records) if own => {
                 self.events.push_back(QuorumEvent::Committed {

@@ -20,6 +20,8 @@ pub struct QuorumConfig {
     pub bootstrap_servers: BTreeMap<NodeId, Address>,
     /// `process.roles` has `controller`.
     pub is_controller: bool,
+    /// `process.roles` has `broker`.
+    pub is_broker: bool,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
     /// `controller.quorum.election.timeout.ms`: a voter that knows no leader stands after this time, or up to twice as long.
@@ -85,6 +87,7 @@ impl QuorumConfig {
                 .map(|(nth, server)| (NodeId(-nth), server))
                 .collect(),
             is_controller: config.roles().controller,
+            is_broker: config.roles().broker,
             auto_join: config.flag("controller.quorum.auto.join.enable"),
             listener: names
                 .first()

@@ -131,6 +131,10 @@ impl Quorum {
             self.copying = None;
             return;
         }
+        let file = self.copying.as_ref().map(|copying| copying.bytes.clone());
+        if self.is_foreign_snapshot(cx, store, file.unwrap_or_default().freeze()) {
+            return self.reject_leader(cx, store);
+        }
         if let Some((log, copying)) = self.log.zip(self.copying.as_mut()) {
             let (name, content) = (copying.id.file_name(), copying.bytes.clone().freeze());
             copying.storing = Some(store.replace_file(cx, log, &name, content));
@@ -177,6 +181,7 @@ impl Quorum {
     ) {
         self.phase = super::Phase::Emptying(id);
         self.anew = true;
+        self.divergence.forget_batches();
         self.in_flight.clear();
         self.handing = None;
         self.events.push_back(QuorumEvent::Anew);

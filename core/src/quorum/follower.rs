@@ -45,6 +45,8 @@ pub(super) struct Following {
     /// This node has everything that was committed when the leader last answered.
     pub(super) complete: bool,
     pub(super) joining: Joining,
+    /// Until then an observer trusts that the leader has its history. After a failure or a pause, another process may respond.
+    pub(super) verified_until: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +54,8 @@ pub(super) enum Fetching {
     /// Once this time has come, and everything is synced.
     Due(Instant),
     Asked,
+    /// The leader's batch at the offset of the witness is requested.
+    Verifying,
     /// The log is being cut.
     Truncating,
     /// A snapshot comes in the place of the log.
@@ -94,6 +98,7 @@ impl Quorum {
             fetching: Fetching::Due(cx.now.mono),
             complete: false,
             joining: Joining::default(),
+            verified_until: Instant(0),
         }));
         cx.out.mark(Mark::ControllerFollowed);
         self.save(cx, store);
@@ -104,9 +109,7 @@ impl Quorum {
         let silent = following.heard_at + self.config.fetch_timeout;
         let silent = silent.max(self.search.next_at);
         match following.fetching {
-            Fetching::Due(at) if self.synced >= self.next && self.saving.is_none() => {
-                silent.min(at)
-            }
+            Fetching::Due(at) if self.synced >= self.next && !self.is_saving() => silent.min(at),
             _ => silent,
         }
     }
@@ -130,8 +133,8 @@ impl Quorum {
     pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let synced = self.synced >= self.next || cx.mutants.has(Mutant::FetchBeforeSync);
         let takes_part = self.phase == Phase::Voting && !self.is_storing_copy();
-        let ready = takes_part && synced && self.saving.is_none();
-        let Role::Follower(following) = &mut self.role else {
+        let ready = takes_part && synced && !self.is_saving();
+        let Role::Follower(following) = &self.role else {
             return;
         };
         let is_due = matches!(following.fetching, Fetching::Due(at) if at <= cx.now.mono);
@@ -143,12 +146,18 @@ impl Quorum {
             self.blank = false;
             return self.save(cx, store);
         }
-        following.fetching = Fetching::Asked;
         let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
+        if self.request_witness(cx, store) {
+            return;
+        }
         self.reconcile_membership(cx);
         let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
         let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
         let patience = self.config.request_timeout + wait;
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching = Fetching::Asked;
+            following.verified_until = cx.now.mono + patience;
+        }
         let waiter = Asked::Fetch { epoch, from };
         self.send(cx, leader, request.into(), patience, waiter);
     }
@@ -204,6 +213,7 @@ impl Quorum {
     ) {
         let from = reply.from;
         let answer = reply.outcome.as_ref().ok();
+        self.contacts.on_reply(from, answer.is_some());
         match reply.waiter {
             Asked::Vote { epoch, pre } => {
                 if let Some(answer) = answer.and_then(|answer| answer.read::<VoteRequest>()) {
@@ -234,7 +244,7 @@ impl Quorum {
                 self.on_versions(cx, store, response);
             }
             Asked::Membership { epoch, api } => self.on_membership_reply(cx, epoch, api, reply),
-            Asked::Fetch { epoch, from: at } => {
+            Asked::Fetch { epoch, .. } | Asked::Witness { epoch } => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
                 if let Some(answer) = &answer {
                     self.report_cluster_id(cx, store, from, answer.error_code);
@@ -242,7 +252,10 @@ impl Quorum {
                 if answer.is_none() && !self.may_stand() {
                     self.seek_leader(cx, store);
                 }
-                self.fetched(cx, store, (epoch, at), answer);
+                match reply.waiter {
+                    Asked::Fetch { from, .. } => self.fetched(cx, store, (epoch, from), answer),
+                    _ => self.on_witness(cx, store, epoch, answer),
+                }
             }
             Asked::Leader => {
                 let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
@@ -282,27 +295,15 @@ impl Quorum {
         (epoch, from): (LeaderEpoch, Offset),
         answer: Option<FetchResponse>,
     ) {
-        let Role::Follower(following) = &mut self.role else {
+        let Role::Follower(following) = &self.role else {
             return;
         };
         if epoch != self.state.epoch || following.fetching != Fetching::Asked || from != self.next {
             return;
         }
-        following.fetching = Fetching::Due(cx.now.mono + PAUSE);
-        let Some(mut answer) = answer.filter(|answer| answer.error_code == ErrorCode::NONE) else {
+        let Some(told) = self.accept_response(cx, store, answer) else {
             return;
         };
-        let topic = std::mem::take(&mut answer.responses).into_iter().next();
-        let Some(told) = topic.and_then(|topic| topic.partitions.into_iter().next()) else {
-            return;
-        };
-        let current = &told.current_leader;
-        let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
-        if told.error_code != ErrorCode::NONE {
-            self.hears(cx, store, epoch, leader, address_in!(answer, leader));
-            return;
-        }
-        (following.heard_at, following.answers) = (cx.now.mono, true);
         if told.diverging_epoch.epoch >= 0 {
             return self.diverged(cx, store, &told);
         }
@@ -311,12 +312,17 @@ impl Quorum {
                 end: Offset(told.snapshot_id.end_offset),
                 epoch: LeaderEpoch(told.snapshot_id.epoch),
             };
+            let recoveries = |offset: Offset| offset.0 / super::checkpoint::RECOVERY_OFFSET_STEP;
+            if self.next > Offset(0) && recoveries(id.end) > recoveries(self.next) {
+                return self.fail(super::startup::predates_recovery(self.next));
+            }
             if id.end > self.high_watermark && !cx.mutants.has(Mutant::PassOverSnapshot) {
                 self.begin_copy(cx, store, id);
             }
             return;
         }
-        following.fetching = Fetching::Due(cx.now.mono);
+        self.set_fetching(Fetching::Due(cx.now.mono));
+        self.clear_divergence(cx, store);
         let records = told.records.unwrap_or_default();
         if let Err(error) = self.copy(cx, store, &records) {
             if let Role::Follower(following) = &mut self.role {
@@ -342,12 +348,41 @@ impl Quorum {
         if told_end > self.high_watermark {
             self.high_watermark = told_end.min(self.next);
         }
+        self.save_committed_end(cx, store);
         let complete = told_end <= self.next && self.is_of_epoch(store, told_end);
         if let Role::Follower(following) = &mut self.role {
             following.complete |= complete;
         }
         self.advance(cx, store);
         self.fetch_if_due(cx, store);
+    }
+
+    /// The partition in the leader's response to a Fetch, unless the request has failed. The next one is due after a pause.
+    pub(super) fn accept_response<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        response: Option<FetchResponse>,
+    ) -> Option<PartitionData> {
+        let Role::Follower(following) = &mut self.role else {
+            return None;
+        };
+        following.fetching = Fetching::Due(cx.now.mono + PAUSE);
+        let verified_until = std::mem::take(&mut following.verified_until);
+        let mut response = response.filter(|response| response.error_code == ErrorCode::NONE)?;
+        let topic = std::mem::take(&mut response.responses).into_iter().next()?;
+        let partition = topic.partitions.into_iter().next()?;
+        if partition.error_code != ErrorCode::NONE {
+            let (sender, current) = (following.leader, &partition.current_leader);
+            let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
+            let address = address_in!(response, leader);
+            self.on_leader_report(cx, store, sender, (epoch, leader), address);
+            return None;
+        }
+        following.verified_until = verified_until;
+        self.heard(cx);
+        self.lost_state.reports.clear();
+        Some(partition)
     }
 
     /// Is a record of the present epoch committed below `end`? A leader that was just elected may not know yet what was committed before.
@@ -415,9 +450,8 @@ impl Quorum {
         let theirs = &told.diverging_epoch;
         let (_, own) = store.epoch_end(log, LeaderEpoch(theirs.epoch));
         let same = Offset(theirs.end_offset).min(own.max(Offset(0)));
-        if same < self.high_watermark || same >= self.next {
-            let (leader, end) = (self.leader().unwrap_or(NodeId::NONE), self.high_watermark);
-            return self.fail(format!("active controller {leader} lacks records that were committed up to offset {end}: its disk, or this node's, was replaced by an older copy. Stop all controllers, and give each the __cluster_metadata-0 with the highest end offset"));
+        if same < self.committed_end() || same >= self.next {
+            return self.reject_leader(cx, store);
         }
         if cx.mutants.has(Mutant::KeepDivergingTail) {
             return;
@@ -446,6 +480,7 @@ impl Quorum {
     /// The log was cut: it ends here now.
     pub(super) fn on_truncated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, end: Offset) {
         (self.next, self.synced, self.truncating) = (end, end, false);
+        self.divergence.truncate(end);
         if self.voters_offset() >= Some(end) && !cx.mutants.has(Mutant::KeepTruncatedVoters) {
             self.history.truncate(end);
         }

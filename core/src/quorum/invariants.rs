@@ -19,7 +19,7 @@ impl Quorum {
             "the metadata log is applied to {applied}, committed to {committed}, synced to {synced} and ends at {end}"
         );
         assert!(
-            self.held.is_empty() || self.saving.is_some() || self.unsaved,
+            self.held.is_empty() || self.is_saving() || self.unsaved,
             "requests wait for a write of quorum-state that is not in progress"
         );
         assert!(

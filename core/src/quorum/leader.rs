@@ -43,6 +43,7 @@ impl Quorum {
         self.state.leader = me;
         self.state.set_vote(None);
         self.blank = false;
+        self.lost_state.reports.clear();
         self.become_role(Role::Leader(Leading {
             opened: false,
             first: Offset(i64::MAX),

@@ -10,11 +10,13 @@ mod cluster_id;
 mod commits;
 mod config;
 mod copying;
+mod divergence;
 mod follower;
 mod history;
 mod invariants;
 mod joining;
 mod leader;
+mod lost_state;
 mod membership;
 mod observer;
 mod outage;
@@ -43,16 +45,19 @@ pub(crate) use outage::Outage;
 pub use records::{Batch, Content, Control};
 pub use serving::Fetched;
 pub use state_file::QuorumState;
-pub use store::MetadataLog;
+pub use store::{DirectoryOrigin, MetadataLog};
 pub(crate) use voters::endpoints_of;
 pub use voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
 
 use changes::Addition;
+use divergence::Divergence;
 use follower::Following;
 use history::VoterHistory;
 use leader::Leading;
+use lost_state::LostState;
 use membership::LeaderAddress;
 use observer::Search;
+use outage::Contacts;
 use snapshots::Snapshots;
 use voting::Campaign;
 
@@ -116,6 +121,12 @@ enum Phase {
     Stopped,
     /// `quorum-state` is read.
     State(ReadId),
+    /// A controller reads its copy of `quorum-state`.
+    VoteCopy(ReadId),
+    /// A broker reads its last recorded high watermark.
+    Committed(ReadId),
+    /// The marker of an earlier divergence is read.
+    Marker(ReadId),
     /// The newest snapshot is read.
     Snapshot(ReadId),
     /// The newest snapshot does not fit the log. It is read for its voters.
@@ -158,6 +169,7 @@ pub enum Asked {
     Fetch { epoch: LeaderEpoch, from: Offset },
     Snapshot { epoch: LeaderEpoch, position: i64 },
     EndEpoch { epoch: LeaderEpoch, is_retry: bool },
+    Witness { epoch: LeaderEpoch },
     Leader,
     Versions,
     Membership { epoch: LeaderEpoch, api: ApiKey },
@@ -175,13 +187,16 @@ pub struct Quorum {
     directory_id: Uuid,
     cluster_id: Option<Str>,
     state: QuorumState,
-    /// A static voter or a restored backup has no `quorum-state`: it has never taken part, or its disk was replaced and it has not copied everything yet.
+    /// This node has no record of its votes: it has never taken part, or it has lost `quorum-state` and not recovered from that yet.
     blank: bool,
+    lost_state: LostState,
+    divergence: Divergence,
+    contacts: Contacts,
     role: Role,
     /// The operator was told what that means.
     warned: bool,
-    /// `quorum-state` is being written.
-    saving: Option<ReadId>,
+    /// The writes of `quorum-state` and its copy that are in progress.
+    saving: Vec<ReadId>,
     /// It has changed since.
     unsaved: bool,
     /// What leaves when it is on disk.
@@ -241,11 +256,14 @@ impl Quorum {
             cluster_id: None,
             state,
             blank: true,
+            lost_state: LostState::default(),
+            divergence: Divergence::default(),
+            contacts: Contacts::default(),
             warned: false,
             role: Role::Unattached {
                 stands_at: Instant(u64::MAX),
             },
-            saving: None,
+            saving: Vec::new(),
             unsaved: false,
             held: Vec::new(),
             peers,
@@ -420,6 +438,9 @@ impl Quorum {
     ) -> bool {
         let step = match self.phase {
             Phase::State(read) if read == id => self.on_state(cx, store, result),
+            Phase::VoteCopy(read) if read == id => self.on_state_copy(cx, store, result),
+            Phase::Committed(read) if read == id => self.on_committed_end(cx, store, result),
+            Phase::Marker(read) if read == id => self.on_marker(cx, store, result),
             Phase::Snapshot(read) if read == id => self.on_snapshot(cx, store, result),
             Phase::Inspecting(read) if read == id => self.on_unfit_snapshot(cx, store, result),
             Phase::Bootstrap(read) if read == id => self.on_bootstrap(cx, store, result),
@@ -439,11 +460,13 @@ impl Quorum {
         id: ReadId,
         result: &Result<(), String>,
     ) -> bool {
-        if self.saving.take_if(|saving| *saving == id).is_none() {
-            return self.on_copy_stored(cx, store, id, result)
+        if !self.saving.contains(&id) {
+            return self.on_offset_written(id)
+                || self.on_copy_stored(cx, store, id, result)
                 || self.on_snapshot_stored(cx, store, id, result);
         }
         match result {
+            Ok(()) if self.saving.len() > 1 => self.saving.retain(|write| *write != id),
             Ok(()) => self.saved(cx, store),
             Err(why) => self.fail(format!("quorum-state cannot be written: {why}. Repair the disk of the metadata log and start again")),
         }
@@ -540,6 +563,10 @@ impl Quorum {
         if last < self.next {
             self.history.append(last, &controls);
             self.track_voters(cx);
+            if !self.lost_state.has_copy && !self.is_alone() {
+                // The only voter kept no copy of `quorum-state`.
+                self.save(cx, store);
+            }
         }
         last
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::membership::address_in;
-use super::{Asked, MetadataLog, Quorum, Role};
+use super::{Address, Asked, MetadataLog, Quorum, Role};
 use crate::ids::{LeaderEpoch, NodeId};
 use crate::io::Cx;
 use crate::mark::Mark;
@@ -18,6 +18,19 @@ use crate::wire::FetchResponse;
 /// The pause between two rounds of requests.
 const BACKOFF: Duration = Duration::from_millis(100);
 
+/// A leader that lasts for this many fetch timeouts has a majority. A deposed one resigns within two.
+const LASTING_LEADER_TIMEOUTS: u32 = 4;
+
+/// A leader that this broker does not follow, because it knows of a later epoch, or of another leader of that epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct OutdatedLeader {
+    epoch: LeaderEpoch,
+    leader: NodeId,
+    /// The first and the last response of an unbroken series in which it has named itself.
+    since: Instant,
+    last_at: Instant,
+}
+
 /// The state of the search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Search {
@@ -27,6 +40,7 @@ pub(super) struct Search {
     in_flight: BTreeSet<NodeId>,
     /// The nodes that were logged as unresponsive.
     reported: BTreeSet<NodeId>,
+    outdated: Option<OutdatedLeader>,
 }
 
 impl Quorum {
@@ -89,10 +103,53 @@ impl Quorum {
             let current = &partition.current_leader;
             let (epoch, leader) = (LeaderEpoch(current.leader_epoch), NodeId(current.leader_id));
             let address = address_in!(response, leader);
-            if leader != NodeId::NONE && self.hears(cx, store, epoch, leader, address) {
+            if leader != NodeId::NONE
+                && self.on_leader_report(cx, store, node, (epoch, leader), address)
+            {
                 cx.out.mark(Mark::ObserverFoundLeader);
             }
         }
+    }
+
+    /// `sender` has named the leader of an epoch in a Fetch response. True if this node's role changed.
+    ///
+    /// A broker returns to an earlier epoch whose leader lasts: the voters have lost `quorum-state` or their disks, and may never reach
+    /// the broker's epoch again. That is safe, because a broker casts no votes and compares histories before it fetches.
+    pub(super) fn on_leader_report<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        sender: NodeId,
+        (epoch, leader): (LeaderEpoch, NodeId),
+        address: Option<Address>,
+    ) -> bool {
+        let named = address.as_ref().map(|(host, port)| (host.as_str(), *port));
+        let is_from_leader = sender == leader || (named.is_some() && named == self.address(sender));
+        let is_outdated = epoch < self.state.epoch
+            || (epoch == self.state.epoch && self.leader().is_some_and(|known| known != leader));
+        if is_from_leader && is_outdated && epoch.0 > 0 && !self.config.is_controller {
+            let (now, timeout) = (cx.now.mono, self.config.fetch_timeout);
+            let series = self.search.outdated.filter(|known| {
+                (known.epoch, known.leader) == (epoch, leader) && now.since(known.last_at) < timeout
+            });
+            let since = series.map_or(now, |known| known.since);
+            self.search.outdated = Some(OutdatedLeader {
+                epoch,
+                leader,
+                since,
+                last_at: now,
+            });
+            if now.since(since) >= timeout * LASTING_LEADER_TIMEOUTS {
+                let message = format!(
+                    "Controller {leader} leads epoch {epoch}, although this node has seen epoch {}. The controllers have lost quorum-state or their disks.",
+                    self.state.epoch
+                );
+                super::note(cx, message);
+                (self.state.epoch, self.state.leader) = (epoch, NodeId::NONE);
+                self.unattached(cx);
+            }
+        }
+        self.hears(cx, store, epoch, leader, address)
     }
 
     /// Names a voter or a bootstrap server at the start of a sentence.

@@ -1,11 +1,14 @@
-//! Reports that the quorum has been without a leader for longer than an election takes.
+//! Reports that the quorum has been without a leader for longer than an election takes, and why.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Phase, Quorum, Role};
 use crate::event::{ClusterEvent, Event};
+use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::time::Instant;
+use crate::wire::ErrorCode;
 
 const FIRST_REPORT: Duration = Duration::from_secs(5);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -34,8 +37,104 @@ impl Outage {
         if *report_at <= now {
             *report_at = now + REPORT_INTERVAL;
             let seconds = now.since(*since).as_secs();
+            let cause = quorum.outage_cause();
             cx.out
-                .event(Event::Cluster(ClusterEvent::QuorumUnavailable { seconds }));
+                .event(Event::Cluster(ClusterEvent::QuorumUnavailable {
+                    seconds,
+                    cause,
+                }));
         }
+    }
+}
+
+/// The results of the latest requests to other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Contacts {
+    /// The nodes whose last request got no response.
+    silent: BTreeSet<NodeId>,
+    /// The voters that rejected the last vote request as meant for another directory.
+    new_disks: BTreeSet<NodeId>,
+}
+
+impl Contacts {
+    pub fn on_reply(&mut self, node: NodeId, has_responded: bool) {
+        match has_responded {
+            true => self.silent.remove(&node),
+            false => self.silent.insert(node),
+        };
+    }
+
+    pub fn on_vote_response(&mut self, voter: NodeId, error: ErrorCode) {
+        match error {
+            ErrorCode::INVALID_VOTER_KEY => self.new_disks.insert(voter),
+            _ => self.new_disks.remove(&voter),
+        };
+    }
+}
+
+impl Quorum {
+    /// What this node can see of the cause of an outage, and what the operator can do, in complete sentences.
+    fn outage_cause(&self) -> String {
+        let mut sentences = Vec::from_iter(self.describe_moved_address());
+        let mut missing = 0;
+        for voter in self.other_voters() {
+            let problem = self.describe_missing_voter(voter.id);
+            missing += usize::from(problem.is_some());
+            sentences.extend(problem);
+        }
+        let (all, needed) = (self.voters().len(), self.voters().majority());
+        if self.next == Offset(0) {
+            sentences.push("This node has no metadata yet. If it has a new disk, it cannot vote until it has caught up with an active controller.".to_owned());
+        } else if all > 0 && all - missing < needed {
+            sentences.push(format!(
+                "An election needs {needed} of the {all} voters, with their disks and at these addresses. If they cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log; this node's ends at offset {}.",
+                self.next
+            ));
+        } else if self.is_surveying() && self.is_voter() {
+            let voters = Vec::from_iter(self.unreported_voters().iter().map(NodeId::to_string));
+            sentences.push(format!(
+                "This node has lost quorum-state, and votes again only when all other voters run; it waits for {}. If a voter cannot return, stop all nodes and run `trialog recover` on the one with the longest metadata log.",
+                voters.join(", ")
+            ));
+        } else {
+            sentences.push(
+                "Check that a majority of the controllers is running, and read their logs."
+                    .to_owned(),
+            );
+        }
+        sentences.join(" ")
+    }
+
+    /// Why another voter cannot take part in an election, if this node knows a reason.
+    fn describe_missing_voter(&self, voter: NodeId) -> Option<String> {
+        let reported = self.lost_state.reports.get(&voter);
+        let is_empty = self.next > Offset(0) && reported.is_some_and(|(_, end)| *end == Offset(0));
+        let problem = if self.contacts.silent.contains(&voter) {
+            "does not respond"
+        } else if self.foreign_voters.contains(&voter) {
+            "has another cluster id"
+        } else if is_empty || self.contacts.new_disks.contains(&voter) {
+            "has lost its disk, and cannot vote"
+        } else {
+            return None;
+        };
+        let (host, port) = self.address(voter).unwrap_or_default();
+        Some(format!("Voter {voter} at {host}:{port} {problem}."))
+    }
+
+    /// Says so if the other voters have an outdated address for this one.
+    fn describe_moved_address(&self) -> Option<String> {
+        let is_recorded = self.kraft_version() > 0 && self.config.static_voters.is_empty();
+        let voter = self.voters().get(self.config.node_id);
+        let voter = voter.filter(|_| is_recorded && self.is_voter())?;
+        let recorded = voter.endpoints.get(&self.config.listener)?;
+        let local = self.local_endpoints();
+        let current = local.get(&self.config.listener)?;
+        (recorded != current).then(|| {
+            format!(
+                "This node's address has changed from {}:{} to {}:{}, and only an active controller can record that in the voter set.",
+                recorded.0, recorded.1, current.0, current.1
+            )
+        })
     }
 }

@@ -115,7 +115,7 @@ impl Quorum {
         let read = Read {
             from,
             max_bytes: u32::try_from(asked.partition_max_bytes).unwrap_or(0),
-            below: self.next,
+            below: self.served_end(),
             at_least_one: true,
             skips_empty: false,
             room: Room::Api,
@@ -187,7 +187,21 @@ impl Quorum {
     #[must_use]
     pub fn news(&self) -> (LeaderEpoch, bool, Offset, Offset) {
         let leads = self.is_leading();
-        (self.state.epoch, leads, self.next, self.high_watermark)
+        (
+            self.state.epoch,
+            leads,
+            self.served_end(),
+            self.high_watermark,
+        )
+    }
+
+    /// The end of the records that fetches get. None of an epoch leaves before its first is synced, so a leader that loses `quorum-state`
+    /// still finds in its log every epoch of which another node has a record.
+    fn served_end(&self) -> Offset {
+        match &self.role {
+            Role::Leader(leading) if self.synced <= leading.first => leading.first.min(self.next),
+            _ => self.next,
+        }
     }
 
     /// The quorum as its leader sees it; others name the leader.

@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use super::{
     Batch, Checkpoint, Content, KRAFT_VERSION_MAX, MetadataLog, PIECE_BYTES, Phase, Quorum,
-    QuorumEvent, QuorumState, checkpoint, readable, records, state_file,
+    QuorumEvent, QuorumState, checkpoint, divergence, readable, records, state_file,
 };
 use crate::ids::Offset;
 use crate::io::{Cx, Room};
 use crate::log::{Read, ReadError, ReadOutcome, Records};
+use crate::mutant::Mutant;
 use crate::wire::batch;
 
 /// The bytes of one read in the search for voter sets, which decodes control batches only.
@@ -29,6 +30,50 @@ impl Quorum {
             self.state = QuorumState::parse(&text).map_err(|why| {
                 format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
             })?;
+        }
+        let log = self.log.ok_or("the metadata log is not open")?;
+        self.lost_state.is_missing = self.blank && self.config.is_controller;
+        self.phase = match self.config.is_controller {
+            true => Phase::VoteCopy(store.read_file(cx, log, state_file::COPY_NAME)),
+            false => Phase::Committed(store.read_file(cx, log, divergence::COMMITTED_NAME)),
+        };
+        Ok(())
+    }
+
+    pub(super) fn on_state_copy<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let log = self.log.ok_or("the metadata log is not open")?;
+        self.on_vote_copy(cx, store, log, readable(state_file::COPY_NAME, file)?);
+        self.phase = Phase::Marker(store.read_file(cx, log, divergence::MARKER_NAME));
+        Ok(())
+    }
+
+    pub(super) fn on_committed_end<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        let log = self.log.ok_or("the metadata log is not open")?;
+        if let Some(bytes) = readable(divergence::COMMITTED_NAME, file)? {
+            self.divergence.load_committed(bytes);
+        }
+        self.phase = Phase::Marker(store.read_file(cx, log, divergence::MARKER_NAME));
+        Ok(())
+    }
+
+    pub(super) fn on_marker<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        file: &Result<Option<Bytes>, String>,
+    ) -> Result<(), String> {
+        if let Some(bytes) = readable(divergence::MARKER_NAME, file)? {
+            self.divergence.load_marker(bytes);
         }
         self.find_snapshot(cx, store)
     }
@@ -90,8 +135,11 @@ impl Quorum {
         for view in batch::batches(&records.parts.to_bytes()) {
             let view = view
                 .map_err(|error| format!("the metadata log contains an invalid batch: {error:?}"));
-            match view.and_then(|view| Ok((view.header.last_offset(), records::controls(&view)?))) {
-                Ok((last, controls)) => self.history.append(last, &controls),
+            match view.and_then(|view| Ok((records::controls(&view)?, view))) {
+                Ok((controls, view)) => {
+                    self.history.append(view.header.last_offset(), &controls);
+                    self.divergence.scan(&view, &controls);
+                }
                 Err(message) => return self.fail(message),
             }
         }
@@ -107,9 +155,28 @@ impl Quorum {
         if let Err(message) = self.check_voters(log_end) {
             return self.fail(message);
         }
+        // Old voters that have adopted a recovered quorum's epoch could elect each other in a later one, and depose its leader.
+        let skipped = self
+            .state
+            .epoch
+            .0
+            .saturating_sub(self.last_written_epoch(store).0);
+        if log_end > Offset(0)
+            && self.leader().is_none()
+            && skipped > super::checkpoint::RECOVERY_EPOCH_STEP / 2
+        {
+            return self.fail(predates_recovery(log_end));
+        }
         let is_dynamic = self.kraft_version() > 0;
         // In a dynamic quorum the directory id tells a new disk from the voter. A restored backup keeps that id, but it has records.
         self.blank &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
+        self.assess_missing_state(cx, store, log_end);
+        if log_end > self.high_watermark
+            && !self.is_alone()
+            && cx.mutants.has(Mutant::ForgetCommittedMetadata)
+        {
+            self.divergence = divergence::Divergence::default();
+        }
         if is_dynamic && !self.config.static_voters.is_empty() {
             super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
         }
@@ -235,4 +302,11 @@ impl Quorum {
             )),
         }
     }
+}
+
+/// The exit message of a node whose metadata log, which ends at `end`, is from before `trialog recover`.
+pub(super) fn predates_recovery(end: Offset) -> String {
+    format!(
+        "the quorum was recovered with `trialog recover`, and this node still has the metadata log from before, up to offset {end}. It may hold changes that the cluster has lost. To keep it as a backup and rejoin, run `trialog recover --join` on this node"
+    )
 }

@@ -1,12 +1,16 @@
 //! `quorum-state`: the epoch that this voter is in and whom it voted for, as Kafka writes it (JSON, versions 0 and 1).
+//! Also its copy, `trialog-vote`.
 //!
 //! Owns the text only; that it is on disk before anything of its epoch is the [quorum](super::Quorum)'s.
 
 use super::ReplicaKey;
-use crate::ids::{LeaderEpoch, NodeId, Uuid};
+use super::lost_state::LogEnd;
+use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// The file's name, in the directory of the metadata log.
 pub const FILE_NAME: &str = "quorum-state";
+/// The name of its copy, in the same directory. No pattern for the original should match it.
+pub const COPY_NAME: &str = "trialog-vote";
 
 /// What the file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +96,39 @@ impl QuorumState {
             leader: NodeId(number("leaderId")?),
             voted: NodeId(number("votedId")?),
             voted_directory,
+        })
+    }
+}
+
+/// The content of `trialog-vote`: a line as in `quorum-state`, and a second JSON object with the other fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct VoteCopy {
+    pub state: QuorumState,
+    /// The fingerprint of the log directory in which it was written.
+    pub fingerprint: u64,
+    /// This voter elects no shorter log.
+    pub min_log_end: Option<LogEnd>,
+}
+
+impl VoteCopy {
+    pub fn to_text(self) -> String {
+        let (state, fingerprint) = (self.state.to_text(1, []), self.fingerprint);
+        let (epoch, end) = self.min_log_end.unwrap_or((LeaderEpoch::NONE, Offset(-1)));
+        format!(
+            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},\"minLogEpoch\":{epoch},\"minLogEnd\":{end}}}\n"
+        )
+    }
+
+    /// `None` if the text is corrupt or has an unknown version.
+    pub fn parse(text: &str) -> Option<VoteCopy> {
+        let fields = fields(text.lines().nth(1)?)?;
+        let find = |name: &str| Some(fields.iter().find(|(key, _)| *key == name)?.1);
+        let epoch = LeaderEpoch(find("minLogEpoch")?.parse().ok()?);
+        let end = Offset(find("minLogEnd")?.parse().ok()?);
+        (find("version")? == "0").then_some(VoteCopy {
+            state: QuorumState::parse(text).ok()?,
+            fingerprint: find("fingerprint")?.parse().ok()?,
+            min_log_end: (end >= Offset(0)).then_some((epoch, end)),
         })
     }
 }

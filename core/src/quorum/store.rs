@@ -1,11 +1,24 @@
 //! What the quorum asks of the log store: the few calls that it makes, so that its rules can be shown without a disk.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::ids::{LeaderEpoch, LogId, Offset, Uuid};
 use crate::io::{Cx, Name};
 use crate::log::{Append, AppendError, Appended, LogStore, Read, ReadError, ReadId, ReadOutcome};
 use crate::wire::Str;
+
+/// The signs that a log directory was restored from a backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DirectoryOrigin {
+    /// Changes when the directory's files are copied; 0 if unknown.
+    pub fingerprint: u64,
+    /// The log store has found the directory to be a copy.
+    pub is_copy: bool,
+    /// `trialog-incarnations` names a broker incarnation.
+    pub lists_incarnations: bool,
+}
 
 /// The metadata log and the small files beside it.
 pub trait MetadataLog {
@@ -41,6 +54,10 @@ pub trait MetadataLog {
     fn append(&mut self, cx: &mut Cx, log: LogId, append: Append) -> Result<Appended, AppendError>;
     /// The id of the log directory that `log` lies in; [`Uuid::ZERO`] if it has none.
     fn directory_id(&self, log: LogId) -> Uuid;
+    /// What is known about the origin of that log directory.
+    fn origin(&self, log: LogId) -> DirectoryOrigin;
+    /// The topics of the partitions in all log directories. [`Uuid::ZERO`] stands for ids that are not read yet.
+    fn topic_ids(&self) -> BTreeSet<Uuid>;
     /// Keeps the high watermark for the log's own uses.
     fn note_high_watermark(&mut self, log: LogId, offset: Offset);
 }
@@ -115,6 +132,22 @@ impl MetadataLog for LogStore {
         let dir = self.view(log).map(|view| view.dir);
         dir.and_then(|dir| LogStore::directory_id(self, dir))
             .unwrap_or(Uuid::ZERO)
+    }
+
+    fn origin(&self, log: LogId) -> DirectoryOrigin {
+        let Some(dir) = self.view(log).map(|view| view.dir) else {
+            return DirectoryOrigin::default();
+        };
+        DirectoryOrigin {
+            fingerprint: self.fingerprint(dir),
+            is_copy: self.is_copied_directory(dir),
+            lists_incarnations: self.lists_incarnations(dir),
+        }
+    }
+
+    fn topic_ids(&self) -> BTreeSet<Uuid> {
+        let ids = self.logs().filter_map(|log| Some(self.view(log)?.topic_id));
+        ids.filter(|id| *id != Uuid::METADATA_TOPIC).collect()
     }
 
     fn note_high_watermark(&mut self, log: LogId, offset: Offset) {

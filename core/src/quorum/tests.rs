@@ -318,6 +318,12 @@ impl MetadataLog for Fake {
     fn directory_id(&self, _: LogId) -> Uuid {
         DIRECTORY
     }
+    fn origin(&self, _: LogId) -> DirectoryOrigin {
+        DirectoryOrigin::default()
+    }
+    fn topic_ids(&self) -> BTreeSet<Uuid> {
+        BTreeSet::new()
+    }
     fn note_high_watermark(&mut self, _: LogId, offset: Offset) {
         self.high_watermark = offset;
     }

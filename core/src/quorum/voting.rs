@@ -3,7 +3,7 @@
 //! Owns `quorum-state`: nothing that says something of an epoch leaves this node before that is on disk. A static voter whose disk was replaced
 //! must not elect a leader that lacks committed records: without `quorum-state` it votes only for a candidate whose log is as empty as its
 //! own, and a candidate with an empty log needs every vote. So the first leader of a new cluster is elected by all its voters together, and
-//! each of them knows from then on that it has taken part.
+//! each of them knows from then on that it has taken part. `lost_state` has the rules for a voter that has records but lacks the file.
 //!
 //! In a dynamic quorum a request names the directory of its voter instead, and a node votes for and follows nodes that its own log
 //! does not list yet (KIP-853).
@@ -134,7 +134,10 @@ impl Quorum {
     /// Asks for votes: in a new epoch, or only whether there would be enough.
     pub(super) fn stand<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
-        if self.is_storing_copy() || self.truncating || self.blank && self.next > Offset(0) {
+        // Such a node still sends pre-votes, which report its log end to the others.
+        let is_unfit = self.is_surveying()
+            || self.is_below_survey((self.last_written_epoch(store), self.next));
+        if self.is_storing_copy() || self.truncating || (is_unfit && !pre) {
             // It waits until a leader finds it.
             return self.unattached(cx);
         }
@@ -244,7 +247,18 @@ impl Quorum {
             return;
         };
         let (current, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
-        if !self.hears(cx, store, current, leader, address_in!(answer, leader)) {
+        self.contacts.on_vote_response(from, told.error_code);
+        let has_changed_role = self.hears(cx, store, current, leader, address_in!(answer, leader));
+        if pre
+            && told.vote_granted
+            && self.is_surveying()
+            && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
+        {
+            // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
+            let end = (self.last_written_epoch(store), self.next);
+            self.on_voter_report(cx, store, voter, end);
+        }
+        if !has_changed_role {
             self.count_vote(cx, store, from, (epoch, pre), told.vote_granted);
         }
     }
@@ -392,6 +406,7 @@ impl Quorum {
                 LeaderEpoch(asked.last_offset_epoch),
                 Offset(asked.last_offset),
             );
+            self.on_voter_report(cx, store, candidate, end);
             vote_granted = self.is_electable(cx, store, candidate, end, asked.pre_vote);
             if vote_granted && !asked.pre_vote {
                 self.state.set_vote(Some(candidate));
@@ -445,11 +460,14 @@ impl Quorum {
         if !is_free || (end < own && !cx.mutants.has(Mutant::VoteForShorterLog)) {
             return false;
         }
+        if self.is_surveying() || self.is_below_survey(end) {
+            return false;
+        }
         if self.blank && end.1 > Offset(0) {
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
-                    "cannot vote for controller {candidate}: this node's metadata log is new or restored, and has not caught up. Start a majority of the controllers that have metadata. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`"
+                    "cannot vote for controller {candidate}: this node has no quorum-state and an empty metadata log, and has not caught up. Start a majority of the controllers that have metadata. To add controllers to a cluster, use `trialog cluster upgrade-quorum` and `trialog cluster add-controller`"
                 );
                 let level = Level::Warn;
                 cx.out.event(Event::Note { level, message });
@@ -526,7 +544,7 @@ impl Quorum {
         let Some(log) = self.log.filter(|_| !self.blank) else {
             return;
         };
-        if self.saving.is_some() {
+        if self.is_saving() {
             self.unsaved = true;
             return;
         }
@@ -534,11 +552,14 @@ impl Quorum {
             .state
             .to_text(self.kraft_version(), self.voters().ids());
         let name = state_file::FILE_NAME;
-        self.saving = Some(store.replace_file(cx, log, name, Bytes::from(text)));
+        let write = store.replace_file(cx, log, name, Bytes::from(text));
+        let copy = self.save_vote_copy(cx, store, log);
+        self.saving.extend([write].into_iter().chain(copy));
     }
 
     /// `quorum-state` is on disk: what rests on it may leave.
     pub(super) fn saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        self.saving.clear();
         if std::mem::take(&mut self.unsaved) {
             return self.save(cx, store);
         }
@@ -553,15 +574,15 @@ impl Quorum {
     /// True while an answer to another voter must wait: what it rests on is not on disk yet.
     #[must_use]
     pub fn is_saving(&self) -> bool {
-        self.saving.is_some()
+        !self.saving.is_empty()
     }
 
     /// Asks another voter, once `quorum-state` is on disk.
     pub(super) fn tell(&mut self, cx: &mut Cx, to: NodeId, ask: impl Into<Ask>, waiter: Asked) {
         let patience = self.config.request_timeout;
-        match self.saving {
-            Some(_) => self.held.push((to, ask.into(), patience, waiter)),
-            None => self.send(cx, to, ask.into(), patience, waiter),
+        match self.is_saving() {
+            true => self.held.push((to, ask.into(), patience, waiter)),
+            false => self.send(cx, to, ask.into(), patience, waiter),
         }
     }
 

@@ -89,7 +89,7 @@ impl ClusterLog {
                     BrokerState::Fenced => (
                         warn,
                         "broker_fenced",
-                        "A broker was fenced: it missed its heartbeats, or ended without a controlled shutdown.",
+                        "A broker was fenced: it missed its heartbeats, ended without a controlled shutdown, or has a stalled disk.",
                     ),
                 };
                 match state {
@@ -118,12 +118,12 @@ impl ClusterLog {
                     "The voters of the metadata quorum are {voters}."
                 );
             }
-            ClusterEvent::QuorumUnavailable { seconds } => {
+            ClusterEvent::QuorumUnavailable { seconds, cause } => {
                 log!(
                     warn,
                     "quorum_unavailable",
                     seconds,
-                    "No active controller is reachable, so leaders and topics cannot change. Check that a majority of the controllers is running."
+                    "No active controller is reachable, so leaders and topics cannot change. {cause}"
                 );
             }
             ClusterEvent::PeerFailed {

@@ -289,7 +289,7 @@ fn stamp_of(view: &BatchView) -> Stamp {
 }
 
 /// The whole batches of a machine's metadata log.
-fn log(disk: &Disk) -> Vec<BatchView> {
+pub(crate) fn log(disk: &Disk) -> Vec<BatchView> {
     let root = root(disk);
     let segments = root.map(|root| segments(disk, root)).unwrap_or_default();
     let batches = segments.iter().flat_map(|segment| {

@@ -1,5 +1,7 @@
 //! Damage to what was synced: flipped bits and unreadable sectors, for good or until an operator mends them.
 
+use trialog_core::io::Name;
+
 use super::{Disk, Inode, SECTOR};
 
 impl Disk {
@@ -11,6 +13,21 @@ impl Disk {
         };
         let file = self.file(inode);
         file.is_some_and(|file| file.dirty.is_empty() && !file.durable.is_empty())
+    }
+
+    /// Deletes a file in a directory of a root, as `rm` does: a power loss can undo that. False if there is no such file.
+    pub fn remove(&mut self, root: usize, dir: &str, name: &str) -> bool {
+        let parent = self.inode(root, &[], dir);
+        match (
+            parent.and_then(|parent| self.inodes.get_mut(&parent)),
+            Name::new(name),
+        ) {
+            (Some(Inode::Dir(parent)), Some(name)) if parent.now.contains_key(&name) => {
+                parent.set(&name, None);
+                true
+            }
+            _ => false,
+        }
     }
 
     /// A bit of the byte at `at` of a settled file turns over: whoever reads it from now on reads something else.

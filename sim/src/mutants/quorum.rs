@@ -103,4 +103,24 @@ bank! {
 
     /// A node with a new disk votes and counts as the voter that had its old disk, whose votes and records it has lost.
     IgnoreVoterDirectory: on 3 [Unsynced, Election, Progress],
+
+    /// A voter without `quorum-state` votes only after it has caught up with a leader. Once a majority has lost the file, there is none.
+    AwaitLeaderWithoutState: on 3 [Progress, Election],
+
+    /// A voter without `quorum-state` votes as if it had never voted, as Kafka's does. It can vote twice in an epoch, and after a restore
+    /// it elects a voter that lacks committed records.
+    VoteWithoutState: on 3 [Fencing, LeaderEpoch, Lost, InconsistentOffset, NodeInvariant]
+        missed "it needs a second candidate in the epoch of a forgotten vote, or a restore while the only complete voter is down; scenarios cover both",
+
+    /// A node that restarts no longer knows which metadata was committed, and truncates it for a controller that has lost its disk.
+    ForgetCommittedMetadata: on 3 [Lost]
+        missed "no fault destroys a majority of the voters; scenarios cover it",
+
+    /// An observer trusts equal epochs and offsets, and appends the history of a newly formatted controller to its own.
+    SkipHistoryCheck: on 3 [InconsistentOffset]
+        missed "no fault destroys a majority of the voters; a scenario covers it",
+
+    /// A broker replaces its metadata log with the snapshot of a newly formatted controller.
+    TrustForeignSnapshot: on 3 [Lost]
+        missed "no fault destroys a majority of the voters; a scenario covers it",
 }

@@ -67,6 +67,7 @@ pub enum Injection {
         operation: String,
     },
     DisksReplaced,
+    QuorumStateDeleted,
     Corruption {
         fault: &'static str,
         path: String,
@@ -201,6 +202,7 @@ impl fmt::Display for Injection {
             Self::SlowDisk { .. } => f.write_str("the disk is slow"),
             Self::DiskFull { .. } => f.write_str("the disk is full"),
             Self::DiskError { operation } => write!(f, "the next {operation} fails"),
+            Self::QuorumStateDeleted => f.write_str("a start script deletes quorum-state"),
             Self::DisksReplaced => f.write_str("the disks are replaced and formatted"),
             Self::Corruption { fault, path, byte } => {
                 write!(f, "{fault} damages {path}")?;

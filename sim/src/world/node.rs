@@ -237,6 +237,9 @@ impl World {
                 Invariant::Boundary,
                 "the node stopped without a shutdown request".to_owned(),
             ),
+            Halt::Fatal(why) if self.expects_exit(machine, &why) => {
+                self.end_process(machine, Fault::ProcessCrash, 2 * SECOND);
+            }
             Halt::Fatal(_) if self.machines[machine].has_disk_failure => {
                 self.end_process(machine, Fault::ProcessCrash, SECOND);
             }
@@ -307,17 +310,21 @@ impl World {
                 fails: error.is_some(),
             },
         );
-        let incarnation = self.machines[machine].incarnation;
-        self.schedule(
-            self.now + delay,
-            Event::Disk {
-                machine,
-                incarnation,
-                op: id,
-                token,
-                error,
-            },
-        );
+        let is_long = delay > SECOND / 2 && delay > self.timeout("broker.session.timeout.ms") / 5;
+        let host = &mut self.machines[machine];
+        let is_blocked = host.stall.is_some_and(|stall| stall.blocks(&host.disk, id));
+        host.has_stalled |= is_blocked || is_long;
+        let completion = Event::Disk {
+            machine,
+            incarnation: host.incarnation,
+            op: id,
+            token,
+            error,
+        };
+        match is_blocked {
+            true => self.injector.blocked.push((machine, delay, completion)),
+            false => self.schedule(self.now + delay, completion),
+        }
     }
 
     pub(super) fn disk_done(
@@ -383,7 +390,7 @@ fn held_up_until(machine: &Machine) -> u64 {
 fn delayed_locally_until(machine: &Machine) -> u64 {
     let pace = machine.pace;
     // What failed on the disk may hang until somebody starts the node again.
-    let failed = if machine.has_disk_failure {
+    let failed = if machine.has_disk_failure || machine.stall.is_some() {
         u64::MAX / 2
     } else {
         0

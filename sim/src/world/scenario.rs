@@ -17,6 +17,7 @@ use crate::choice::Choices;
 use crate::client::caller::{Call, Caller};
 use crate::client::{Client, MILLISECOND, SECOND};
 use crate::disk::Cut;
+use crate::disk::stall::Stall;
 use crate::faults::Fault;
 use crate::hardware::{Hardware, Pace};
 use crate::machine::{self, Failing, Identity, Machine, Target};
@@ -43,6 +44,25 @@ impl World {
         properties: &BTreeMap<String, String>,
         seed: u64,
     ) -> World {
+        World::calm_with(
+            mutant,
+            log_dirs,
+            (nodes, nodes),
+            dynamic_quorum,
+            properties,
+            seed,
+        )
+    }
+
+    /// The same, with only the first `controllers` of the nodes in that role.
+    fn calm_with(
+        mutant: Option<Mutant>,
+        log_dirs: usize,
+        (nodes, controllers): (usize, usize),
+        dynamic_quorum: Option<DynamicQuorum>,
+        properties: &BTreeMap<String, String>,
+        seed: u64,
+    ) -> World {
         let sizes = Sizes {
             fenced_logs: 1,
             ..Sizes::default()
@@ -62,7 +82,7 @@ impl World {
             let identity = Identity {
                 index,
                 names: &names,
-                controllers: 0..nodes,
+                controllers: 0..controllers,
                 dynamic_quorum,
                 is_broker: true,
             };
@@ -120,6 +140,7 @@ impl World {
             if self.now > deadline || !self.advance() {
                 return None;
             }
+            self.excuse_lost_metadata();
         }
     }
 
@@ -320,6 +341,19 @@ impl World {
     pub(crate) fn script_contended(&mut self, machine: MachineId) -> String {
         self.machines[machine].disk.set_contended();
         "nothing grows, whatever is freed".to_owned()
+    }
+
+    pub(crate) fn script_stall(&mut self, machine: MachineId, stall: Option<Stall>) -> String {
+        self.resume_disk(machine);
+        self.machines[machine].stall = stall;
+        match stall {
+            Some(Stall {
+                blocks_syncs: true, ..
+            }) => "syncs block",
+            Some(_) => "writes block",
+            None => "resumed",
+        }
+        .to_owned()
     }
 
     pub(crate) fn script_full(&mut self, machine: MachineId, full: bool) -> String {

@@ -88,6 +88,14 @@ impl Incarnations {
         self.is_copy
     }
 
+    pub fn fingerprint(&self) -> u64 {
+        self.fingerprint
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.durable.ids.is_empty()
+    }
+
     pub(super) fn is_doubted(&self) -> bool {
         self.is_doubted
     }

@@ -13,7 +13,11 @@ impl LogStore {
     /// When and why the store needs [`LogStore::on_wakeup`].
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        self.io.schedule.next_wakeup()
+        let stall_check = self.next_stall_check().map(|at| (at, Wake::LogMaintenance));
+        [self.io.schedule.next_wakeup(), stall_check]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether [`LogStore::next_event`] has an event.
@@ -179,6 +183,24 @@ impl LogStore {
     pub fn has_copied_directory(&self) -> bool {
         self.online_directories()
             .any(|directory| directory.incarnations.is_copy())
+    }
+
+    /// Whether this directory is a copy.
+    #[must_use]
+    pub fn is_copied_directory(&self, dir: usize) -> bool {
+        self.dirs[dir].incarnations.is_copy()
+    }
+
+    /// A number that changes when the directory's files are copied; 0 if unknown.
+    #[must_use]
+    pub fn fingerprint(&self, dir: usize) -> u64 {
+        self.dirs[dir].incarnations.fingerprint()
+    }
+
+    /// Whether the directory durably lists any broker incarnation.
+    #[must_use]
+    pub fn lists_incarnations(&self, dir: usize) -> bool {
+        !self.dirs[dir].incarnations.is_empty()
     }
 
     /// Whether the directory rejects producers' batches for lack of disk space.

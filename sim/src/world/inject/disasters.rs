@@ -83,10 +83,11 @@ impl World {
     ) -> Result<(), &'static str> {
         const INCARNATIONS: &str = "trialog-incarnations";
         let is_dynamic = self.voters().committed().is_dynamic();
-        let victim = &mut self.machines[machine];
-        if victim.runs() {
+        if self.machines[machine].runs() {
             return Err("the node is running");
         }
+        self.note_lost_metadata(machine);
+        let victim = &mut self.machines[machine];
         if fault == Fault::DisksWiped {
             victim.replace_disks(is_dynamic);
             return Ok(());

@@ -5,6 +5,7 @@ mod corruption;
 mod directories;
 mod disasters;
 mod disk;
+mod lost_metadata;
 mod network;
 mod process;
 mod targeted;
@@ -37,8 +38,12 @@ pub(super) struct Injector {
     pub cut: Cut,
     /// Does a process that ends start again by itself?
     pub restarts: bool,
+    /// The completions that a stalled disk holds back, each with the time that it takes once the disk resumes.
+    pub blocked: Vec<(MachineId, u64, Event)>,
     armed: Vec<targeted::Armed>,
     disasters: disasters::Disasters,
+    /// Set once a scenario has destroyed the disk of the only controller.
+    pub lost_metadata: Option<lost_metadata::LostMetadata>,
     /// The kinds of disk change seen so far, each with the kind of file.
     file_changes: BTreeMap<u64, (&'static str, String)>,
 }
@@ -61,8 +66,10 @@ impl Injector {
             counts: BTreeMap::new(),
             cut: Cut::Drawn,
             restarts: true,
+            blocked: Vec::new(),
             armed: Vec::new(),
             disasters: disasters::Disasters::default(),
+            lost_metadata: None,
             file_changes: BTreeMap::new(),
         }
     }
@@ -184,6 +191,7 @@ impl World {
             ] {
                 *until = self.now.min(*until);
             }
+            self.resume_disk(index);
             self.repair_disk(index, self.machines[index].incarnation, 500 * MILLISECOND);
         }
         let mut out = Outcome::default();
@@ -235,6 +243,7 @@ fn apply(world: &mut World, fault: Active) {
         DeathInRename => targeted::rename::arm,
         DisksReplaced => targeted::new_disks::arm,
         DuplicateLog => targeted::duplicate_log::arm,
+        QuorumStateDeleted => targeted::start_script::arm,
         UnreadableLeftover => targeted::leftover::arm,
         WorstMajority => targeted::worst_majority::arm,
         LateExpansion => targeted::late_expansion::arm,
@@ -250,7 +259,7 @@ fn apply(world: &mut World, fault: Active) {
         EarlyVoterChange => targeted::voter_changes::arm_early,
         OverlappingVoterChanges => targeted::voter_changes::arm_overlapping,
         LastingCrash | LastingPowerCut | LastingIsolation | LastingSlowness | LastingDiskFull
-        | LastingReserveGone | LastingStop | QuickReboot => {
+        | LastingReserveGone | LastingDiskFreeze | LastingDiskHang | LastingStop | QuickReboot => {
             unreachable!("the liveness phase injects lasting faults")
         }
     };

@@ -31,14 +31,14 @@ const SPREAD: u64 = 5 * SECOND;
 const SLACK: u64 = 5 * SECOND;
 
 impl World {
-    /// A calm world of so many nodes with these properties besides what they need. All of them serve, and the first is the active controller;
+    /// A calm world of so many nodes, the first `controllers` of them in that role, with these properties besides what they need. All of them serve, and the first is the active controller;
     /// or they are off.
     ///
     /// # Errors
     /// What a node says against its configuration.
-    pub(crate) fn for_cluster(
+    pub(crate) fn with_controllers(
         mutant: Option<Mutant>,
-        nodes: usize,
+        (nodes, controllers): (usize, usize),
         log_dirs: usize,
         dynamic_quorum: Option<DynamicQuorum>,
         properties: &BTreeMap<String, String>,
@@ -49,7 +49,7 @@ impl World {
             is_broker: true,
             index: 0,
             names: &names,
-            controllers: 0..nodes,
+            controllers: 0..controllers,
             dynamic_quorum,
         };
         let config = |properties: &BTreeMap<String, String>| {
@@ -67,14 +67,24 @@ impl World {
         }
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();
+        let calm = |seed| {
+            World::calm_with(
+                mutant,
+                log_dirs,
+                (nodes, controllers),
+                dynamic_quorum,
+                properties,
+                seed,
+            )
+        };
         if off {
-            let mut world = World::calm(mutant, log_dirs, nodes, dynamic_quorum, properties, 0);
+            let mut world = calm(0);
             world.script_fault(&all, Fault::PowerCut, Cut::Lose);
             return Ok((world, format!("{nodes} nodes, all off")));
         }
         // Whoever stands for election first becomes the active controller: that is up to the seed.
         let mut begun = (0..ELECTIONS).map(|seed| {
-            let mut world = World::calm(mutant, log_dirs, nodes, dynamic_quorum, properties, seed);
+            let mut world = calm(seed);
             let ready = world.script_ready();
             let controller = world.script_call(None, Call::Controller);
             (world, ready, controller)
@@ -275,6 +285,17 @@ impl World {
             format!("node {node}: {records}; {watermark}")
         });
         lines.collect::<Vec<_>>().join("\n")
+    }
+
+    /// Counts the followers that replicate a partition in a fetch session.
+    pub(crate) fn script_sessions(&self, topic: &str, index: i32) -> String {
+        let nodes = self.machines.iter().filter_map(Machine::node);
+        let replicas = nodes.filter_map(|node| {
+            let id = node.image().topics.id(topic)?;
+            node.partitions().find(id, PartitionIndex(index))
+        });
+        let sessions = replicas.flat_map(|replica| replica.sessions(true));
+        format!("{} followers have a session", sessions.count())
     }
 }
 

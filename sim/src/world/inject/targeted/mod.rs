@@ -7,6 +7,7 @@ pub mod later_batch;
 pub mod leftover;
 pub mod new_disks;
 pub mod rename;
+pub mod start_script;
 pub mod trigger;
 pub mod two_elections;
 pub mod voter_changes;
