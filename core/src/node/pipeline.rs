@@ -47,6 +47,13 @@ impl Node {
         {
             self.conns
                 .complete(cx, ctx, Response::Close(CloseWhy::NotReady));
+        } else if self.broker.is_withdrawn()
+            && !ctx.on_controller_listener
+            && !crate::broker::is_served_while_withdrawn(ctx.api, ctx.version, &incoming.body)
+            && !cx.mutants.has(Mutant::ServeOnStalledDisk)
+        {
+            self.conns
+                .complete(cx, ctx, Response::Close(CloseWhy::DiskStalled));
         } else if let Some(row) = api_table::row(ctx.api)
             && api_table::is_served(ctx.on_controller_listener, ctx.api, ctx.version)
         {
@@ -156,11 +163,7 @@ impl Node {
                 ctx.denied = denied;
                 self.conns.respond(cx, &ctx, &response);
             }
-            (Err(_), _) => {
-                let why = "the request has too many denied parts to fit in a response".to_owned();
-                self.conns
-                    .complete(cx, &ctx, Response::Close(CloseWhy::Malformed(why)));
-            }
+            (Err(too_many), _) => self.conns.complete(cx, &ctx, too_many.response()),
         }
         None
     }

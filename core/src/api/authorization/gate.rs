@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use super::denied::{Denied, Entries, Order};
 use crate::acl::{Access, AclCache, CLUSTER_NAME, Operation, ResourceType};
+use crate::api::connection::Response;
 use crate::api::context::RequestContext;
 use crate::config::Config;
 use crate::event::{Denial, Event};
 use crate::ids::Uuid;
-use crate::io::Cx;
+use crate::io::{CloseWhy, Cx};
 use crate::metadata::{Image, Topics};
 use crate::wire::{ErrorCode, Str};
 
 /// The most entries in the errors of one request. An entry takes far more memory than the bytes that name it.
-const ENTRIES_MAX: usize = 200_000;
+pub const ENTRIES_MAX: usize = 200_000;
 const ENTRY_BYTES: u64 = 256;
 
 /// The checks of one request. A failed check is logged; one that is made directly on `access` is not.
@@ -31,6 +32,14 @@ pub struct Gate<'a> {
 
 /// The errors of a request exceed the limit.
 pub struct TooManyErrors;
+
+impl TooManyErrors {
+    /// Closes the request's connection.
+    pub fn response(self) -> Response {
+        let why = format!("the request exceeds the limit of {ENTRIES_MAX} denied entries");
+        Response::Close(CloseWhy::Malformed(why))
+    }
+}
 
 impl<'a> Gate<'a> {
     /// For a request on a broker listener, which is served only after the ACLs are loaded.

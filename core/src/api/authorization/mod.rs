@@ -19,7 +19,7 @@ use std::fmt;
 
 pub use cluster::Cluster;
 pub use denied::Denied;
-pub use gate::Gate;
+pub use gate::{ENTRIES_MAX as DENIED_ENTRIES_MAX, Gate, TooManyErrors};
 
 use crate::wire::Request;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::ClassicGroup;
-use crate::wire::{ConsumerProtocolSubscription, Message, Reader, Str};
+use crate::wire::{ApiKey, ConsumerProtocolSubscription, Message, Reader, Str};
 
 /// The protocol type of consumers.
 const CONSUMER: &str = "consumer";
@@ -47,6 +47,8 @@ impl ClassicGroup {
 /// The topics of a subscription. Every version of it begins as version 0 does.
 fn topics_of(metadata: Bytes) -> Option<Vec<Str>> {
     let mut reader = Reader::new(metadata);
+    // A subscription has the same limits in both group protocols.
+    reader.limit_entries(ApiKey::ConsumerGroupHeartbeat);
     reader.int16("the version of a subscription").ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?;
     Some(subscription.topics)

@@ -7,7 +7,7 @@ use super::{Target, TopicPartition};
 use crate::metadata::Image;
 use crate::wire::consumer_protocol_assignment::TopicPartition as AssignedTopic;
 use crate::wire::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
+    ApiKey, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
 };
 
 /// What a member reads and owns; `None` if it cannot be read.
@@ -75,6 +75,8 @@ pub(super) fn by_id<'a>(
 /// A later version begins as the last one that is known does.
 fn decoded<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes.clone());
+    // Subscriptions and assignments have the same limits in both group protocols.
+    reader.limit_entries(ApiKey::ConsumerGroupHeartbeat);
     let version = reader.int16("the version of the consumer protocol").ok()?;
     M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()
 }

@@ -34,12 +34,13 @@ pub struct RequestHeader {
 
 impl RequestHeader {
     /// Reads the header and leaves the reader at the body. An unknown API key is an error, and so is everything that
-    /// cannot be read: the connection must be closed.
+    /// cannot be read: the connection must be closed. From here on the reader enforces the API's [entry limits](super::entry_limits).
     pub fn decode(reader: &mut Reader) -> Result<RequestHeader, DecodeError> {
         let code = reader.int16("RequestHeader.request_api_key")?;
         let Some(api) = ApiKey::from_code(code) else {
             return Err(reader.error(DecodeErrorKind::UnknownApi, "RequestHeader.request_api_key"));
         };
+        reader.limit_entries(api);
         let version = reader.int16("RequestHeader.request_api_version")?;
         let correlation_id = reader.int32("RequestHeader.correlation_id")?;
         let client_id = reader.nullable_string(false, true, "RequestHeader.client_id")?;

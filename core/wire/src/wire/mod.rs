@@ -31,6 +31,7 @@
 
 pub mod api_key;
 pub mod batch;
+pub mod entry_limits;
 pub mod error_code;
 pub mod frame;
 pub mod header;

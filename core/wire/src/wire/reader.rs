@@ -2,13 +2,15 @@
 //!
 //! Every read is checked against the bytes left; strings, bytes and records are slices of the frame. A count is
 //! believed only as far as the bytes left could hold that many elements, and what all arrays of a frame together may
-//! occupy in memory is limited, so that a hostile frame costs a small multiple of its own size. The error path
-//! allocates nothing.
+//! occupy in memory is limited, so that a hostile frame costs a small multiple of its own size. A request also has
+//! [entry limits](super::entry_limits). The error path allocates nothing.
 
 use std::fmt;
 
 use bytes::Bytes;
 
+use super::api_key::ApiKey;
+use super::entry_limits::{EntryCounts, EntryKind, REPEATED_NAME_BYTES_MAX};
 use super::error_code::ErrorCode;
 use super::str::Str;
 use super::types::{F64Bits, TaggedFields};
@@ -40,6 +42,10 @@ pub enum DecodeErrorKind {
     TooLong,
     /// The arrays of the frame would occupy too much memory.
     TooMuchMemory,
+    /// The request has more entries of this kind than its limit.
+    TooManyEntries(EntryKind),
+    /// The request has too many entries under long names.
+    RepeatedNames,
     /// Null where the version does not allow it.
     Null,
     /// A varint of more than five (or ten) bytes, or one that does not fit.
@@ -71,7 +77,22 @@ pub struct DecodeError {
 
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at byte {}: ", self.field, self.position)?;
         let what = match self.kind {
+            DecodeErrorKind::TooManyEntries(kind) => {
+                return write!(
+                    f,
+                    "the request exceeds the limit of {} entries",
+                    kind.limit()
+                );
+            }
+            DecodeErrorKind::RepeatedNames => {
+                let mib = REPEATED_NAME_BYTES_MAX >> 20;
+                return write!(
+                    f,
+                    "the request's names, counted once for each entry under them, exceed the limit of {mib} MiB"
+                );
+            }
             DecodeErrorKind::Truncated => "the bytes end too early",
             DecodeErrorKind::TooLong => "a count or length is more than the bytes left can hold",
             DecodeErrorKind::TooMuchMemory => "the elements would occupy too much memory",
@@ -86,7 +107,7 @@ impl fmt::Display for DecodeError {
             DecodeErrorKind::UnknownRecord => "there is no such record type",
             DecodeErrorKind::Trailing => "bytes follow the end",
         };
-        write!(f, "{} at byte {}: {what}", self.field, self.position)
+        f.write_str(what)
     }
 }
 impl std::error::Error for DecodeError {}
@@ -100,6 +121,10 @@ pub struct Reader {
     end: usize,
     /// Memory that arrays may still occupy.
     allowance: usize,
+    /// Set if the frame is a request.
+    entries: Option<EntryCounts>,
+    /// The bytes of the names (strings that cannot be null) in the structs that enclose the position.
+    name_bytes: usize,
 }
 
 impl Reader {
@@ -115,7 +140,15 @@ impl Reader {
             allowance: ARRAY_BYTES_BASE
                 .saturating_add(end.saturating_mul(ARRAY_BYTES_PER_FRAME_BYTE))
                 .min(ARRAY_BYTES_MAX),
+            entries: None,
+            name_bytes: 0,
         }
+    }
+
+    /// Applies the entry limits of a request of `api` to all that is read from here on.
+    #[inline]
+    pub fn limit_entries(&mut self, api: ApiKey) {
+        self.entries = Some(EntryCounts::new(api));
     }
 
     /// Bytes read so far.
@@ -321,7 +354,9 @@ impl Reader {
     /// Text.
     pub fn string(&mut self, flexible: bool, field: &'static str) -> Result<Str, DecodeError> {
         let value = self.any_string(flexible, field)?;
-        self.not_null(value, field)
+        let text = self.not_null(value, field)?;
+        self.name_bytes += text.as_bytes().len();
+        Ok(text)
     }
 
     /// Text or null.
@@ -364,7 +399,7 @@ impl Reader {
     }
 
     /// Reads a count and checks it against the bytes left (`element_min` is the least that an element takes on the
-    /// wire) and against the memory that the frame may occupy (`element_size` bytes each).
+    /// wire), against the entry limits, and against the memory that the frame may occupy (`element_size` bytes each).
     fn count(
         &mut self,
         flexible: bool,
@@ -377,6 +412,10 @@ impl Reader {
         };
         if count > self.remaining() / element_min.max(1) {
             return Err(self.error(DecodeErrorKind::TooLong, field));
+        }
+        if let Some(entries) = &mut self.entries {
+            let counted = entries.add_array(field, count, self.name_bytes);
+            counted.map_err(|kind| self.error(kind, field))?;
         }
         self.charge(count, element_size, field)?;
         Ok(Some(count))
@@ -412,12 +451,14 @@ impl Reader {
             return Ok(None);
         };
         let mut elements = Vec::with_capacity(count.min(RESERVE_BYTES_MAX / size_of::<T>().max(1)));
+        let name_bytes = self.name_bytes;
         for read in 0..count {
             if read == elements.capacity() {
                 // At most doubled, and never beyond what was counted.
                 elements.reserve_exact(read.min(count - read));
             }
             elements.push(element(self)?);
+            self.name_bytes = name_bytes;
         }
         Ok(Some(elements))
     }
@@ -520,6 +561,10 @@ impl Reader {
             let outer_end = self.end;
             self.end = self.at + size;
             if !known(self, tag)? {
+                if let Some(entries) = &mut self.entries {
+                    let counted = entries.add(EntryKind::Resource, 1);
+                    counted.map_err(|kind| self.error(kind, name))?;
+                }
                 // The first one brings the list itself.
                 let list = usize::from(unknown.is_empty());
                 self.charge(1 + list, size_of::<(u32, Bytes)>(), name)?;
