@@ -1,13 +1,16 @@
 //! Fetch sessions: what a fetcher asked before, so that it names only what changes (KIP-227).
 //!
-//! Owns the cache of sessions and the rule which one gives way to another. Never waits, never reads. The epoch of a session
+//! Owns the cache of sessions; `capacity` has its limits and evictions. Never waits, never reads. The epoch of a session
 //! counts its requests: two answers to one request, or one that was lost, are told apart by it.
 //!
 //! A request costs what has moved, not what its session holds: a partition with nothing to tell leaves the set of those that are due
 //! until it moves ([`Sessions::mark_due`]) or is asked for anew. A request takes [`LOOKED_AT`] of them at most; the next takes the rest.
 
+mod capacity;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+
+use capacity::{BYTES_MAX, bytes_of, bytes_of_all};
 
 use super::{DetachedKeys, FetchAsk, FetchKey, FetchResult, TopicRef};
 use crate::ids::{Offset, PartitionIndex, Uuid};
@@ -25,11 +28,6 @@ const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 /// So many partitions of a session are looked at for one request.
 pub const LOOKED_AT: usize = 1_000;
-/// A session that was used within this time gives way to nobody, and a younger one to no larger one. Kafka's constant.
-const EVICTION: Duration = Duration::from_mins(2);
-/// The partitions that all sessions together may have. Who asks for more is answered without a session, as when the cache is full.
-/// Kafka counts sessions only, each of any size.
-const PARTITIONS_HELD: usize = 1_000_000;
 
 /// What a fetch says of its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +38,8 @@ pub struct SessionRequest {
     pub epoch: i32,
     /// Does the request name topics by id? A session never changes that.
     pub uses_topic_ids: bool,
+    /// The sender is a follower with ClusterAction. Its session takes precedence over those of consumers.
+    pub is_follower: bool,
     /// The partitions that the request names. A later mention of a partition replaces an earlier one.
     pub asks: Vec<(FetchKey, FetchAsk)>,
     /// The partitions to drop.
@@ -55,6 +55,8 @@ pub enum FetchContext {
     Full {
         /// Does the request name topics by id?
         uses_topic_ids: bool,
+        /// See [`SessionRequest::is_follower`].
+        is_follower: bool,
     },
     /// What changed.
     Incremental {
@@ -79,11 +81,15 @@ impl FetchContext {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
     uses_topic_ids: bool,
+    is_follower: bool,
     epoch: i32,
     created: Instant,
     used: Instant,
-    /// The size under which the cache counts the session.
+    /// The sum of [`bytes_of`] its partitions.
+    bytes: usize,
+    /// The number of partitions and the bytes under which the cache counts the session.
     size: usize,
+    counted_bytes: usize,
     /// In the order in which they are served: who got records goes to the end.
     order: BTreeMap<u64, FetchKey>,
     partitions: BTreeMap<FetchKey, Cached>,
@@ -125,6 +131,7 @@ impl Session {
         }
         let place = self.next_place;
         self.next_place += 1;
+        self.bytes += bytes_of(&key);
         self.due.insert(place);
         self.order.insert(place, key.clone());
         let cached = Cached {
@@ -140,6 +147,7 @@ impl Session {
     /// Drops a partition; returns its key if there was one.
     fn forget(&mut self, key: &FetchKey) -> Option<FetchKey> {
         let cached = self.partitions.remove(key)?;
+        self.bytes -= bytes_of(key);
         self.due.remove(&cached.place);
         self.order.remove(&cached.place)
     }
@@ -207,19 +215,21 @@ impl Session {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sessions {
     slots: usize,
-    /// The partitions that they may have together, and those that they have.
-    most: usize,
-    held: usize,
+    bytes_max: usize,
+    /// The bytes of `sessions`, at most `bytes_max`.
+    held_bytes: usize,
     sessions: BTreeMap<i32, Session>,
     by_use: BTreeSet<(Instant, i32)>,
-    /// Those old enough to give way to a larger one.
-    evictable: BTreeSet<(usize, i32)>,
+    /// The sessions of consumers, by size.
+    consumers: BTreeSet<(usize, i32)>,
+    /// The sessions that are old enough to yield to a larger one: consumers before followers, then by size.
+    evictable: BTreeSet<((bool, usize), i32)>,
     /// Sessions that are gone, with the partitions that do not know it yet.
     retired: Vec<(i32, Session)>,
     /// Partitions that a session has dropped and that do not know it yet.
     dropped: Vec<(i32, FetchKey)>,
-    /// How many partitions `retired` has.
-    retired_held: usize,
+    /// The bytes of the partitions in `retired` and `dropped`.
+    leaving_bytes: usize,
     /// How many ids were drawn.
     drawn: u64,
     /// Counts the calls of [`Sessions::make_all_due`].
@@ -232,14 +242,15 @@ impl Sessions {
     pub fn new(slots: usize) -> Sessions {
         Sessions {
             slots,
-            most: PARTITIONS_HELD,
-            held: 0,
+            bytes_max: BYTES_MAX,
+            held_bytes: 0,
             sessions: BTreeMap::new(),
             by_use: BTreeSet::new(),
+            consumers: BTreeSet::new(),
             evictable: BTreeSet::new(),
             retired: Vec::new(),
             dropped: Vec::new(),
-            retired_held: 0,
+            leaving_bytes: 0,
             drawn: 0,
             generation: 0,
         }
@@ -262,6 +273,7 @@ impl Sessions {
             } else {
                 FetchContext::Full {
                     uses_topic_ids: request.uses_topic_ids,
+                    is_follower: request.is_follower,
                 }
             };
             return Ok((context, last_mentions(request.asks)));
@@ -274,11 +286,8 @@ impl Sessions {
         if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
-        let is_new = |(key, _): &&(FetchKey, FetchAsk)| !session.partitions.contains_key(key);
-        if self.is_beyond(request.asks.len())
-            && self.is_beyond(request.asks.iter().filter(is_new).count())
-        {
-            // The fetcher begins anew, and is answered without a session if there is no room for it.
+        if !self.reserve_growth(now, &request) {
+            // The fetcher starts over, and is served without a session if that does not fit either.
             self.remove(request.id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
@@ -288,9 +297,14 @@ impl Sessions {
         for (key, ask) in &request.asks {
             session.put(detached.key(key), *ask, Offset(-1), Offset(-1));
         }
-        let forgotten = request.forgotten.iter();
-        let forgotten = forgotten.filter_map(|key| session.forget(key));
-        self.dropped.extend(forgotten.map(|key| (request.id, key)));
+        for key in request
+            .forgotten
+            .iter()
+            .filter_map(|key| session.forget(key))
+        {
+            self.leaving_bytes += bytes_of(&key);
+            self.dropped.push((request.id, key));
+        }
         if session.partitions.is_empty() {
             self.remove(request.id);
             return Ok((FetchContext::Sessionless, last_mentions(request.asks)));
@@ -308,6 +322,21 @@ impl Sessions {
         Ok((context, asks))
     }
 
+    /// Frees the bytes for the partitions that `request` adds to its session. False if they do not fit.
+    fn reserve_growth(&mut self, now: Instant, request: &SessionRequest) -> bool {
+        let keys = || request.asks.iter().map(|(key, _)| key);
+        // Assuming that every partition is new saves the lookups.
+        if bytes_of_all(keys()).is_some_and(|bytes| self.has_free_bytes(bytes)) {
+            return true;
+        }
+        // Otherwise the session could be evicted for itself.
+        self.touch(now, request.id);
+        let session = &self.sessions[&request.id];
+        let is_follower = session.is_follower && request.is_follower;
+        let added = bytes_of_all(keys().filter(|key| !session.partitions.contains_key(key)));
+        added.is_some_and(|bytes| bytes == 0 || self.free_bytes(now, bytes, is_follower))
+    }
+
     /// Settles the session for an answer of `results`, drops from them what the fetcher knows already, and returns the session's id.
     ///
     /// # Errors
@@ -322,11 +351,17 @@ impl Sessions {
     ) -> Result<i32, ErrorCode> {
         match context {
             FetchContext::Sessionless => Ok(NO_SESSION),
-            FetchContext::Full { uses_topic_ids } => {
-                if !self.make_room(now, results.len()) {
+            FetchContext::Full {
+                uses_topic_ids,
+                is_follower,
+            } => {
+                let bytes = bytes_of_all(results.iter().map(|result| &result.key));
+                let fits = bytes.is_some_and(|bytes| self.free_bytes(now, bytes, is_follower))
+                    && self.free_slot(now, results.len(), is_follower);
+                if !fits {
                     return Ok(NO_SESSION);
                 }
-                Ok(self.create(now, rng, uses_topic_ids, topics, results))
+                Ok(self.create(now, rng, uses_topic_ids, is_follower, topics, results))
             }
             FetchContext::Incremental { id, epoch } => {
                 let session = self
@@ -414,6 +449,7 @@ impl Sessions {
     pub fn next_left(&mut self) -> Option<(i32, FetchKey)> {
         loop {
             if let Some((id, key)) = self.dropped.pop() {
+                self.leaving_bytes -= bytes_of(&key);
                 let session = self.sessions.get(&id);
                 if session.is_some_and(|session| session.partitions.contains_key(&key)) {
                     continue;
@@ -423,7 +459,6 @@ impl Sessions {
             let (id, session) = self.retired.last_mut()?;
             let id = *id;
             if let Some((place, key)) = session.order.pop_first() {
-                self.retired_held -= 1;
                 session.partitions.remove(&key);
                 session.due.remove(&place);
                 self.dropped.push((id, key));
@@ -449,16 +484,20 @@ impl Sessions {
         now: Instant,
         rng: &Rng,
         uses_topic_ids: bool,
+        is_follower: bool,
         topics: &Topics,
         results: &[FetchResult],
     ) -> i32 {
         let id = self.draw_id(rng);
         let mut session = Session {
             uses_topic_ids,
+            is_follower,
             epoch: next_epoch(INITIAL_EPOCH),
             created: now,
             used: now,
+            bytes: 0,
             size: 0,
+            counted_bytes: 0,
             order: BTreeMap::new(),
             partitions: BTreeMap::new(),
             next_place: 0,
@@ -492,71 +531,6 @@ impl Sessions {
         }
     }
 
-    /// Partitions that sessions have left, and that do not know it yet. Who ends sessions faster than that is told gets none.
-    fn leaving(&self) -> usize {
-        self.retired_held + self.dropped.len()
-    }
-
-    /// Are so many more partitions more than there may be?
-    fn is_beyond(&self, more: usize) -> bool {
-        more > 0 && self.held.max(self.leaving()) + more > self.most
-    }
-
-    fn make_room(&mut self, now: Instant, size: usize) -> bool {
-        if self.leaving() + size > self.most {
-            return false;
-        }
-        while self.held + size > self.most {
-            match self.by_use.first() {
-                Some(&(used, oldest)) if now.since(used) > EVICTION => self.remove(oldest),
-                Some(_) | None => return false,
-            }
-        }
-        if self.sessions.len() < self.slots {
-            return true;
-        }
-        let Some(&(used, oldest)) = self.by_use.first() else {
-            return false;
-        };
-        if now.since(used) > EVICTION {
-            self.remove(oldest);
-            return true;
-        }
-        match self.evictable.first() {
-            Some(&(smallest, id)) if smallest < size => {
-                self.remove(id);
-                true
-            }
-            Some(_) | None => false,
-        }
-    }
-
-    fn touch(&mut self, now: Instant, id: i32) {
-        let Some(session) = self.sessions.get_mut(&id) else {
-            return;
-        };
-        self.by_use.remove(&(session.used, id));
-        self.evictable.remove(&(session.size, id));
-        session.used = now;
-        self.held -= session.size;
-        session.size = session.partitions.len();
-        self.held += session.size;
-        self.by_use.insert((now, id));
-        if now.since(session.created) > EVICTION {
-            self.evictable.insert((session.size, id));
-        }
-    }
-
-    fn remove(&mut self, id: i32) {
-        if let Some(session) = self.sessions.remove(&id) {
-            self.by_use.remove(&(session.used, id));
-            self.evictable.remove(&(session.size, id));
-            self.held -= session.size;
-            self.retired_held += session.order.len();
-            self.retired.push((id, session));
-        }
-    }
-
     /// Tells what each session knows, the one that was used first first.
     pub fn describe(&self, out: &mut Situation) {
         out.count(self.sessions.len());
@@ -569,6 +543,7 @@ impl Sessions {
             out.moment(session.created);
             out.number(i64::from(session.epoch));
             out.flag(session.uses_topic_ids);
+            out.flag(session.is_follower);
             for (place, key) in &session.order {
                 key.describe(out);
                 out.flag(session.due.contains(place));
@@ -584,20 +559,7 @@ impl Sessions {
 
     /// Asserts that the orders name exactly the sessions that there are.
     pub fn check(&self) {
-        assert!(
-            self.sessions.len() <= self.slots.max(1),
-            "more fetch sessions than slots"
-        );
-        assert_eq!(self.by_use.len(), self.sessions.len());
-        let sizes = self.sessions.values().map(|session| session.size);
-        assert_eq!(self.held, sizes.sum::<usize>());
-        let left = self.retired.iter().map(|(_, session)| session.order.len());
-        assert_eq!(self.retired_held, left.sum::<usize>());
-        assert!(
-            self.by_use
-                .iter()
-                .all(|(used, id)| self.sessions.get(id).is_some_and(|s| s.used == *used))
-        );
+        self.check_capacity();
         for session in self.sessions.values() {
             assert_eq!(session.order.len(), session.partitions.len());
             assert!(
@@ -607,11 +569,6 @@ impl Sessions {
                     .all(|place| session.order.contains_key(place))
             );
         }
-        assert!(
-            self.evictable
-                .iter()
-                .all(|(size, id)| self.sessions.get(id).is_some_and(|s| s.size == *size))
-        );
     }
 }
 

@@ -39,6 +39,10 @@ bank! {
     /// their records until the next ones are written.
     ForgetThrottledPartitions: on 1 [Late],
 
+    /// A follower gets no fetch session while consumers fill the slots, so each of its fetches names all its partitions (KIP-227).
+    NoFollowerPrecedence: on 3 []
+        missed "a follower without a session is only slower, which violates no invariant; a scenario shows it",
+
     /// When several clients wait for the deletion of records of a partition, one is answered. The others are told after their time
     /// that it has failed.
     WakeOneDeletion: on 1 []

@@ -1,5 +1,8 @@
 //! Fetch sessions: incremental responses, epochs, eviction.
 
+use std::time::Duration;
+
+use super::capacity::PARTITION_BYTES;
 use super::*;
 use crate::wire::Parts;
 
@@ -25,6 +28,7 @@ fn request(id: i32, epoch: i32, asks: &[(i32, i64)], forgotten: &[i32]) -> Sessi
         id,
         epoch,
         uses_topic_ids: true,
+        is_follower: false,
         asks: asks.iter().map(|(p, o)| (key(*p), ask(*o))).collect(),
         forgotten: forgotten.iter().map(|p| key(*p)).collect(),
     }
@@ -42,8 +46,26 @@ fn result(partition: i32, high_watermark: i64, records: &'static [u8]) -> FetchR
 }
 
 fn full(sessions: &mut Sessions, rng: &Rng, now: Instant, partitions: i32) -> i32 {
+    full_as(false, sessions, rng, now, partitions)
+}
+
+fn follow(sessions: &mut Sessions, rng: &Rng, now: Instant, partitions: i32) -> i32 {
+    full_as(true, sessions, rng, now, partitions)
+}
+
+fn full_as(
+    is_follower: bool,
+    sessions: &mut Sessions,
+    rng: &Rng,
+    now: Instant,
+    partitions: i32,
+) -> i32 {
     let asks: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
-    let (context, _) = sessions.open(now, request(0, 0, &asks, &[])).unwrap();
+    let opening = SessionRequest {
+        is_follower,
+        ..request(0, 0, &asks, &[])
+    };
+    let (context, _) = sessions.open(now, opening).unwrap();
     let mut results = (0..partitions).map(|p| result(p, 5, b"")).collect();
     sessions
         .answer(now, rng, context, &Topics::default(), &mut results)
@@ -211,7 +233,7 @@ fn room_is_made_by_the_stale_and_by_the_smaller() {
 #[test]
 fn sessions_have_a_bound_of_partitions_together() {
     let (mut sessions, rng, now) = (Sessions::new(100), Rng::new([1; 32]), Instant(0));
-    sessions.most = 10;
+    sessions.bytes_max = 10 * PARTITION_BYTES;
     assert_eq!(full(&mut sessions, &rng, now, 11), NO_SESSION);
     let first = full(&mut sessions, &rng, now, 6);
     assert_ne!(first, NO_SESSION);
@@ -236,7 +258,7 @@ fn sessions_have_a_bound_of_partitions_together() {
 
 /// What a request of version 12 or older asks of `partitions` of a topic, and forgets of it, all behind one name.
 fn by_name(id: i32, epoch: i32, asks: i32, forgotten: i32) -> SessionRequest {
-    let topic = TopicRef::Name("n".repeat(32_767).into());
+    let topic = TopicRef::Name("n".repeat(249).into());
     let key = |partition| FetchKey {
         topic: topic.clone(),
         partition: PartitionIndex(partition),
@@ -247,6 +269,80 @@ fn by_name(id: i32, epoch: i32, asks: i32, forgotten: i32) -> SessionRequest {
         forgotten: (0..forgotten).map(key).collect(),
         ..request(id, epoch, &[], &[])
     }
+}
+
+fn ids(sessions: &Sessions) -> BTreeSet<i32> {
+    sessions.check();
+    sessions.sessions.keys().copied().collect()
+}
+
+#[test]
+fn a_follower_takes_the_slot_of_a_consumer_and_never_the_reverse() {
+    let (mut sessions, rng, now) = (Sessions::new(2), Rng::new([1; 32]), Instant(0));
+    full(&mut sessions, &rng, now, 5);
+    let large = full(&mut sessions, &rng, now, 9);
+    let first = follow(&mut sessions, &rng, now, 1);
+    assert_eq!(ids(&sessions), BTreeSet::from([large, first]));
+    let second = follow(&mut sessions, &rng, now, 2);
+    assert_eq!(ids(&sessions), BTreeSet::from([first, second]));
+    assert_eq!(
+        follow(&mut sessions, &rng, now, 9),
+        NO_SESSION,
+        "both are young"
+    );
+    let later = now + Duration::from_secs(121);
+    for id in [first, second] {
+        sessions.open(later, request(id, 1, &[], &[])).unwrap();
+    }
+    assert_eq!(full(&mut sessions, &rng, later, 9), NO_SESSION);
+    let third = follow(&mut sessions, &rng, later, 9);
+    assert_eq!(ids(&sessions), BTreeSet::from([second, third]));
+}
+
+#[test]
+fn a_follower_takes_the_bytes_of_consumers_to_open_and_to_grow() {
+    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    sessions.bytes_max = 10 * PARTITION_BYTES;
+    let [small, medium, _] = [1, 3, 6].map(|size| full(&mut sessions, &rng, now, size));
+    let follower = follow(&mut sessions, &rng, now, 6);
+    assert_eq!(ids(&sessions), BTreeSet::from([small, medium, follower]));
+    // No consumer is evicted for a session that would not fit anyway.
+    assert_eq!(follow(&mut sessions, &rng, now, 5), NO_SESSION);
+    assert_eq!(ids(&sessions).len(), 3);
+    let growth = SessionRequest {
+        is_follower: true,
+        ..request(follower, 1, &[(6, 0)], &[])
+    };
+    sessions.open(now, growth).unwrap();
+    assert_eq!(ids(&sessions), BTreeSet::from([small, follower]));
+}
+
+#[test]
+fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
+    let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
+    sessions.bytes_max = 10 * (PARTITION_BYTES + 249);
+    let open = |sessions: &mut Sessions, request| {
+        let (context, asks) = sessions.open(now, request).unwrap();
+        let failed = |(key, ask)| FetchResult::failed(key, ask, ErrorCode::NONE);
+        let mut results = asks.into_iter().map(failed).collect();
+        sessions
+            .answer(now, &rng, context, &Topics::default(), &mut results)
+            .unwrap()
+    };
+    let overlong = |id, epoch| {
+        let mut request = by_name(id, epoch, 1, 0);
+        request.asks[0].0.topic = TopicRef::Name("n".repeat(250).into());
+        request
+    };
+    assert_eq!(open(&mut sessions, by_name(0, 0, 11, 0)), NO_SESSION);
+    assert_eq!(open(&mut sessions, overlong(0, 0)), NO_SESSION);
+    let id = open(&mut sessions, by_name(0, 0, 1, 0));
+    assert_eq!(ids(&sessions), BTreeSet::from([id]));
+    assert_eq!(
+        sessions.open(now, overlong(id, 1)),
+        Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
+    );
+    assert_eq!(ids(&sessions).len(), 0);
 }
 
 #[test]
@@ -290,7 +386,7 @@ fn what_a_session_never_had_is_not_dropped() {
 #[test]
 fn who_ends_sessions_faster_than_it_is_told_gets_none() {
     let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
-    sessions.most = 10;
+    sessions.bytes_max = 10 * PARTITION_BYTES;
     for _ in 0..2 {
         let id = full(&mut sessions, &rng, now, 5);
         sessions.open(now, request(id, -1, &[], &[])).unwrap();

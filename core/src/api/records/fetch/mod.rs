@@ -20,6 +20,7 @@ use slot::Slot;
 use throttling::LeaderThrottle;
 
 use crate::acl::{AclCache, Operation};
+use crate::api::authorization::{DENIED_ENTRIES_MAX, TooManyErrors};
 use crate::api::connection::{Connections, FetchAllowance};
 use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
@@ -77,14 +78,15 @@ impl Fetches {
         request: &FetchRequest,
     ) -> Option<PendingFetch> {
         let reader = Reader::of(ctx.version, request);
-        // Replicas are exempt from quotas, so a replica id alone must not count.
+        // Replicas are exempt from quotas and take precedence for sessions, so a replica id alone must not count.
         let is_node = || {
             ctx.client
                 .access(logs.config, Some(&logs.image.acls))
                 .allows_on_cluster(Operation::ClusterAction)
         };
         ctx.from_replica = reader.is_follower() && is_node();
-        let session = request::session_request(ctx.version, request);
+        let has_precedence = ctx.from_replica && !cx.mutants.has(Mutant::NoFollowerPrecedence);
+        let session = request::session_request(ctx.version, request, has_precedence);
         // The client has given up on its previous fetch, so the partitions of that one are due again.
         if let Some(earlier) = self
             .session_waits
@@ -153,12 +155,23 @@ impl Fetches {
                     }
                     fetch.slots.push(Slot::new(key, position, Ok(log)));
                 }
-                Err(error) => rejected.push(Slot::new(key, position, Err(error))),
+                Err(error) => rejected.push((key, position, error)),
             }
         }
+        let denied = rejected
+            .iter()
+            .filter(|(.., error)| permission.is_denial(*error))
+            .count();
         permission.report(cx);
+        // Only a full fetch has that many partitions, so there is no session to give them back to.
+        if denied > DENIED_ENTRIES_MAX {
+            conns.complete(cx, &fetch.ctx, TooManyErrors.response());
+            return None;
+        }
         let has_partitions = !fetch.slots.is_empty();
-        fetch.slots.append(&mut rejected);
+        for (key, position, error) in rejected {
+            fetch.slots.push(Slot::new(key, position, Err(error)));
+        }
         if !super::is_isolation_level(request.isolation_level)
             && fetch.slots.iter().any(|slot| !slot.is_unknown_or_denied())
         {

@@ -71,6 +71,12 @@ impl<'a> ReadPermission<'a> {
             .ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     }
 
+    /// True if `error` counts towards the limit on denied entries. As in other APIs, so does an unknown id, whose topic cannot be checked.
+    pub fn is_denial(&self, error: ErrorCode) -> bool {
+        error == ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            || (error == ErrorCode::UNKNOWN_TOPIC_ID && self.overall.is_none())
+    }
+
     /// Logs the first denial, if any.
     pub fn report(self, cx: &mut Cx) {
         self.gate.report(cx);

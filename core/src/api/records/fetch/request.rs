@@ -164,7 +164,11 @@ impl PendingFetch {
     }
 }
 
-pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRequest {
+pub(super) fn session_request(
+    version: i16,
+    request: &FetchRequest,
+    is_follower: bool,
+) -> SessionRequest {
     let by_id = version >= TOPIC_IDS_SINCE;
     let named = |name: &Str, id: Uuid| {
         if by_id {
@@ -174,7 +178,8 @@ pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRe
         }
     };
     let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
-    let mut asks = Vec::new();
+    let partitions = request.topics.iter().map(|topic| topic.partitions.len());
+    let mut asks = Vec::with_capacity(partitions.sum());
     for topic in &request.topics {
         let name = named(&topic.topic, topic.topic_id);
         asks.extend(topic.partitions.iter().map(|partition| {
@@ -204,6 +209,7 @@ pub(super) fn session_request(version: i16, request: &FetchRequest) -> SessionRe
         id: request.session_id,
         epoch: request.session_epoch,
         uses_topic_ids: by_id,
+        is_follower,
         asks,
         forgotten,
     }
