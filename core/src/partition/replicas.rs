@@ -6,12 +6,14 @@
 
 mod placement;
 mod removals;
+mod strays;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use placement::Source;
 use removals::Removals;
+use strays::Strays;
 
 use super::Partitions;
 use super::leader::{Assignment, GivenUp, Partition};
@@ -37,6 +39,8 @@ pub struct Replicas {
     found: bool,
     /// Logs that were found and are still to be compared with the metadata.
     compare: Range<u32>,
+    /// The logs that this comparison has set aside so far.
+    strays: Strays,
     changed: BTreeSet<(Uuid, i32)>,
     /// New partitions that came many at once, by topic.
     runs: VecDeque<(Uuid, Range<i32>)>,
@@ -65,6 +69,7 @@ impl Replicas {
             node,
             found: false,
             compare: 0..0,
+            strays: Strays::default(),
             changed: BTreeSet::new(),
             runs: VecDeque::new(),
             removed_topics: Vec::new(),
@@ -150,9 +155,10 @@ impl Replicas {
             if let Some((id, index)) = self.next_removed() {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {
-                placement::reconcile(cx, store, image, self.node, LogId(log));
+                placement::reconcile(cx, store, image, self.node, LogId(log), &mut self.strays);
                 if self.compare.is_empty() {
                     placement::remove_stray_futures(cx, store, image, self.node);
+                    std::mem::take(&mut self.strays).report(cx);
                 }
             } else if let Some(at) = self.next_changed() {
                 self.assign(cx, &mut properties, store, partitions, at, &mut released);
@@ -466,6 +472,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
         // Kafka takes 0, too: without a pause.
         checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),
         retention_check_interval_ms: positive("log.retention.check.interval.ms"),
+        stall_check_interval_ms: (positive("broker.session.timeout.ms") / 9).max(500),
         cleaner: config.into(),
         ..defaults
     }

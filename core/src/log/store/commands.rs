@@ -159,16 +159,14 @@ impl LogStore {
         self.retire_replica(cx, id, Disposal::Remove);
     }
 
-    /// Renames to `-stray` a log whose topic is not in the metadata. As in Kafka, metadata that lost a topic must not cost its records.
-    pub fn set_aside(&mut self, cx: &mut Cx<'_>, id: LogId) {
+    /// Renames to `-stray` a log that the metadata does not assign to this broker. As in Kafka, metadata that lost a topic must not cost its
+    /// records. Returns the log's path and new name, unless its log directory has failed.
+    pub fn set_aside(&mut self, cx: &mut Cx<'_>, id: LogId) -> Option<(String, Name)> {
         if cx.mutants.has(Mutant::DeleteStray) {
             self.delete(cx, id);
-        } else if let Some((path, renamed)) = self.retire_replica(cx, id, Disposal::Keep) {
-            let message = format!(
-                "{path} belongs to no topic in the metadata and is renamed to {renamed}. If its topic was deleted, remove that directory. Otherwise the node has the wrong metadata log: stop it, restore the right one, and rename the directory back"
-            );
-            self.io.report(cx, Level::Warn, message);
+            return None;
         }
+        self.retire_replica(cx, id, Disposal::Keep)
     }
 
     /// Renames to `-stray` a log whose partition is served from another log directory.

@@ -2,6 +2,7 @@
 //!
 //! Never deletes a log: one that is not served is renamed to `-stray`, or stays offline.
 
+use super::strays::Strays;
 use crate::config::Config;
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, PartitionIndex, Uuid};
@@ -25,6 +26,7 @@ pub(super) fn reconcile(
     image: &Image,
     node: NodeId,
     log: LogId,
+    strays: &mut Strays,
 ) {
     let Some(view) = store
         .view(log)
@@ -39,8 +41,10 @@ pub(super) fn reconcile(
     let Some((topic_id, state)) = replica.filter(|(_, state)| state.replicas.contains(&node.0))
     else {
         let is_identified = view.online || store.find(stored_id, index) == Some(log);
-        if is_identified || !cx.mutants.has(Mutant::KeepUnreadableLog) {
-            store.set_aside(cx, log);
+        if (is_identified || !cx.mutants.has(Mutant::KeepUnreadableLog))
+            && let Some((path, renamed)) = store.set_aside(cx, log)
+        {
+            strays.add(replica.is_some(), path, renamed);
         }
         return;
     };
