@@ -432,6 +432,12 @@ impl IsrModel {
                 cx.id
             );
         }
+        // A leader whose own syncs are far behind withholds its newest batches. A follower that has all that it can fetch does not lag,
+        // in Kafka either (`ReplicaState.isCaughtUp`).
+        let fetchable = match log.durable < log.written {
+            true => log.written.min(replica.written()).0,
+            false => log.written.0,
+        };
         for member in replica
             .assignment()
             .isr
@@ -446,7 +452,7 @@ impl IsrModel {
             let behind = &mut leader.followers.entry(member.0).or_default().behind;
             *behind = behind
                 .filter(|(end, _)| reached < *end)
-                .or((reached < log.written.0).then_some((log.written.0, cx.now)));
+                .or((reached < fetchable).then_some((fetchable, cx.now)));
             if let Some((end, since)) = *behind {
                 // The leader looks every half lag time.
                 let lag = cx.duration(LAG_MAX);
