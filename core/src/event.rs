@@ -72,6 +72,13 @@ pub enum Event {
     },
     /// The authorizer denied a request, or a part of it.
     Denied(Box<Denial>),
+    /// A request was rejected, because it would have added a producer id, a transactional id or a group beyond a limit.
+    LimitReached {
+        /// The property that sets the limit.
+        property: &'static str,
+        /// The partition, the transactional id or the group id.
+        resource: Str,
+    },
     /// A change in the cluster.
     Cluster(ClusterEvent),
     /// A SASL login has ended.
@@ -137,6 +144,20 @@ pub enum Event {
         /// The text for the operator.
         message: String,
     },
+    /// A log directory has stopped completing changes, without an error.
+    DirectoryStalled {
+        /// Its path.
+        path: String,
+        /// `write` or `sync`.
+        operation: &'static str,
+        /// No such operation has completed for at least this long.
+        duration_ms: u64,
+    },
+    /// A stalled log directory completes changes again.
+    DirectoryResumed {
+        /// Its path.
+        path: String,
+    },
     /// Anything else worth a line in the log.
     Note {
         /// The severity.
@@ -195,6 +216,8 @@ pub enum CloseWhy {
     NewController,
     /// The listener is not in `early.start.listeners`, and the node has not loaded its ACLs yet.
     NotReady,
+    /// The metadata directory has stalled, so the client must turn to a broker with current metadata.
+    DiskStalled,
     /// This node opened the connection, and needs it no more.
     Done,
 }

@@ -125,7 +125,7 @@ pub struct Boot {
 pub struct LogDirBoot {
     /// The id of the directory itself.
     pub dir: DirId,
-    /// Its path, for messages only.
+    /// Its absolute path, for messages and the admin APIs.
     pub path: String,
     /// Survives reboots and renames, but changes when the directory's files are copied. 0 if unknown.
     pub fingerprint: u64,

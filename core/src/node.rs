@@ -77,7 +77,7 @@ use crate::controller::Controller;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::event::{Event, Level};
 use crate::ids::{ConnId, LogId, NodeId, Offset};
-use crate::io::{Boot, Cx, DiskDone, Effect, Effects, Halt, Input, Room, Wake};
+use crate::io::{Boot, CloseWhy, Cx, DiskDone, Effect, Effects, Halt, Input, Room, Wake};
 use crate::log::{LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image};
 use crate::mutant::{Mutant, Mutants};
@@ -162,6 +162,7 @@ impl Node {
     /// A node in which a rule may be broken. For the simulator.
     #[must_use]
     pub fn with_mutants(config: Config, seed: [u8; 32], boot: Boot, mutants: Mutants) -> Node {
+        let config = config.with_absolute_dirs(boot.log_dirs.iter().map(|dir| dir.path.clone()));
         let id = NodeId(config.node_id());
         Node {
             id,
@@ -226,16 +227,35 @@ impl Node {
         self.replay.records = 0;
         self.now = now.mono;
         self.route_input(&mut cx, input);
-        self.is_produce_only &=
-            !(self.broker).watch_disk_space(&mut cx, &logs!(self), &mut self.quorum);
+        self.is_produce_only &= !self.watch_disks(&mut cx);
         self.settle(&mut cx);
         if self.phase != Phase::Halted {
             self.resume_shutdown(&mut cx);
             self.more |= self.resume_requests(&mut cx);
             self.write_snapshot(&mut cx);
-            self.outage.observe(&mut cx, &self.quorum);
+            // A node that cannot write does not fetch, so it cannot tell whether the quorum has a leader.
+            if !self.store.is_metadata_dir_stalled() {
+                self.outage.observe(&mut cx, &self.quorum);
+            }
         }
         self.mutants = mutants;
+    }
+
+    /// Lets the broker react to full and stalled disks. True if that may have given other modules work.
+    fn watch_disks(&mut self, cx: &mut Cx) -> bool {
+        let was_withdrawn = self.broker.is_withdrawn();
+        let has_work = self
+            .broker
+            .watch_disk_space(cx, &logs!(self), &mut self.quorum)
+            | self.broker.watch_stall(cx, &logs!(self), &mut self.quorum);
+        if self.broker.is_withdrawn()
+            && !was_withdrawn
+            && !cx.mutants.has(Mutant::ServeOnStalledDisk)
+        {
+            self.conns
+                .close_waiting_clients(&CloseWhy::DiskStalled, cx.out);
+        }
+        has_work
     }
 
     /// Whether `input` may only advance a Produce request: its frame, validation, write or sent response. False if other work is pending.

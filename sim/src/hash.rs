@@ -357,6 +357,7 @@ impl Roll {
             CloseWhy::NotAuthenticated { .. }
             | CloseWhy::LoginFailed
             | CloseWhy::LoginTimeout
+            | CloseWhy::DiskStalled
             | CloseWhy::SessionExpired => self.shown(why),
         }
     }

@@ -25,6 +25,7 @@ use crate::check::voters::{Replica, VoterSet};
 use crate::choice::{Choices, Subsystem};
 use crate::clock::{Clock, EPOCH_MS};
 use crate::disk::Disk;
+use crate::disk::stall::Stall;
 use crate::hardware::{Hardware, Pace};
 use crate::net::{MachineId, PORTS};
 use crate::plan::DynamicQuorum;
@@ -130,6 +131,10 @@ pub struct Machine {
     pub paused_until: u64,
     /// The disk is slow until this simulated time.
     pub slow_until: u64,
+    /// The disk blocks some operations until it is repaired.
+    pub stall: Option<Stall>,
+    /// In this incarnation, a disk operation has blocked or taken more than a fifth of the session timeout.
+    pub has_stalled: bool,
     /// Jobs of work are slow, and the chunks of long work far between, until this simulated time.
     pub starved_until: u64,
     /// What passes between it and others is late until this simulated time, or does not arrive before.
@@ -369,6 +374,8 @@ impl Machine {
             incarnation: 0,
             paused_until: 0,
             slow_until: 0,
+            stall: None,
+            has_stalled: false,
             starved_until: 0,
             unreachable_until: 0,
             ready_at: 0,
@@ -548,6 +555,7 @@ impl Machine {
         self.ready_at = 0;
         self.halted = false;
         self.has_disk_failure = self.disk.is_spoiled();
+        self.has_stalled = false;
         self.wakeup = None;
         self.chunk = None;
         let log_dirs = self

@@ -1,5 +1,9 @@
 //! The SASL login of the commands.
 
+use std::sync::OnceLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use trialog_core::sasl::{Client, Mechanism, Outcome, Properties, Step, jaas};
 
 use super::http::Http;
@@ -9,6 +13,8 @@ use super::oauth::Tokens;
 pub struct Login {
     client: Client,
     tokens: Tokens,
+    /// The user name, or the subject of the first token.
+    user: OnceLock<String>,
 }
 
 impl Login {
@@ -25,7 +31,14 @@ impl Login {
                 .unwrap_or_default(),
         };
         jaas::require_known(&entries)?;
+        let module = mechanism.login_module();
+        let entry = entries.iter().find(|entry| entry.module == module);
+        let user = entry
+            .or(entries.first())
+            .and_then(|entry| entry.option("username"));
+        let user = user.filter(|_| mechanism != Mechanism::OAuthBearer);
         Ok(Login {
+            user: user.map_or_else(OnceLock::new, |user| user.to_owned().into()),
             client: Client::new(mechanism, properties, &entries)?,
             tokens: Tokens::new(Http::new(properties, &entries)),
         })
@@ -38,7 +51,25 @@ impl Login {
 
     /// Returns the next message, starting from `Step::default()`.
     pub fn step(&self, step: &Step) -> Outcome {
-        let bearer = |source: &_| self.tokens.current(source);
+        let bearer = |source: &_| -> Result<String, String> {
+            let token = self.tokens.current(source)?;
+            if let Some(subject) = subject(&token) {
+                self.user.get_or_init(|| subject);
+            }
+            Ok(token)
+        };
         self.client.step(step, &rand::random(), bearer)
     }
+
+    /// The user that logs in, for messages. Unknown for a token that has no readable subject.
+    pub fn user(&self) -> Option<&str> {
+        self.user.get().map(String::as_str)
+    }
+}
+
+/// The unverified `sub` claim of a JWT.
+fn subject(token: &str) -> Option<String> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
+    claims["sub"].as_str().map(str::to_owned)
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::disk_space::{DiskSpace, min_isr};
+use super::disk_space::{DiskSpace, is_unwritable, min_isr};
 use super::repair;
 use crate::ids::{LogId, NodeId, Uuid};
 use crate::io::Cx;
@@ -213,7 +213,7 @@ impl DirectoryReports {
         if let Some(future) = store.move_of(log).filter(|future| future.is_caught_up) {
             return store.directory_id(future.dir);
         }
-        if store.is_full(view.dir)
+        if is_unwritable(cx, store, view.dir)
             && self
                 .disk_space
                 .should_go_offline(cx, logs, log, topic, known)

@@ -3,6 +3,8 @@
 //! The broker reports the replicas in a full log directory as offline (KIP-858), so the controller removes them from their ISRs and elects
 //! other leaders. Their logs stay open, and the broker reports them online again when it has space. If even the metadata log cannot be
 //! written, the node also resigns as the active controller and stops its heartbeats, because it would serve stale metadata for ever.
+//!
+//! A stalled directory counts as full, as long as the metadata directory works. Otherwise `stall` applies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -52,7 +54,7 @@ impl DiskSpace {
     /// Updates the list of full directories. True if all replicas must be reviewed.
     pub fn needs_review(&mut self, cx: &mut Cx, logs: &LocalLogs) -> bool {
         let full: Vec<usize> = (0..self.log_dirs)
-            .filter(|dir| logs.store.is_full(*dir))
+            .filter(|dir| is_unwritable(cx, logs.store, *dir))
             .collect();
         // A lower min.insync.replicas can release a replica without any change to its partition.
         let reviewed = Some(logs.image.offset);
@@ -104,6 +106,14 @@ impl DiskSpace {
         };
         partition.isr.contains(&node.0) && partition.isr.len() > min_isr && !cx.mutants.has(mutant)
     }
+}
+
+/// Whether a log directory is full, or is stalled while the broker can still follow the metadata.
+pub(super) fn is_unwritable(cx: &mut Cx, store: &LogStore, dir: usize) -> bool {
+    store.is_full(dir)
+        || (store.is_stalled(dir)
+            && !store.is_metadata_dir_stalled()
+            && !cx.mutants.has(Mutant::LeadInStalledDirectory))
 }
 
 /// The `min.insync.replicas` of a topic.

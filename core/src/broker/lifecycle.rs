@@ -60,8 +60,10 @@ pub struct Lifecycle {
     last_error: Option<ErrorCode>,
     /// The broker has requested to be unfenced, and the metadata does not show it yet. Taking that back would look like a restart.
     wants_unfence: bool,
-    /// This incarnation has sent a heartbeat without `want_fence`, so it never sets the flag again (Kafka's `readyToUnfence`).
+    /// This incarnation has sent a heartbeat without `want_fence`, so only a stalled disk sets the flag again (Kafka's `readyToUnfence`).
     was_ready: bool,
+    /// The broker cannot write its metadata log, and requests to be fenced until it can.
+    wants_fence: bool,
     wants_shutdown: bool,
     /// The next heartbeat reports a change, so even a single node sends it.
     wants_heartbeat: bool,
@@ -84,6 +86,7 @@ impl Lifecycle {
             last_error: None,
             wants_unfence: false,
             was_ready: false,
+            wants_fence: false,
             wants_shutdown: false,
             wants_heartbeat: false,
             may_stop: false,
@@ -197,7 +200,7 @@ impl Lifecycle {
             };
         BrokerHeartbeatRequest {
             // An unfenced broker keeps serving while it opens the logs of new partitions.
-            want_fence: entry.fenced && !self.wants_unfence,
+            want_fence: self.wants_fence || (entry.fenced && !self.wants_unfence),
             want_shut_down: self.wants_shutdown,
             offline_log_dirs: status.offline.to_vec(),
             cordoned_log_dirs: status.cordoned.clone(),
@@ -245,6 +248,12 @@ impl Lifecycle {
         {
             self.expedite(now);
         }
+    }
+
+    /// Requests to be fenced, or withdraws that request.
+    pub(super) fn request_fence(&mut self, now: Instant, wants_fence: bool) {
+        self.wants_fence = wants_fence;
+        self.expedite(now);
     }
 
     pub(super) fn request_shutdown(&mut self, now: Instant) {

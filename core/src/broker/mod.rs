@@ -13,6 +13,7 @@ mod previous_epoch;
 mod readiness;
 mod repair;
 mod shutdown;
+mod stall;
 mod unsupported;
 
 use std::time::Duration;
@@ -22,6 +23,7 @@ use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
 pub use readiness::{can_serve, check_stored_security, warn_of_overridden_settings};
 pub use shutdown::{Shutdown, ShutdownStep};
+pub use stall::is_served_while_withdrawn;
 pub use unsupported::{check_features, report_tiered_topics, report_unsupported};
 
 use crate::config::Config;
@@ -58,6 +60,7 @@ pub struct Broker {
     pub isr_changes: IsrChanges,
     pub directories: DirectoryReports,
     request_timeout: Duration,
+    is_withdrawn: bool,
 }
 
 impl Broker {
@@ -66,6 +69,7 @@ impl Broker {
         Broker {
             client: ControllerClient::new(config, Room::Broker),
             request_timeout: lifecycle.interval * 2,
+            is_withdrawn: false,
             lifecycle,
             isr_changes: IsrChanges::default(),
             directories: DirectoryReports::new(boot.log_dirs.len()),
@@ -197,7 +201,7 @@ impl Broker {
         Ok(moved)
     }
 
-    /// Reacts to log directories that have filled up or have free space again. True if the replicas need a review.
+    /// Reacts to log directories that have filled up or stalled, or accept writes again. True if the replicas need a review.
     pub fn watch_disk_space(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) -> bool {
         let needs_review = self.directories.watch_disk_space(cx, logs);
         if needs_review {
@@ -205,6 +209,23 @@ impl Broker {
                 disk_space::check_metadata_log(cx, logs.store, quorum, self.client.node());
         }
         needs_review
+    }
+
+    /// Reacts to a stall of the metadata directory, and to its end. True while that gives other modules work.
+    pub fn watch_stall(&mut self, cx: &mut Cx, logs: &LocalLogs, quorum: &mut Quorum) -> bool {
+        let must_withdraw = stall::must_withdraw(cx, logs, quorum);
+        let has_changed = must_withdraw != self.is_withdrawn;
+        if has_changed {
+            self.is_withdrawn = must_withdraw;
+            let wants_fence = must_withdraw && !cx.mutants.has(Mutant::StayUnfencedOnStalledDisk);
+            self.lifecycle.request_fence(cx.now.mono, wants_fence);
+        }
+        has_changed || logs.store.is_metadata_dir_stalled()
+    }
+
+    /// Whether the broker turns clients away, because its metadata directory has stalled.
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
     }
 
     /// `now` is the time of the last step.

@@ -216,7 +216,7 @@ impl Controller {
                 false
             }
             (true, (true, false)) | (false, (false, false)) => false,
-            // It has restarted, and is still reading its logs.
+            // It has restarted and is still reading its logs, or its disk has stalled.
             (false, (true, false)) => {
                 if let Some(ended) = self.end_life(id) {
                     self.fence(ended);

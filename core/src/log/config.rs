@@ -223,6 +223,8 @@ pub struct StoreConfig {
     pub checkpoint_interval_ms: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
+    /// The time between two checks for a stalled directory, while changes are in flight.
+    pub stall_check_interval_ms: u64,
     /// The properties of log compaction.
     pub cleaner: CleanerConfig,
 }
@@ -248,6 +250,7 @@ impl Default for StoreConfig {
             producer_id_expiration_ms: 24 * 3_600_000,
             checkpoint_interval_ms: 60_000,
             retention_check_interval_ms: 300_000,
+            stall_check_interval_ms: 1_000,
             cleaner: CleanerConfig::default(),
         }
     }

@@ -79,6 +79,7 @@ define! {
     ForgetUnserved,
     SleepThroughQuietPartition,
     ForgetThrottledPartitions,
+    NoFollowerPrecedence,
     WakeOneDeletion,
     KeepWaiterOfLostAppend,
     AcknowledgeDuplicateAtOnce,
@@ -198,6 +199,11 @@ define! {
     CountRemovedLeader,
     RejectUnknownLeader,
     IgnoreVoterDirectory,
+    AwaitLeaderWithoutState,
+    VoteWithoutState,
+    ForgetCommittedMetadata,
+    SkipHistoryCheck,
+    TrustForeignSnapshot,
 
     // replication
     CopyBeforeSync,
@@ -306,6 +312,8 @@ define! {
     RenewAsAnotherUser,
     LoginNeedsMetadata,
     NeverRenewLogin,
+    CheckExpiryOnArrival,
+    SkipBrokerChecksAtController,
 
     // failover
     LeadWithoutMajority,
@@ -319,4 +327,14 @@ define! {
     StopWithoutHandover,
     StopBeforeSuccessor,
     AwaitFetchOfDeadLeader,
+    StayUnfencedOnStalledDisk,
+    ControlOnStalledDisk,
+    ServeOnStalledDisk,
+    LeadInStalledDirectory,
+    IgnoreStalledSyncs,
+    // state limits
+    ExceedProducerIdLimit,
+    RejectKnownProducerAtLimit,
+    ExceedTransactionalIdLimit,
+    ExceedGroupLimit,
 }

@@ -17,6 +17,12 @@ pub const BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 /// The most records of one batch of a snapshot.
 pub const BATCH_RECORDS: usize = 1_000;
 
+/// `trialog recover` restarts the metadata log at the next multiple of this offset, which no log reaches by itself.
+pub const RECOVERY_OFFSET_STEP: i64 = 1_000_000_000_000;
+
+/// `trialog recover` raises the quorum's epoch, and each partition's leader epoch, by this much.
+pub const RECOVERY_EPOCH_STEP: i32 = 1_000_000;
+
 /// Which part of the log a snapshot stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {

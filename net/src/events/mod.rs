@@ -282,6 +282,25 @@ impl EventLog {
                 "Log directory {path} failed, and all its partitions are offline: {}",
                 one_line(message)
             ),
+            Event::LimitReached { property, resource } => {
+                log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
+                    "Rejected a new producer id, transactional id or group. Stop the client that keeps creating them, or raise the property.");
+            }
+            Event::DirectoryStalled {
+                path,
+                operation,
+                duration_ms,
+            } => error!(
+                event = "directory_stalled",
+                path,
+                operation,
+                duration_ms,
+                "Log directory {path} has stalled: no {operation} has completed for {duration_ms} ms. Other replicas take over where they can. Check whether its file system is frozen or its device hangs."
+            ),
+            Event::DirectoryResumed { path } => info!(
+                event = "directory_resumed",
+                path, "Log directory {path} completes writes again."
+            ),
             Event::Note {
                 level: Level::Debug,
                 message,
@@ -333,7 +352,7 @@ impl EventLog {
         match why {
             CloseWhy::Malformed(what) => self.warn(
                 ConnectionWarning::Malformed,
-                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT."),
+                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or, if the request exceeds a limit (docs/quotas.md), make it smaller."),
             ),
             CloseWhy::Unsupported { key, version } => self.warn(
                 ConnectionWarning::Unsupported,
@@ -375,7 +394,8 @@ impl EventLog {
             | CloseWhy::Shutdown
             | CloseWhy::AcksZeroFailed
             | CloseWhy::NewController
-| CloseWhy::NotReady
+            | CloseWhy::NotReady
+            | CloseWhy::DiskStalled
             | CloseWhy::Done => {
                 debug!(event = "connection_closed", ?why, "Closed connection {conn} with {peer}.");
             }

@@ -16,7 +16,7 @@ use super::leadership::Leadership;
 use crate::client::number_in;
 use crate::disk::Disk;
 
-pub(super) const METADATA_LOG: &str = "__cluster_metadata-0";
+pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
 
 /// Compares `image` with the replay of the metadata log on `disk` up to its offset. Where others have committed what is in it, the disk may
 /// lag behind.

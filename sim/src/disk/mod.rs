@@ -10,6 +10,7 @@ mod contract;
 mod decay;
 mod loss;
 mod misdirected;
+pub mod stall;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -35,4 +35,20 @@ bank! {
 
     /// A follower keeps waiting for a fetch that it sent before its leader lost power, although that broker is back and leads again.
     AwaitFetchOfDeadLeader: on 3 [Progress],
+
+    /// A broker whose metadata directory has stalled keeps its session, so it keeps leading and acknowledges nothing.
+    StayUnfencedOnStalledDisk: on 3 [Progress],
+
+    /// The active controller stays active although its disk has stalled, so the metadata log piles up in its memory.
+    ControlOnStalledDisk: on 3 [Progress],
+
+    /// A broker whose metadata directory has stalled keeps serving clients from metadata that it cannot update.
+    ServeOnStalledDisk: on 3 []
+        missed "outdated metadata violates no invariant; a scenario shows it",
+
+    /// A broker keeps leading the partitions of a stalled log directory, while its metadata directory works.
+    LeadInStalledDirectory: on 3 [Progress],
+
+    /// A broker does not notice a disk that accepts writes into the page cache and never completes a sync.
+    IgnoreStalledSyncs: on 3 [Progress],
 }

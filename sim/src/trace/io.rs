@@ -71,6 +71,14 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
         NodeEvent::Storage(change) => log_line(change.to_string()).in_partition(change.log()),
         NodeEvent::PartitionOffline { log, message } => log_line(message.clone()).in_partition(log),
         NodeEvent::DirectoryFailed { message, .. } => log_line(message.clone()),
+        NodeEvent::DirectoryStalled {
+            path,
+            operation,
+            duration_ms,
+        } => log_line(format!(
+            "{path} has completed no {operation} for {duration_ms} ms"
+        )),
+        NodeEvent::DirectoryResumed { path } => log_line(format!("{path} completes writes again")),
         NodeEvent::Note { level, message } if *level >= Level::Warn => log_line(message.clone()),
         NodeEvent::Group(group, change) => Event {
             group: Some(group.to_string()),

@@ -88,11 +88,14 @@ impl World {
         let (outage, victims) = fault
             .map(|fault| (fault.kind, self.begin_outage(&fault)))
             .unzip();
-        // A broker notices a full disk only when it writes.
+        // A broker notices a full or stalled disk only when it writes.
         let (goal, next_goal) = match outage {
-            Some(Fault::LastingDiskFull | Fault::LastingReserveGone) => {
-                (Goal::Serve, Goal::Converge)
-            }
+            Some(
+                Fault::LastingDiskFull
+                | Fault::LastingReserveGone
+                | Fault::LastingDiskFreeze
+                | Fault::LastingDiskHang,
+            ) => (Goal::Serve, Goal::Converge),
             _ => (Goal::Converge, Goal::Serve),
         };
         self.begin_goal(Liveness {

@@ -26,4 +26,6 @@ mod scaling;
 mod secure_commands;
 mod security;
 mod stalled_directory;
+mod stalled_disk;
+mod state_limits;
 mod transactions;

@@ -13,7 +13,7 @@ const PARTITIONS: i32 = 24;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A killed broker cannot exit while the file system holds its requests, so a failing test must release them too.
-struct Stall<'a>(&'a CrashFs);
+pub struct Stall<'a>(pub &'a CrashFs);
 
 impl Drop for Stall<'_> {
     fn drop(&mut self) {

@@ -1,26 +1,35 @@
 //! What needs nothing but this repository: the tree's own rules, the codec, the simulator, and the built binary as people and strangers use it.
 #![cfg(not(madsim))]
 
+mod access_control;
 mod authorization;
 mod codec_crate;
 mod codec_hostile;
+mod command_input;
+mod command_security;
 mod commands;
 mod crashfs;
 mod deployment;
 mod dev_cluster;
 mod docs;
+mod escaping;
+mod fetch_sessions;
 mod hostile;
 mod identity;
 mod initial_controllers;
 mod joining;
 mod logs;
+mod lost_quorum_files;
 mod many_partitions;
 mod metrics;
 mod moving_data;
 mod readme;
+mod reassigned_logs;
 mod record;
 mod record_cluster;
+mod recover;
 mod replica_waits;
+mod request_limits;
 mod retention;
 mod runtime;
 mod sasl;
@@ -31,8 +40,12 @@ mod sim_plans;
 mod sim_report;
 mod sim_scenarios;
 mod sim_seeds;
+mod stalled_moves;
+mod state_limits;
+mod status_disks;
 mod symlinks;
 mod tidy;
 mod tls;
 mod transactions;
+mod typed_properties;
 mod versions;

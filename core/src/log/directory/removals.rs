@@ -47,6 +47,11 @@ impl Removals {
         id
     }
 
+    /// The log directory of a removal in progress.
+    pub fn dir(&self, id: u64) -> Option<usize> {
+        Some(self.0.get(&id)?.folder.dir)
+    }
+
     pub fn remove_now(&mut self, cx: &mut Cx<'_>, io: &mut Io, dir: usize, name: Name) {
         let folder = io.new_folder(dir);
         let id = self.add(io, folder, name);

@@ -15,6 +15,7 @@ mod waiter;
 pub use file_reads::{FileError, FileResult};
 pub use hold::Held;
 pub use io::Io;
+pub use operations::{Change, InFlight};
 pub use schedule::{Task, Timer};
 pub use step::{Folder, Stage, Step};
 pub use throttle::Throttle;

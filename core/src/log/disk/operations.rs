@@ -4,14 +4,33 @@ use crate::ids::{DirId, FileId, LogId};
 use crate::io::{Boot, Cx, DiskOp, Effect, Room, Token};
 use crate::mark::Mark;
 use crate::pending::Pending;
+use crate::time::Instant;
 use crate::work::Job;
 
 use super::waiter::{LogOp, Waiter};
 
+/// The kinds of operation that a stalled disk blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A change to a file or directory, which normally reaches only the page cache.
+    Write,
+    Sync,
+}
+
+/// An operation or job in flight.
+#[derive(Clone, Copy, Debug)]
+pub struct InFlight {
+    pub waiter: Waiter,
+    /// The log whose files the operation uses.
+    pub log: Option<LogId>,
+    pub change: Option<Change>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Operations {
-    /// Each waiter, with the log whose files its operation uses.
-    pending: Pending<(Waiter, Option<LogId>)>,
+    pending: Pending<InFlight>,
+    /// The number of changes in `pending`, and since when it has been above 0.
+    changes: (usize, Instant),
     /// Per log id, the operations that use its files: in flight, or waiting for disk space. Sync rounds do not count.
     users: Vec<u32>,
     last_id: u64,
@@ -23,6 +42,7 @@ impl Operations {
         let handles = boot.log_dirs.iter().map(|root| root.dir.0 + 1);
         Operations {
             pending: Pending::new(Room::Log),
+            changes: (0, Instant(0)),
             users: Vec::new(),
             last_id: 0,
             last_handle: handles.max().unwrap_or(0),
@@ -64,18 +84,30 @@ impl Operations {
     /// Issues an operation that uses the files of `log`, if that is given.
     pub fn issue_using(&mut self, cx: &mut Cx<'_>, log: Option<LogId>, waiter: Waiter, op: DiskOp) {
         self.acquire(log);
-        cx.out.disk(self.pending.wait((waiter, log)), op);
+        let change = Change::of(&op);
+        if change.is_some() {
+            let (count, since) = self.changes;
+            self.changes = (count + 1, if count == 0 { cx.now.mono } else { since });
+        }
+        cx.out.disk(
+            self.pending.wait(InFlight {
+                waiter,
+                log,
+                change,
+            }),
+            op,
+        );
     }
 
     pub fn start_job(&mut self, cx: &mut Cx<'_>, id: LogId, waiter: LogOp, job: Job) -> Token {
-        let token = self.pending.wait((Waiter::Log(id, waiter), None));
+        let token = self.pending.wait(InFlight::job(Waiter::Log(id, waiter)));
         cx.out.push(Effect::Work { token, job });
         token
     }
 
     /// Starts a job whose result does not matter.
     pub fn detach_job(&mut self, cx: &mut Cx<'_>, job: Job) {
-        let token = self.pending.wait((Waiter::Nobody, None));
+        let token = self.pending.wait(InFlight::job(Waiter::Nobody));
         cx.out.push(Effect::Work { token, job });
     }
 
@@ -83,14 +115,29 @@ impl Operations {
         self.pending.cancel(token);
     }
 
-    /// Returns the waiter, and the log whose files the operation used. `None` for a cancelled job.
-    pub fn complete(&mut self, cx: &mut Cx<'_>, token: Token) -> Option<(Waiter, Option<LogId>)> {
+    /// `None` for a cancelled job.
+    pub fn complete(&mut self, cx: &mut Cx<'_>, token: Token) -> Option<InFlight> {
         let completed = self.pending.complete(token, cx.mutants);
         match completed {
-            Some((_, log)) => self.release(log, 1),
+            Some(InFlight { log, change, .. }) => {
+                self.release(log, 1);
+                self.changes.0 -= usize::from(change.is_some());
+            }
             None => cx.out.mark(Mark::StaleCompletion),
         }
         completed
+    }
+
+    /// Since when at least one change has been in flight.
+    pub fn changing_since(&self) -> Option<Instant> {
+        let (count, since) = self.changes;
+        (count > 0).then_some(since)
+    }
+
+    /// The changes in flight.
+    pub fn changes(&self) -> impl Iterator<Item = (Waiter, Change)> {
+        let pending = self.pending.iter();
+        pending.filter_map(|(_, op)| Some((op.waiter, op.change?)))
     }
 
     /// Whether any operation but a sync round uses the log's files.
@@ -112,6 +159,43 @@ impl Operations {
     pub(super) fn release(&mut self, log: Option<LogId>, count: u32) {
         if let Some(users) = log.and_then(|id| self.users.get_mut(id.0 as usize)) {
             *users -= count;
+        }
+    }
+}
+
+impl InFlight {
+    fn job(waiter: Waiter) -> InFlight {
+        InFlight {
+            waiter,
+            log: None,
+            change: None,
+        }
+    }
+}
+
+impl Change {
+    /// Background files do not count, because a busy machine may starve their threads.
+    fn of(op: &DiskOp) -> Option<Change> {
+        match op {
+            DiskOp::Write { file, .. }
+            | DiskOp::Truncate { file, .. }
+            | DiskOp::Allocate { file, .. }
+            | DiskOp::SetModified { file, .. } => (!file.is_background()).then_some(Change::Write),
+            DiskOp::MakeDir { .. }
+            | DiskOp::RemoveDir { .. }
+            | DiskOp::Create { .. }
+            | DiskOp::Rename { .. }
+            | DiskOp::Unlink { .. } => Some(Change::Write),
+            DiskOp::Sync { files, .. } => {
+                (!files.iter().any(|file| file.is_background())).then_some(Change::Sync)
+            }
+            DiskOp::SyncDir { .. } => Some(Change::Sync),
+            DiskOp::OpenDir { .. }
+            | DiskOp::CloseDir { .. }
+            | DiskOp::List { .. }
+            | DiskOp::Open { .. }
+            | DiskOp::Close { .. }
+            | DiskOp::Read { .. } => None,
         }
     }
 }

@@ -13,6 +13,8 @@ mod retention_check;
 mod routing;
 mod set_aside;
 mod shutdown;
+mod stall_state;
+mod stalls;
 mod state;
 mod truncations;
 

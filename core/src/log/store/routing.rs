@@ -3,8 +3,8 @@
 use crate::ids::{LogId, Offset};
 use crate::io::{Cx, DiskDone, DiskError, Token};
 use crate::log::disk::{
-    DirectoryOp, DiskResult, FileError, FileResult, FileUse, Io, LogOp, Signal, StartFile, Task,
-    Timer, Waiter,
+    DirectoryOp, DiskResult, FileError, FileResult, FileUse, InFlight, Io, LogOp, Signal,
+    StartFile, Task, Timer, Waiter,
 };
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::partition::{CleaningInput, Disposal, Log, ReadInput, RecoveryInput};
@@ -17,6 +17,7 @@ use super::state::LogStore;
 impl LogStore {
     /// Runs one chunk of long work, and the timers that are due.
     pub fn on_wakeup(&mut self, cx: &mut Cx<'_>) {
+        self.check_stalls(cx);
         if let Some(task) = self.io.schedule.tasks.pop_first() {
             self.on_task(cx, task);
             self.dispatch_signals(cx);
@@ -29,9 +30,17 @@ impl LogStore {
 
     /// Handles the completion of a disk operation.
     pub fn on_disk(&mut self, cx: &mut Cx<'_>, token: Token, result: Result<DiskDone, DiskError>) {
-        let Some((waiter, log)) = self.io.ops.complete(cx, token) else {
+        let Some(InFlight {
+            waiter,
+            log,
+            change,
+        }) = self.io.ops.complete(cx, token)
+        else {
             return;
         };
+        if let Some(change) = change {
+            self.on_change_completed(cx, waiter, change);
+        }
         match waiter {
             Waiter::Nobody => return,
             Waiter::Plan(plan, step) => self.on_plan_step(cx, plan, step, &result),
@@ -56,7 +65,8 @@ impl LogStore {
 
     /// Handles the result of a job.
     pub fn on_worked(&mut self, cx: &mut Cx<'_>, token: Token, facts: Facts) {
-        let Some((Waiter::Log(id, op), _)) = self.io.ops.complete(cx, token) else {
+        let Some(Waiter::Log(id, op)) = self.io.ops.complete(cx, token).map(|job| job.waiter)
+        else {
             return;
         };
         match (op, facts) {

@@ -12,6 +12,7 @@ use super::opener::Opener;
 use super::retention_check::RetentionCheck;
 use super::set_aside::Repairs;
 use super::shutdown::Shutdown;
+use super::stall_state::{Stalls, Waits};
 use super::truncations::Truncations;
 
 /// All logs and log directories of a node.
@@ -28,6 +29,7 @@ pub struct LogStore {
     pub(super) moves: Moves,
     pub(super) repairs: Repairs,
     pub(super) shutdown: Shutdown,
+    pub(super) stalls: Stalls,
 }
 
 impl LogStore {
@@ -42,6 +44,10 @@ impl LogStore {
                 .iter()
                 .map(|volume| Directory::new(volume.root, boot))
                 .collect(),
+            stalls: Stalls {
+                dirs: vec![Waits::default(); io.volumes.len()],
+                ..Stalls::default()
+            },
             io,
             removals: Removals::default(),
             truncations: Truncations::default(),

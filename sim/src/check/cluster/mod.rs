@@ -272,7 +272,10 @@ impl<'a> Context<'a> {
 
     /// Whether the node has a local reason to give up its roles: it is stopping, or its disk has failed or filled up.
     fn may_step_down(&self) -> bool {
-        self.machine.stopping || self.machine.has_disk_failure || self.disk_was_full
+        self.machine.stopping
+            || self.machine.has_disk_failure
+            || self.disk_was_full
+            || self.machine.has_stalled
     }
 }
 

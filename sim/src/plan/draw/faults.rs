@@ -20,13 +20,15 @@ const WARM_UP: u64 = SECOND;
 /// A seed enables at least this many kinds.
 const KINDS_MIN: usize = 4;
 /// Every cluster seed draws one of these.
-const FAILOVERS: [Fault; 6] = [
+const FAILOVERS: [Fault; 8] = [
     Fault::LastingCrash,
     Fault::LastingPowerCut,
     Fault::LastingIsolation,
     Fault::LastingSlowness,
     Fault::LastingDiskFull,
     Fault::LastingReserveGone,
+    Fault::LastingDiskFreeze,
+    Fault::LastingDiskHang,
 ];
 
 /// The faults of `plan`, whose other parts are complete.

@@ -62,6 +62,22 @@ pub(super) fn schedule_repair(world: &mut World, fault: &Active) {
 }
 
 impl World {
+    /// Ends the stall of a disk, if it has one.
+    pub(in crate::world) fn resume_disk(&mut self, machine: MachineId) {
+        let host = &mut self.machines[machine];
+        if host.stall.take().is_some() {
+            // The checkers allow for the operations that have piled up, as after a slow disk.
+            host.slow_until = host.slow_until.max(self.now);
+        }
+        let blocked = self
+            .injector
+            .blocked
+            .extract_if(.., |(on, ..)| *on == machine);
+        for (_, delay, completion) in Vec::from_iter(blocked) {
+            self.schedule(self.now + delay, completion);
+        }
+    }
+
     /// Repairs a disk. If the incarnation `incarnation` has seen it fail and is not shutting down, it is killed and restarts after `delay`.
     pub(in crate::world) fn repair_disk(
         &mut self,

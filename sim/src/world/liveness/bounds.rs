@@ -23,6 +23,8 @@ const ELECTION_ROUNDS: u64 = 4;
 const RECONNECT: u64 = SECOND;
 /// A node retries a write to a full disk for this long before it withdraws from the cluster.
 const FULL_DISK_RETRIES: u64 = 3 * SECOND;
+/// A shorter session timeout does not speed up the detection of a stalled disk.
+const STALL_SESSION_MIN: u64 = 4_500 * MILLISECOND;
 /// No batch of the workload is larger, in bytes.
 const BATCH_BYTES: i64 = 25_000;
 /// Two of the largest batches, in records.
@@ -41,6 +43,8 @@ impl World {
                     + self.timeout("replica.socket.timeout.ms")
             }
             (Some(Fault::LastingReserveGone), _) => FULL_DISK_RETRIES + session,
+            (Some(Fault::LastingDiskFreeze), _) => session.max(STALL_SESSION_MIN),
+            (Some(Fault::LastingDiskHang), _) => 3 * session.max(STALL_SESSION_MIN),
             (Some(Fault::LastingDiskFull | Fault::LastingStop), _) | (_, Goal::Serve) => 0,
             (_, Goal::Converge) => session,
         };

@@ -90,9 +90,15 @@ impl World {
                         && quorum.high_watermark() >= end
                         && log.is_some_and(|log| log.durable >= end)
                 });
+                let is_stalled_leader = at < self.brokers
+                    && machine.stall.is_some()
+                    && machine
+                        .node()
+                        .is_some_and(|node| node.quorum().is_leading());
                 let problem = match () {
                     () if state.is_absent(at) && is_unfenced => "is not fenced",
                     () if machine.runs() && machine.stopping => "has not stopped",
+                    () if !is_unfenced && is_stalled_leader => "has not resigned",
                     () if is_victim && !is_unfenced => return None,
                     () if !machine.serves() => "does not serve",
                     () if at < self.brokers && !is_unfenced => "is fenced",

@@ -2,10 +2,11 @@
 
 use super::Liveness;
 use crate::client::{MILLISECOND, SECOND};
+use crate::disk::stall::Stall;
 use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::plan::PlannedFault;
-use crate::trace::Injection;
+use crate::trace::{Injection, node_id};
 
 use crate::world::{Event, World};
 
@@ -41,6 +42,7 @@ impl World {
                 Fault::LastingSlowness => self.slow_down(victim),
                 Fault::LastingDiskFull => self.machines[victim].disk.set_full(true),
                 Fault::LastingReserveGone => self.machines[victim].disk.set_contended(),
+                Fault::LastingDiskFreeze | Fault::LastingDiskHang => self.stall_disk(victim, fault),
                 Fault::LastingStop => {
                     self.expect_handover(victim);
                     self.request_shutdown(victim);
@@ -90,6 +92,19 @@ impl World {
             victims.extend(named.or(draws.choose(spare)));
         }
         victims
+    }
+
+    /// Stalls all log directories, or only the second. A broker can hand over a single directory only with directory ids (KIP-858).
+    fn stall_disk(&mut self, victim: MachineId, fault: &PlannedFault) {
+        let machine = &mut self.machines[victim];
+        let broker = machine
+            .node()
+            .and_then(|node| node.image().brokers.get(&node_id(victim)));
+        let has_several = broker.is_some_and(|broker| broker.log_dirs.len() > 1);
+        machine.stall = Some(Stall {
+            blocks_syncs: fault.kind == Fault::LastingDiskHang,
+            root: (has_several && self.injector.draws(fault).one_in(2)).then_some(1),
+        });
     }
 
     fn slow_down(&mut self, victim: MachineId) {

@@ -1,0 +1,96 @@
+//! The disk of one node in three blocks: other replicas lead, the log and `trialog status` name the disk, and the node rejoins afterwards.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use kafka_protocol::records::Compression;
+use trialog_tests::broker::{binary, finish};
+use trialog_tests::client::{Client, PLAIN, batch};
+use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::crashfs::CrashFs;
+use trialog_tests::links::Links;
+
+use crate::stalled_directory::Stall;
+
+const TOPIC: &str = "orders";
+
+#[test]
+fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
+    let home = tempfile::tempdir().unwrap();
+    let disks = Vec::from_iter((0..NODES).map(|_| CrashFs::mount().unwrap()));
+    for (disk, id) in disks.iter().zip(1..) {
+        symlink(disk.path(), home.path().join(format!("{id}"))).unwrap();
+    }
+    // Longer than the test waits, so that the follower must leave the ISRs on its own.
+    let properties = [
+        ("replica.lag.time.max.ms", "600000"),
+        ("min.insync.replicas", "2"),
+    ];
+    let mut links = Links::default();
+    let mut cluster = Cluster::start_apart(home.path(), &mut links, &properties);
+    let bootstraps = cluster.bootstraps();
+    let run = |via: usize, arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        command.args(arguments).args(["-b", &bootstraps[via]]);
+        let (exit, text, errors) = finish(&mut command, PATIENCE);
+        (exit.code(), text + &errors)
+    };
+    let created = run(
+        0,
+        &["topic", "create", TOPIC, "--partitions", "3", "-r", "3"],
+    );
+    assert_eq!(created.0, Some(0), "{}", created.1);
+    let write = |node: usize, partition: i32| {
+        let records = batch(&[vec![7; 10]], PLAIN, Compression::None);
+        Client::connect(&bootstraps[node])?.produce(TOPIC, partition, -1, records)
+    };
+    let write_all = |via: usize| {
+        for partition in 0..3 {
+            until("a write is acknowledged", || {
+                let leaders = cluster.topics(via).remove(TOPIC).unwrap_or_default();
+                let leader = leaders.get(partition as usize).filter(|id| **id > 0);
+                leader.is_some_and(|id| matches!(write(*id as usize - 1, partition), Ok((0, _))))
+            });
+        }
+    };
+    write_all(0);
+    let json: serde_json::Value = serde_json::from_str(&run(0, &["status", "--json"]).1).unwrap();
+    let id = json["active_controller"].as_i64().unwrap() as i32;
+    let (stalled, other) = (id as usize - 1, id as usize % NODES);
+    let led = cluster.topics(other)[TOPIC]
+        .iter()
+        .position(|leader| *leader == id)
+        .unwrap();
+
+    let stall = Stall(&disks[stalled]);
+    disks[stalled].hold_after(0);
+    assert!(
+        write(stalled, led as i32).is_err(),
+        "the connection must close"
+    );
+    until("other replicas lead", || {
+        !cluster.topics(other)[TOPIC].contains(&id)
+    });
+    write_all(other);
+    let path = cluster.data(stalled).display().to_string();
+    for via in [other, stalled] {
+        let (code, text) = run(via, &["status"]);
+        assert!(
+            code == Some(1) && text.contains(&path) && text.contains("stalled"),
+            "{text}"
+        );
+    }
+
+    drop(stall);
+    until("the node is back in every ISR", || {
+        run(other, &["status"]).0 == Some(0)
+    });
+    write_all(stalled);
+    let log = std::fs::read_to_string(cluster.running(stalled).log_path()).unwrap();
+    for line in [
+        format!("{path} has stalled"),
+        format!("{path} completes writes again"),
+    ] {
+        assert!(log.contains(&line), "{log}");
+    }
+}
