@@ -267,7 +267,9 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
         command += &format!(" -c {}", quoted(&file.display().to_string()));
     }
     for flag in overrides {
-        let shown = match is_secret(flag.name()) {
+        let shown = match is_secret(flag.name())
+            || trialog_core::sasl::url::is_secret(flag.name(), flag.value())
+        {
             true => format!("{}=[hidden]", flag.name()),
             false => flag.to_string(),
         };
@@ -298,11 +300,16 @@ fn command(config: &Config, file: Option<&Path>, overrides: &[Override]) -> Stri
 
 /// The cluster that a directory was formatted for.
 pub fn cluster_of(dir: &Path) -> Option<String> {
+    meta_property(dir, "cluster.id")
+}
+
+/// A property in the `meta.properties` of a directory.
+pub fn meta_property(dir: &Path, name: &str) -> Option<String> {
     let text = fs::read_to_string(dir.join(META_PROPERTIES)).ok()?;
-    let id = trialog_core::config::properties::read(&text)
+    let value = trialog_core::config::properties::read(&text)
         .ok()?
-        .remove("cluster.id");
-    id.filter(|id| !id.is_empty())
+        .remove(name);
+    value.filter(|value| !value.is_empty())
 }
 
 /// A word as a shell takes it whole.
@@ -343,7 +350,7 @@ fn format(
         && let Some(dir) = dirs.iter().find(|dir| has_partitions(dir))
     {
         return Err(Failure::failed(format_args!(
-            "{} holds partitions of an existing cluster, so this node must not start a new quorum. Format it with --no-initial-controllers, and list the other controllers in controller.quorum.bootstrap.servers.",
+            "{} holds partitions of an existing cluster, so this node must not start a new quorum. Format it with --no-initial-controllers, and list the other controllers in controller.quorum.bootstrap.servers. If the quorum is lost, then see `trialog recover --help`.",
             dir.display()
         )));
     }
@@ -395,7 +402,8 @@ fn has_partitions(dir: &Path) -> bool {
     is_formatted(dir) && entries.any(|entry| entry.path().join("partition.metadata").exists())
 }
 
-fn write_all(dir: &Path, files: &[FormatFile]) -> io::Result<()> {
+/// Writes the files into `dir`, which is created if needed, and syncs them.
+pub fn write_all(dir: &Path, files: &[FormatFile]) -> io::Result<()> {
     make_directory(dir)?;
     for file in files {
         let parent = match &file.dir {
@@ -432,7 +440,8 @@ fn make_directory(dir: &Path) -> io::Result<()> {
     sync_directory(above)
 }
 
-fn sync_directory(dir: &Path) -> io::Result<()> {
+/// Makes the entries of a directory durable.
+pub fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 

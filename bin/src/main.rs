@@ -14,6 +14,7 @@ mod listeners;
 mod logging;
 mod output;
 mod properties;
+mod recover;
 mod runtime;
 mod security;
 mod serve;
@@ -60,6 +61,12 @@ enum Command {
     ///
     /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
+    /// Recover a cluster that has lost its metadata quorum: make this stopped node the only voter.
+    ///
+    /// For a cluster in which a majority of the voters has lost its disks, or all voters have new addresses. Stop every node, compare
+    /// the surviving copies with --dry-run, and recover from the newest. Then run `trialog recover --join` on the other nodes that kept
+    /// their disks.
+    Recover(recover::Args),
     /// Grow and shrink a cluster: move replicas, and add or remove nodes. Works with Apache Kafka, too.
     Cluster(cluster::Args),
     /// Create, list, describe, alter and delete topics.
@@ -95,6 +102,7 @@ fn main() -> ExitCode {
         Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Recover(args) => recover::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),

@@ -4,6 +4,8 @@
 //! Pure: says which bytes go where. Whoever writes them syncs every file and every directory (an empty `bootstrap.checkpoint` after
 //! a power cut keeps a node from starting), in the order of the list: `meta.properties` comes last and makes a directory formatted.
 
+pub mod recovery;
+
 use std::str::FromStr;
 
 use bytes::Bytes;
@@ -18,6 +20,8 @@ use crate::quorum::{
     Checkpoint, Endpoints, KRAFT_VERSION_MAX, ReplicaKey, SnapshotId, Voter, VoterSet,
 };
 use crate::wire::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+
+const NO_CONTROLLER_LISTENER: &str = "controller.listener.names names no listener";
 
 /// One file of a formatted directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -267,39 +271,18 @@ impl<'a> Format<'a> {
     /// The voters to write into the metadata directory, which has the id `directory`.
     fn initial_voters(&self, directory: Uuid) -> Result<Option<VoterSet>, String> {
         let me = ReplicaKey::new(self.config.node_id(), directory);
-        let names = self.config.list("controller.listener.names");
-        let listener = names
-            .first()
-            .ok_or("controller.listener.names names no listener")?;
-        let voter = |key, host: &str, port| Voter {
-            key,
-            endpoints: Endpoints::new([(listener.as_str(), host, port)]),
-            versions: (0, KRAFT_VERSION_MAX),
-        };
         let list = match self.voters {
             InitialVoters::Static | InitialVoters::None => return Ok(None),
             InitialVoters::Standalone => {
-                let own = self.config.advertised_controller_listeners().first();
-                let own = own.ok_or("controller.listener.names names no listener")?;
-                let host = if own.has_host() {
-                    &own.host
-                } else {
-                    "localhost"
-                };
-                return Ok(Some([voter(me, host, own.port)].into_iter().collect()));
+                return standalone_voters(self.config, directory).map(Some);
             }
             InitialVoters::Listed(list) => list,
         };
-        let voters: VoterSet = list
-            .iter()
-            .map(|item| {
-                voter(
-                    ReplicaKey::new(item.id.0, item.directory),
-                    &item.host,
-                    item.port,
-                )
-            })
-            .collect();
+        let voters = list.iter().map(|item| {
+            let key = ReplicaKey::new(item.id.0, item.directory);
+            voter(self.config, key, &item.host, item.port)
+        });
+        let voters: VoterSet = voters.collect::<Result<_, _>>()?;
         if voters.is_empty() || voters.len() < list.len() {
             return Err("--initial-controllers must name each node once".to_owned());
         }
@@ -317,6 +300,34 @@ impl<'a> Format<'a> {
         }
         Ok(Some(voters))
     }
+}
+
+/// This node as the only voter. `directory` is the id of its metadata directory.
+fn standalone_voters(config: &Config, directory: Uuid) -> Result<VoterSet, String> {
+    let listener = config.advertised_controller_listeners().first();
+    let listener = listener.ok_or(NO_CONTROLLER_LISTENER)?;
+    let host = match listener.has_host() {
+        true => listener.host.as_str(),
+        false => "localhost",
+    };
+    let key = ReplicaKey::new(config.node_id(), directory);
+    Ok(VoterSet::from_iter([voter(
+        config,
+        key,
+        host,
+        listener.port,
+    )?]))
+}
+
+/// A voter whose first controller listener has this address.
+fn voter(config: &Config, key: ReplicaKey, host: &str, port: u16) -> Result<Voter, String> {
+    let names = config.list("controller.listener.names");
+    let listener = names.first().ok_or(NO_CONTROLLER_LISTENER)?;
+    Ok(Voter {
+        key,
+        endpoints: Endpoints::new([(listener.as_str(), host, port)]),
+        versions: (0, KRAFT_VERSION_MAX),
+    })
 }
 
 fn is_reserved(id: Uuid) -> bool {
