@@ -65,7 +65,10 @@ fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         runs_until(&mut world, |world| {
             world.machines.iter().all(Machine::serves)
         });
-        for (client, node) in [(0, 2), (1, 1)] {
+        let (first, _) = world.active_controller().expect("the nodes serve");
+        let others = [1, 2].map(|nth| (first + nth) % 3);
+        for (client, machine) in [(0, others[0]), (1, first)] {
+            let node = crate::trace::node_id(machine);
             let ((), acts) = world.with_client(client, |client, cx| match client {
                 Client::Caller(caller) => caller.go_to(cx, node),
                 _ => unreachable!("the clients of a script are its callers"),
@@ -80,19 +83,19 @@ fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         };
         assert_eq!(world.call(create.clone()), "created");
         world.script_sleep(wait_ms);
-        for other in 1..3 {
+        for other in others {
             let way = Way {
-                from: Party::Node(0),
+                from: Party::Node(first),
                 to: Party::Node(other),
             };
             world.net.clog(way, 60 * SECOND);
             world.net.clog(way.turned(), 60 * SECOND);
         }
         assert_eq!(
-            world.script_call(Some(1), Call::Delete("t".to_owned())),
+            world.script_call(Some(others[0]), Call::Delete("t".to_owned())),
             "deleted"
         );
-        world.script_send(Some(0), create);
+        world.script_send(Some(first), create);
         world.script_answer()
     };
     (0..10).map(|nth| cut_off(nth * 170)).collect()
