@@ -5,7 +5,6 @@ use trialog_core::quorum::state_file;
 use super::{Active, Done, Signal, Targeted};
 use crate::check::image::METADATA_LOG;
 use crate::faults::Fault;
-use crate::machine::Machine;
 use crate::net::MachineId;
 use crate::trace::Injection;
 use crate::world::World;
@@ -14,11 +13,7 @@ use crate::world::World;
 struct StartScript;
 
 pub(in crate::world::inject) fn arm(world: &mut World, mut fault: Active) {
-    // A broker that has never registered distrusts its copy of the file, and would need every other voter.
-    if !world.machines.iter().all(Machine::serves) {
-        return;
-    }
-    let victims = match fault.draws.one_in(3) {
+    let victims = match fault.draws.one_in(2) {
         true => 0..world.machines.len(),
         false => fault.machine..fault.machine + 1,
     };
@@ -39,11 +34,18 @@ impl Targeted for StartScript {
         matches!(signal, Signal::Starting { .. }).then_some(())?;
         // The only voter may reuse an epoch of which no record has left it, but the checkers identify a leadership by its epoch.
         let has_peers = world.voters().possible().all(|voters| voters.len() > 1);
+        let is_broker = world.machines[machine].roles().broker;
         let disk = &mut world.machines[machine].disk;
         let has_copy = disk
             .content(0, &[METADATA_LOG], state_file::COPY_NAME)
             .is_some();
-        if has_peers && has_copy && disk.remove(0, METADATA_LOG, state_file::FILE_NAME) {
+        // A broker that has never registered distrusts its copy, and would need every other voter.
+        let is_trusted = !is_broker || disk.content(0, &[], "trialog-incarnations").is_some();
+        if has_peers
+            && has_copy
+            && is_trusted
+            && disk.remove(0, METADATA_LOG, state_file::FILE_NAME)
+        {
             world.emit_fault(machine, || Injection::QuorumStateDeleted);
             world.injector.count(fault.name());
         }
