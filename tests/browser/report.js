@@ -37,8 +37,9 @@
   check('next page', text('#count').startsWith('101 to 300'));
   press('/');
   check('search has the focus', document.activeElement === $('#search'));
-  set('#search', 'vote response');
-  check('search', all('#events .event').length > 0 && all('#events .event').every(row => row.textContent.includes('Vote response')));
+  // Every cluster has this message. A quorum that starts with one voter may never have an election.
+  set('#search', 'brokerregistration response');
+  check('search', all('#events .event').length > 0 && all('#events .event').every(row => row.textContent.includes('BrokerRegistration response')));
   set('#search', 'no such event');
   press('j');
   check('empty search', text('#count') === '0 events');

@@ -587,6 +587,12 @@ impl Broker {
             .expect("signal our child");
     }
 
+    /// Its exit status, if it has ended.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        let child = self.child.as_mut().expect("the broker was started");
+        child.try_wait().expect("the child is ours")
+    }
+
     /// SIGTERM, and how it ended.
     pub fn stop(&mut self) -> (ExitStatus, Duration) {
         let began = Instant::now();

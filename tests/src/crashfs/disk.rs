@@ -31,6 +31,8 @@ pub struct Rule {
     pub suffix: String,
     /// What becomes of them.
     pub what: Missing,
+    /// If set, the rule applies only to the directory syncs that would make a change of this entry durable.
+    entry: Option<String>,
     /// How many there have been since the rule was set.
     heard: u64,
 }
@@ -42,8 +44,16 @@ impl Rule {
             kind,
             suffix: suffix.to_owned(),
             what,
+            entry: None,
             heard: 0,
         }
+    }
+
+    /// Narrows the rule to the directory syncs that find an unsynced change of the entry `name`. Concurrent operations sync a directory in
+    /// any order and may share a sync, so a position alone does not identify one.
+    pub fn covering(mut self, name: &str) -> Rule {
+        self.entry = Some(name.to_owned());
+        self
     }
 }
 
@@ -440,6 +450,13 @@ impl Disk {
         let shown = format!("/{path}");
         for rule in &mut self.rules {
             if rule.kind != kind || !shown.ends_with(&rule.suffix) {
+                continue;
+            }
+            let is_unsynced = |entry: &String| {
+                let mut names = self.pending.iter().flat_map(|change| &change.names);
+                names.any(|(directory, name, _)| *directory == ino && name == entry)
+            };
+            if !rule.entry.as_ref().is_none_or(is_unsynced) {
                 continue;
             }
             let nth = rule.heard;

@@ -108,13 +108,17 @@ impl CrashFs {
     /// A file as a reader sees it, also while nothing is answered.
     pub fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         let disk = &self.state().disk;
-        let mut found = disk.stat(ROOT);
-        for name in path.split('/') {
-            found = found.and_then(|directory| disk.lookup(directory.ino, name));
-        }
-        found
-            .and_then(|file| disk.read(file.ino, 0, file.length as usize))
+        let file = resolve(disk, path)?;
+        disk.read(file.ino, 0, file.length as usize)
             .map_err(io::Error::from_raw_os_error)
+    }
+
+    /// The entries of a directory. Unlike a listing of the mount, it does not block while the disk is frozen.
+    pub fn names(&self, path: &str) -> io::Result<Vec<String>> {
+        let disk = &self.state().disk;
+        let entries = disk.entries(resolve(disk, path)?.ino);
+        let entries = entries.map_err(io::Error::from_raw_os_error)?;
+        Ok(entries.keys().cloned().collect())
     }
 
     /// Is nothing answered any more, by a hold or by a rule?
@@ -212,9 +216,10 @@ impl CrashFs {
         let Some(session) = self.session.take() else {
             return Ok(());
         };
-        // A process that was killed a moment ago may still be closing its files.
+        // A process that was killed a moment ago may still be closing its files. Only a forced unmount ends the session if a new mount
+        // namespace has copied the mount.
         for _ in 0..200 {
-            match rustix::mount::unmount(self.path(), rustix::mount::UnmountFlags::empty()) {
+            match rustix::mount::unmount(self.path(), rustix::mount::UnmountFlags::FORCE) {
                 Ok(()) => return session.join(),
                 Err(rustix::io::Errno::BUSY) => std::thread::sleep(Duration::from_millis(10)),
                 Err(_) => break, // without root the session unmounts by fusermount3
@@ -281,6 +286,14 @@ impl Shared {
         }
         result.map_err(Errno::from_i32)
     }
+}
+
+fn resolve(disk: &Disk, path: &str) -> io::Result<Stat> {
+    let mut found = disk.stat(ROOT);
+    for name in path.split('/').filter(|name| !name.is_empty()) {
+        found = found.and_then(|directory| disk.lookup(directory.ino, name));
+    }
+    found.map_err(io::Error::from_raw_os_error)
 }
 
 struct Served(Arc<Shared>);

@@ -16,8 +16,10 @@ use super::rdkafka::produce;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 4;
-/// More than the members read before the last strike.
-const RECORDS: usize = 8_000;
+/// The unread records at the start of each round: more than the members can read before its fault.
+const BACKLOG: usize = 3_000;
+/// A member's pause after each commit. It bounds the group's rate on a fast machine.
+const COMMIT_PAUSE: Duration = Duration::from_millis(40);
 
 /// What the members were told.
 #[derive(Default)]
@@ -27,6 +29,8 @@ struct Ledger {
     /// The greatest commit of each partition that was acknowledged.
     committed: [i64; PARTITIONS],
     commits: usize,
+    /// The faults are over: the members stay in the group until they have read everything.
+    is_draining: bool,
 }
 
 fn consumer(bootstrap: &str) -> BaseConsumer {
@@ -63,7 +67,7 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
         consumer.subscribe(&["t"]).expect("a subscription");
         let end = Instant::now() + Duration::from_millis(1_500 + (nth * 7 + life * 5) % 11 * 150);
         let mut unsaved = 0;
-        while Instant::now() < end {
+        while Instant::now() < end || ledger.lock().expect("no panic").is_draining {
             if over.load(Relaxed) {
                 return;
             }
@@ -88,6 +92,7 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
                 *committed = next.max(*committed);
                 ledger.commits += 1;
             }
+            std::thread::sleep(COMMIT_PAUSE);
         }
     }
 }
@@ -117,7 +122,6 @@ fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broke
     let mut running = setup.start();
     let created = running.client().create_topic("t", PARTITIONS as i32, &[]);
     created.expect("a topic");
-    produce(&setup.bootstrap(), "t", PARTITIONS, RECORDS, &[]);
     let shared = Arc::new((Mutex::new(Ledger::default()), AtomicBool::new(false)));
     for nth in 0..3 {
         let (bootstrap, shared) = (setup.bootstrap(), shared.clone());
@@ -127,11 +131,21 @@ fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broke
     let (ledger, over) = &*shared;
     // They end when the judge panics, too.
     let _end = End(over);
+    let seen = || ledger.lock().expect("no panic").seen.len();
+    let mut produced = 0;
     for round in 0..rounds {
+        // Members commit only what they read, so each round needs unread records.
+        let count = (seen() + BACKLOG).saturating_sub(produced);
+        produce(&setup.bootstrap(), "t", PARTITIONS, count, &[]);
+        produced += count;
         let before = ledger.lock().expect("no panic").commits;
         let until = Instant::now() + PATIENCE;
         while ledger.lock().expect("no panic").commits < before + 5 {
-            assert!(Instant::now() < until, "round {round}: nobody commits");
+            assert!(
+                Instant::now() < until,
+                "round {round}: timed out waiting for commits; {} of {produced} records were read",
+                seen()
+            );
             std::thread::sleep(Duration::from_millis(5));
         }
         std::thread::sleep(Duration::from_millis(round as u64 * 271 % 900));
@@ -141,13 +155,10 @@ fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broke
         let ledger = ledger.lock().expect("no panic");
         judge(&running, &ledger, round);
     }
+    ledger.lock().expect("no panic").is_draining = true;
     let until = Instant::now() + 2 * PATIENCE;
-    loop {
-        let seen = ledger.lock().expect("no panic").seen.len();
-        if seen >= RECORDS {
-            return;
-        }
-        assert!(Instant::now() < until, "{seen} of {RECORDS} were read");
+    while seen() < produced {
+        assert!(Instant::now() < until, "{} of {produced} were read", seen());
         std::thread::sleep(Duration::from_millis(20));
     }
 }

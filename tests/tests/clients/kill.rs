@@ -1,9 +1,9 @@
 //! kill -9 of the real broker under acks=all load, again and again, and at last a clean stop under the same load: nothing that was
 //! acknowledged or read may be lost or change.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use trialog_tests::broker::{self, Kind, Setup};
-use trialog_tests::load::Loads;
+use trialog_tests::load::{Load, Loads};
 
 #[test]
 fn acknowledged_records_survive_kill_9() {
@@ -13,6 +13,14 @@ fn acknowledged_records_survive_kill_9() {
 #[test]
 fn acknowledged_records_survive_kill_9_with_the_second_driver() {
     kill_repeatedly(Setup::with_second_driver, 1);
+}
+
+/// Waits until the load has more than `before` acknowledged records, for at most a minute.
+fn await_acknowledgement(load: &Load, before: u64) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while load.acknowledged() == before && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
@@ -27,6 +35,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
         let load = loads.next(&mut running.client()).expect("a topic");
         let before = load.acknowledged();
         load.run(&setup.bootstrap(), || {
+            await_acknowledgement(load, before);
             std::thread::sleep(Duration::from_millis(300 + round * 137 % 900));
             running.kill();
         });
@@ -47,6 +56,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
     let load = loads.next(&mut running.client()).expect("a topic");
     let before = load.acknowledged();
     let (status, _) = load.run(&setup.bootstrap(), || {
+        await_acknowledgement(load, before);
         std::thread::sleep(Duration::from_millis(500));
         running.stop()
     });

@@ -228,10 +228,8 @@ fn brief(why: &str) -> String {
 
 /// `TRIALOG_SYNC` chooses by a part of the name.
 fn chosen(sync: &&Sync) -> bool {
-    match std::env::var("TRIALOG_SYNC") {
-        Ok(part) => sync.site.contains(&part),
-        Err(_) => sync.smoke || broker::at_full_size(),
-    }
+    sync.site
+        .contains(&std::env::var("TRIALOG_SYNC").unwrap_or_default())
 }
 
 #[test]
@@ -241,9 +239,9 @@ fn every_sync_is_needed() {
     for sync in table::SYNCS.iter().filter(chosen) {
         if !well.contains(&(sync.story as usize)) {
             well.push(sync.story as usize);
-            // Once more if it fails: a machine that stands still for a while makes clients give up.
+            // A client may time out on a busy machine. The damage that the sync prevents gets no second attempt.
             let (told, _, heard) = match play(sync.story, None) {
-                (Err(_), ..) => play(sync.story, None),
+                (Err(why), ..) if !why.contains(sync.shows) => play(sync.story, None),
                 well => well,
             };
             synced.extend(
@@ -255,17 +253,25 @@ fn every_sync_is_needed() {
                 failures.push(format!("{}, and no sync is missing: {why}", sync.site));
             }
         }
-        // A machine that stands still for a while may miss the moment of a sync.
-        let mut plays = (0..3).map(|_| play(sync.story, Some(sync)));
-        let played = plays.find(|(_, ignored, _)| *ignored > 0);
-        match played.unwrap_or((Ok(()), 0, BTreeSet::new())) {
-            (Err(why), 1.., _) if why.contains(sync.shows) => {
-                println!("{}: {}", sync.site, brief(&why));
+        // One run with the damage proves that the sync is needed. On a busy machine, a run may miss the sync or time out before it.
+        let mut misses = Vec::new();
+        let damage = (0..5).find_map(|_| match play(sync.story, Some(sync)) {
+            (Err(why), 1.., _) if why.contains(sync.shows) => Some(why),
+            (result, ignored, _) => {
+                misses.push(format!(
+                    "{ignored} syncs were omitted, with the result {result:?}"
+                ));
+                None
             }
-            (told, ignored, _) => failures.push(format!(
-                "{}: {ignored} syncs are missing, and it told {told:?}",
-                sync.site
-            )),
+        });
+        match damage {
+            Some(why) => {
+                println!("{}: {}", sync.site, brief(&why));
+                for miss in &misses {
+                    println!("  in an earlier run, {miss}");
+                }
+            }
+            None => failures.push(format!("{}: {misses:?}", sync.site)),
         }
     }
     for spared in table::SPARED {

@@ -12,6 +12,8 @@ use trialog_tests::cluster::{PATIENCE, until};
 fn controller(home: &Path, kind: Kind, id: i32) -> Setup {
     let home = home.join(id.to_string());
     let setup = Setup::new(kind, &home, &home.join("data")).only_controller();
+    // The short session that the tests give Kafka would expire between two heartbeats of the broker.
+    let setup = setup.with("broker.session.timeout.ms", "30000");
     setup.with("node.id", &id.to_string())
 }
 

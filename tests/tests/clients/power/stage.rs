@@ -28,7 +28,7 @@ use trialog_tests::crashfs::{CrashFs, Missing, Plan, Rule, SyncKind};
 /// The topic of a story; it has one partition.
 pub const TOPIC: &str = "t";
 /// How long a broker may take to do what is waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Fine, or the promise that was broken.
 pub type Told<T = ()> = Result<T, String>;
@@ -159,9 +159,7 @@ impl Stage {
 
     /// Names in the log directory or below it.
     pub fn names(&self, below: &str) -> Vec<String> {
-        let entries = fs::read_dir(self.path(below)).into_iter().flatten();
-        let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        names.collect()
+        self.fs.names(&format!("data/{below}")).unwrap_or_default()
     }
 
     /// Waits until `done`.
@@ -185,8 +183,20 @@ impl Stage {
 
     /// A clean stop.
     pub fn stop(&mut self) -> Told {
-        let mut running = self.running.take().ok_or("nothing runs")?;
-        let (status, _) = running.stop();
+        let running = self.running.as_mut().ok_or("nothing runs")?;
+        running.begin_stop();
+        let deadline = Instant::now() + PATIENCE;
+        let status = loop {
+            if let Some(status) = running.exit_status() {
+                break status;
+            }
+            // Only a power cut ends a process that waits for a frozen disk.
+            if self.fs.is_frozen() || Instant::now() > deadline {
+                return Err("the stop did not complete".to_owned());
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        };
+        self.running = None;
         match status.success() {
             true => Ok(()),
             false => Err(format!("the stop ended with {status}")),

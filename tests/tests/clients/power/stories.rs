@@ -190,8 +190,8 @@ pub fn snapshot_taken(s: &mut Stage) -> Told {
     s.begin()?;
     s.arm();
     let cut = |s: &Stage| {
-        let starts = fs::read_to_string(s.path("log-start-offset-checkpoint"));
-        starts.is_ok_and(|text| text.contains("__cluster_metadata 0"))
+        let starts = s.fs.read("data/log-start-offset-checkpoint");
+        starts.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("__cluster_metadata 0"))
     };
     for n in 0..50 {
         if cut(s) {
@@ -339,6 +339,7 @@ pub fn tail_cut(s: &mut Stage) -> Told {
     s.fs.settle();
     s.arm();
     s.start()?;
+    age();
     s.produce("second")?;
     s.cut(NAMES_ONLY());
     s.start()?;
@@ -348,15 +349,16 @@ pub fn tail_cut(s: &mut Stage) -> Told {
 /// The disk was full, and what a batch left of itself is cut off before its segment is rolled.
 pub fn room_again(s: &mut Stage) -> Told {
     s.begin()?;
-    s.topic(TOPIC, &[ROLLS])?;
-    s.produce("first")?;
+    // The timestamps decide the roll: the rejected batch belongs to the first segment however slow the machine is.
+    s.topic(TOPIC, &[("segment.ms", "600000")])?;
+    let an_hour_ago = std::iter::once(s.now() - 3_600_000);
+    s.produce_dated(an_hour_ago.clone())?;
     s.arm();
     s.fs.set_room(Some(30));
-    if s.send("does not fit", PLAIN).is_ok() {
+    if s.produce_dated(an_hour_ago).is_ok() {
         return Err("a full disk took a record".to_owned());
     }
     s.fs.set_room(None);
-    age();
     s.until("the disk is found to have room", |s| {
         s.send("fits again", PLAIN).is_ok()
     })?;

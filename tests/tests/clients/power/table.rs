@@ -11,31 +11,35 @@ pub struct Sync {
     pub site: &'static str,
     kind: SyncKind,
     path: &'static str,
+    /// For a directory with concurrent syncs: only those count that find an unsynced change of this entry.
+    entry: Option<&'static str>,
     /// Which of the path's syncs after the story has armed it, from 0; and how many, if the next ones would do its work at once.
     nth: u64,
     count: u64,
     pub story: fn(&mut Stage) -> Told,
     /// What the story tells without it.
     pub shows: &'static str,
-    /// It is shown in every run of the tests, not in full ones only.
-    pub smoke: bool,
 }
 
 impl Sync {
     pub fn rule(&self) -> trialog_tests::crashfs::Rule {
-        missing(self.kind, self.path, self.nth, self.count)
+        let rule = missing(self.kind, self.path, self.nth, self.count);
+        match self.entry {
+            Some(entry) => rule.covering(entry),
+            None => rule,
+        }
     }
 }
 
 macro_rules! syncs {
-    ($($smoke:ident $site:literal: $kind:ident $path:literal $nth:literal + $count:literal, $story:ident => $shows:literal;)*) => {
+    ($($site:literal: $kind:ident $path:literal $([$entry:literal])? $nth:literal + $count:literal, $story:ident => $shows:literal;)*) => {
         &[$(Sync {
             site: $site, kind: $kind, path: $path, nth: $nth, count: $count, story: stories::$story, shows: $shows,
-            smoke: syncs!(@ $smoke),
+            entry: syncs!(@ $($entry)?),
         }),*]
     };
-    (@ smoke) => { true };
-    (@ full) => { false };
+    (@) => { None };
+    (@ $entry:literal) => { Some($entry) };
 }
 
 /// Kinds of files and directories whose syncs the table is about, as [`of`] tells them.
@@ -111,6 +115,12 @@ pub const SPARED: &[Spared] = &[
         why: "one that is damaged proves nothing, and of a single node nobody asks for a proof: its replicas lead all the same",
     },
     Spared {
+        site: "log/directory: the index intervals before their rename",
+        kind: File,
+        path: "/data/trialog-index-intervals.tmp",
+        why: "the file is only a hint: without it, rebuilt indexes are denser or sparser, and still correct",
+    },
+    Spared {
         site: "log/store/shutdown: the offset index",
         kind: File,
         path: "t-0/00000000000000000000.index",
@@ -119,47 +129,47 @@ pub const SPARED: &[Spared] = &[
 ];
 
 pub const SYNCS: &[Sync] = syncs! {
-    full "format: bootstrap.checkpoint": File "/data/bootstrap.checkpoint.tmp" 0 + 1, formatted => "does not start";
-    full "format: meta.properties": File "/data/meta.properties.tmp" 0 + 1, formatted => "does not start";
-    full "format: the name of the log directory": Directory "/" 0 + 1, formatted => "does not start";
-    full "format: the name of meta.properties": Directory "/data" 1 + 1, formatted => "does not start";
-    full "format: the name of bootstrap.checkpoint, before that of meta.properties": Directory "/data" 0 + 1, half_formatted => "without bootstrap.checkpoint";
+    "format: bootstrap.checkpoint": File "/data/bootstrap.checkpoint.tmp" 0 + 1, formatted => "does not start";
+    "format: meta.properties": File "/data/meta.properties.tmp" 0 + 1, formatted => "does not start";
+    "format: the name of the log directory": Directory "/" 0 + 1, formatted => "does not start";
+    "format: the name of meta.properties": Directory "/data" 1 + 1, formatted => "does not start";
+    "format: the name of bootstrap.checkpoint, before that of meta.properties": Directory "/data" 0 + 1, half_formatted => "without bootstrap.checkpoint";
 
-    smoke "log/directory: a round, the logs": File "t-0/00000000000000000000.log" 0 + 1, acknowledged => "first was promised at offset 0, and is lost";
-    smoke "log/directory: a round, its record in the frontier": File "/data/trialog-frontier-00000000000000000001" 0 + 1, proven => "rot passed for a torn tail";
-    full "log/directory: a new frontier, and that the clean marker is gone": Directory "/data" 0 + 1, unclean_from_the_start => "does not start";
-    full "log/directory: a checkpoint before its rename, recovery points": File "/data/recovery-point-offset-checkpoint.tmp" 0 + 1, recovery_points_written => "rot passed for a torn tail";
-    full "log/directory: a checkpoint's rename, recovery points": Directory "/data" 1 + 1, recovery_points_named => "rot passed for a torn tail";
-    smoke "log/directory: a checkpoint before its rename, start offsets": File "/data/log-start-offset-checkpoint.tmp" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
-    full "log/directory: a checkpoint's rename, start offsets": Directory "/data" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
-    full "log/directory: a checkpoint before its rename, high watermarks": File "/data/replication-offset-checkpoint.tmp" 0 + 1, stopped_and_hollow => "damaged";
+    "log/directory: a round, the logs": File "t-0/00000000000000000000.log" 0 + 1, acknowledged => "first was promised at offset 0, and is lost";
+    "log/directory: a round, its record in the frontier": File "/data/trialog-frontier-00000000000000000001" 0 + 1, proven => "rot passed for a torn tail";
+    "log/directory: a new frontier, and that the clean marker is gone": Directory "/data" 0 + 3, unclean_from_the_start => "does not start";
+    "log/directory: a checkpoint before its rename, recovery points": File "/data/recovery-point-offset-checkpoint.tmp" 0 + 1, recovery_points_written => "rot passed for a torn tail";
+    "log/directory: a checkpoint's rename, recovery points": Directory "/data" ["recovery-point-offset-checkpoint"] 0 + 2, recovery_points_named => "rot passed for a torn tail";
+    "log/directory: a checkpoint before its rename, start offsets": File "/data/log-start-offset-checkpoint.tmp" 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
+    "log/directory: a checkpoint's rename, start offsets": Directory "/data" ["log-start-offset-checkpoint"] 0 + 1, records_deleted => "DeleteRecords up to 2 is undone";
+    "log/directory: a checkpoint before its rename, high watermarks": File "/data/replication-offset-checkpoint.tmp" 0 + 1, stopped_and_hollow => "damaged";
 
-    full "log/partition: partition.metadata before its rename": File "t-0/partition.metadata.tmp" 0 + 1, created => "cannot be read";
-    full "log/partition: the first names in a log's directory": Directory "/t-0" 0 + 2, created => "first was promised at offset 0, and is lost";
-    smoke "log/partition: the name of a log's directory": Directory "/data" 0 + 1, created => "first was promised at offset 0, and is lost";
-    full "log/partition: the new name of a deleted log": Directory "/data" 0 + 1, topic_deleted => "partition.metadata is missing";
+    "log/partition: partition.metadata before its rename": File "t-0/partition.metadata.tmp" 0 + 1, created => "cannot be read";
+    "log/partition: the first names in a log's directory": Directory "/t-0" 0 + 2, created => "first was promised at offset 0, and is lost";
+    "log/partition: the name of a log's directory": Directory "/data" ["t-0"] 0 + 1, created => "first was promised at offset 0, and is lost";
+    "log/partition: the new name of a deleted log": Directory "/data" ["t-0"] 0 + 1, topic_deleted => "partition.metadata is missing";
 
-    smoke "log/partition: the name of a new segment": Directory "/t-0" 0 + 2, rolled => "second was promised at offset 1, and is lost";
-    full "log/partition: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
-    full "log/partition: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
-    full "log/partition: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
-    full "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
-    full "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, room_again => "is lost";
-    full "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, room_for_a_segment => "is lost";
+    "log/partition: the name of a new segment": Directory "/t-0" 0 + 2, rolled => "second was promised at offset 1, and is lost";
+    "log/partition: the offset index of a rolled segment before its rename": File "t-0/00000000000000000000.index.tmp" 0 + 1, sealed => "missing or wrong";
+    "log/partition: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
+    "log/partition: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
+    "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
+    "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, room_again => "is lost";
+    "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, room_for_a_segment => "is lost";
 
-    full "log/partition: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
+    "log/partition: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
 
-    full "log/partition: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
-    full "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_cut => "is lost";
+    "log/partition: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
+    "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_cut => "is lost";
 
-    full "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
-    full "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
-    smoke "log/store/shutdown: the names of indexes and producers": Directory "/t-0" 0 + 1, stopped_and_lost => "a late retry was appended again";
-    full "log/store/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
-    full "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" 3 + 1, stopped_and_lost => "is left after a clean stop";
+    "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
+    "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";
+    "log/store/shutdown: the names of indexes and producers": Directory "/t-0" 0 + 1, stopped_and_lost => "a late retry was appended again";
+    "log/store/shutdown: the clean-shutdown marker": File "/data/.kafka_cleanshutdown" 0 + 1, stopped_and_lost => "the clean-shutdown marker tells no epoch";
+    "log/store/shutdown: the name of the marker, and that our files are gone": Directory "/data" [".kafka_cleanshutdown"] 0 + 1, stopped_and_lost => "is left after a clean stop";
 
-    full "quorum: quorum-state before its rename": File "__cluster_metadata-0/quorum-state.tmp" 0 + 1, started => "does not start";
-    full "quorum: the rename of quorum-state": Directory "/__cluster_metadata-0" 0 + 1, epoch_taken => "was taken twice";
-    full "quorum: a snapshot before its rename": File ".checkpoint.tmp" 0 + 1, snapshot_taken => "does not start";
-    full "quorum: the rename of a snapshot": Directory "/__cluster_metadata-0" 0 + 2, snapshot_taken => "does not start";
+    "quorum: quorum-state before its rename": File "__cluster_metadata-0/quorum-state.tmp" 0 + 1, started => "does not start";
+    "quorum: the rename of quorum-state": Directory "/__cluster_metadata-0" 0 + 1, epoch_taken => "was taken twice";
+    "quorum: a snapshot before its rename": File ".checkpoint.tmp" 0 + 1, snapshot_taken => "does not start";
+    "quorum: the rename of a snapshot": Directory "/__cluster_metadata-0" 0 + 2, snapshot_taken => "does not start";
 };
