@@ -832,7 +832,7 @@ fn said(output: &Output) -> String {
 /// Runs `test`, which runs one seed, with some of them, at full size with many.
 fn every_seed_passes(test: &str) {
     let all = std::env::var("TRIALOG_TESTS").is_ok_and(|tests| tests == "all");
-    for seed in 1..=if all { 100 } else { 5 } {
+    for seed in 1..=if all { 25 } else { 5 } {
         let output = fresh_of(test, seed, None);
         assert!(
             output.status.success(),

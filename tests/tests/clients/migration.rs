@@ -4,18 +4,14 @@
 mod site;
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::Duration;
 
-use trialog_tests::broker::{Kind, root, run};
+use trialog_tests::broker::{Kind, root};
 use trialog_tests::guide;
 
 use site::{Quorum, Site};
 
 const GUIDE: &str = "migration.md";
 const NODES: [i32; 3] = [1, 2, 3];
-/// The commit of release 0.2.0.
-const PREVIOUS_RELEASE: &str = "d3161db";
 
 /// The short form: one node goes both ways.
 #[test]
@@ -107,28 +103,14 @@ fn the_previous_release_is_upgraded_node_by_node() {
     site.finish();
 }
 
-/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else one that is built from the git history once.
+/// The binary that `TRIALOG_PREVIOUS_BINARY` names, or else the one that `tests/run` builds from the git history.
 fn previous_release() -> PathBuf {
-    if let Some(path) = std::env::var_os("TRIALOG_PREVIOUS_BINARY") {
-        return path.into();
-    }
-    let cached = root().join(format!(".cache/trialog-{PREVIOUS_RELEASE}"));
-    if !cached.exists() {
-        let source = tempfile::tempdir().expect("a directory");
-        let script = r#"git archive "$1" | tar -x -C "$2" && cd "$2" && cargo build --locked --bin trialog && cp target/debug/trialog "$3.new" && mv "$3.new" "$3""#;
-        let mut build = Command::new("sh");
-        build
-            .args(["-c", script, "sh", PREVIOUS_RELEASE])
-            .arg(source.path())
-            .arg(&cached);
-        for name in [
-            "CARGO_TARGET_DIR",
-            "RUSTC_WRAPPER",
-            "RUSTC_WORKSPACE_WRAPPER",
-        ] {
-            build.env_remove(name);
-        }
-        run(build.current_dir(root()), Duration::from_secs(3600));
-    }
-    cached
+    let binary = std::env::var_os("TRIALOG_PREVIOUS_BINARY")
+        .map_or_else(|| root().join(".cache/trialog-0.2.0"), PathBuf::from);
+    assert!(
+        binary.exists(),
+        "no {}: `tests/run clients` builds it",
+        binary.display()
+    );
+    binary
 }

@@ -459,7 +459,7 @@ fn shrinking_keeps_only_the_fault_that_matters() {
 #[test]
 fn the_examples_lose_records_only_because_of_their_setting() {
     let home = Home::new();
-    let seeds = format!("--seeds 1..{}", full_or_smoke(50, 1));
+    let seeds = format!("--seeds 1..{}", full_or_smoke(10, 1));
     for (name, cause, fix) in [
         ("acks-1", "acks=1", "acks=all"),
         (

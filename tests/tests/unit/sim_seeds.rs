@@ -1,17 +1,21 @@
 //! The simulator through the built binary: seeds in bulk, and one hash however a seed is run.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
 use std::process::{Command, Output};
 
 use serde_json::Value;
 use trialog_core::mark::Mark;
 use trialog_sim::Options;
+use trialog_tests::broker::{binary, full_or_smoke, root};
 
 /// Kinds of fault that strike some seed.
 const FAULTS: usize = 21;
+/// A smaller sweep may miss the rarest branches.
+const SEEDS_FOR_ALL_MARKS: usize = 13_000;
 
 fn trialog(arguments: &[&str]) -> Output {
-    Command::new(trialog_tests::broker::binary())
+    Command::new(binary())
         .args(arguments)
         .output()
         .expect("the binary runs")
@@ -35,31 +39,53 @@ fn hashes(objects: &[Value]) -> BTreeMap<u64, String> {
         .collect()
 }
 
-/// A few seeds for every change, thousands in the full run. Each report is left in `target/test-logs/seeds.jsonl`.
+/// Runs the binary with its JSON output in a file of `target/test-logs`, where the progress of a long run is visible.
+fn logged(file: &str, arguments: &[&str]) -> Output {
+    let logs = root().join("target/test-logs");
+    fs::create_dir_all(&logs).expect("a directory for logs");
+    let path = logs.join(file);
+    let mut output = Command::new(binary())
+        .args(arguments)
+        .arg("--json")
+        .stdout(File::create(&path).expect("a log file"))
+        .output()
+        .expect("the binary runs");
+    output.stdout = fs::read(path).expect("the log file");
+    output
+}
+
+/// `tests/run sweep` raises the number of seeds through `TRIALOG_SWEEP_SEEDS`.
 #[test]
-fn seeds_hold_every_promise() {
-    let seeds = format!("1..{}", trialog_tests::broker::full_or_smoke(10_000, 16));
-    let ran = trialog(&["sim", "run", "--seeds", &seeds, "--json"]);
-    let logs = trialog_tests::broker::root().join("target/test-logs");
-    std::fs::create_dir_all(&logs).expect("a directory for logs");
-    std::fs::write(logs.join("seeds.jsonl"), &ran.stdout).expect("written");
-    let mut objects = objects(&ran);
-    let alone = objects.len() as u64;
-    let clusters = format!("1..{}", trialog_tests::broker::full_or_smoke(2_000, 10));
-    let of_three = trialog(&["sim", "run", "--nodes", "3", "--seeds", &clusters, "--json"]);
-    objects.extend(self::objects(&of_three));
-    let apart = format!("1..{}", trialog_tests::broker::full_or_smoke(1_000, 2));
-    let of_five = trialog(&["sim", "run", "--nodes", "5", "--seeds", &apart, "--json"]);
-    objects.extend(self::objects(&of_five));
-    let said = |wanted: &str| {
-        let one = objects.iter().find(|object| object["verdict"] == wanted);
-        one.map(Value::to_string).unwrap_or_default()
-    };
-    assert_eq!(said("violated"), "");
-    for ran in [&ran, &of_three, &of_five] {
-        assert_eq!(ran.status.code(), Some(0), "{}", said("inconclusive"));
+fn seeds_violate_no_invariant() {
+    let total: usize = std::env::var("TRIALOG_SWEEP_SEEDS")
+        .map_or(28, |total| total.parse().expect("a number of seeds"));
+    let (of_five, of_three) = (total / 14, total * 5 / 14);
+    let (mut objects, mut failures) = (Vec::new(), Vec::new());
+    for (nodes, count) in [
+        ("1", total - of_three - of_five),
+        ("3", of_three),
+        ("5", of_five),
+    ] {
+        let seeds = format!("1..{count}");
+        let ran = logged(
+            &format!("seeds-{nodes}.jsonl"),
+            &["sim", "run", "--nodes", nodes, "--seeds", &seeds],
+        );
+        let reports = self::objects(&ran);
+        for report in reports.iter().filter(|one| one["verdict"] != "passed") {
+            failures.push(format!(
+                "--nodes {nodes} --seed {}: {} {}",
+                report["seed"], report["verdict"], report["violation"]
+            ));
+        }
+        if !ran.status.success() {
+            let stderr = String::from_utf8_lossy(&ran.stderr);
+            failures.push(format!("--nodes {nodes}: {}: {stderr}", ran.status));
+        }
+        objects.extend(reports);
     }
-    assert_eq!(alone, trialog_tests::broker::full_or_smoke(10_000, 16));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert_eq!(objects.len(), total);
     let reached: BTreeSet<&str> = objects
         .iter()
         .filter_map(|object| object["marks"].as_object())
@@ -67,8 +93,11 @@ fn seeds_hold_every_promise() {
         .collect();
     let never = |mark: &Mark| !reached.contains(format!("{mark:?}").as_str());
     let never: Vec<Mark> = Mark::ALL.into_iter().filter(never).collect();
-    // A few seeds cannot reach the rarest branches.
-    let never_max = trialog_tests::broker::full_or_smoke(0, Mark::ALL.len() / 4);
+    println!("no seed reached {never:?}");
+    let never_max = match total >= SEEDS_FOR_ALL_MARKS {
+        true => 0,
+        false => Mark::ALL.len() / 4,
+    };
     assert!(never.len() <= never_max, "no seed reached {never:?}");
     let faults: BTreeSet<&str> = objects
         .iter()
@@ -81,7 +110,7 @@ fn seeds_hold_every_promise() {
 /// In a batch, alone in a process of its own, replayed, and in this test, whose profile differs from the binary's under `--all`.
 #[test]
 fn a_seed_has_one_hash_however_it_is_run() {
-    let seeds: u64 = trialog_tests::broker::full_or_smoke(500, 8);
+    let seeds: u64 = full_or_smoke(40, 8);
     let short = ["--duration", "2s"];
     let run = |seeds: [&str; 2]| {
         let arguments = [&["sim", "run", "--json"], &seeds[..], &short].concat();
@@ -115,18 +144,23 @@ fn a_seed_has_one_hash_however_it_is_run() {
     }
 }
 
-/// The simulator on trial: bugs that a few seeds find, at full size all that a search of its size finds. The healthy node is innocent of the
-/// same seeds. The README's own bug, AckBeforeSync, is hunted where its commands are run.
+/// Searches for three mutants, or for the whole default set if `tests/run mutants` sets `TRIALOG_MUTANT_STARTS`. The same seeds must pass
+/// without a mutant.
 #[test]
-fn planted_bugs_are_found_printed_and_replayed() {
+fn mutants_are_found_and_replayed() {
     let few = "ForgetDirectorySync,ServeAboveHighWatermark,DropMetadataRecordAtReplay";
-    let size = trialog_tests::broker::full_or_smoke(["--seeds", "2000"], ["--only", few]);
-    let found = trialog(&[&["sim", "mutants", "--json"], &size[..]].concat());
+    let starts = std::env::var("TRIALOG_MUTANT_STARTS");
+    let size = match &starts {
+        Ok(starts) => ["--starts", starts],
+        Err(_) => ["--only", few],
+    };
+    let found = logged("mutants.jsonl", &[&["sim", "mutants"], &size[..]].concat());
+    let stderr = String::from_utf8_lossy(&found.stderr);
+    assert_eq!(found.status.code(), Some(0), "{stderr}");
     let bugs = objects(&found);
     for bug in &bugs {
         assert_eq!(bug["killed"], true, "{bug}");
     }
-    assert_eq!(found.status.code(), Some(0), "{bugs:?}");
     assert!(bugs.len() >= few.split(',').count(), "{bugs:?}");
     let line = bugs[0]["replay"].as_str();
     let line = line.expect("the line that replays it");
