@@ -688,6 +688,7 @@ impl Node {
             let partitions = self.partitions.len() as u64;
             cx.out.event(Event::Ready { partitions });
             self.changes = ChangeReporter::start(cx, &self.image);
+            broker::warn_of_stored_security(cx, &self.file, &self.image);
             if self.is_broker() {
                 broker::warn_of_overridden_settings(cx, &self.file, &self.config, &self.image);
                 broker::report_unsupported(cx, &self.config, &self.image);

@@ -133,7 +133,7 @@ pub struct Machine {
     pub slow_until: u64,
     /// The disk blocks some operations until it is repaired.
     pub stall: Option<Stall>,
-    /// In this incarnation, a disk operation has blocked or taken more than a fifth of the session timeout.
+    /// In this incarnation, a disk operation has blocked, or has taken about as long as the node waits before it reports a stall.
     pub has_stalled: bool,
     /// Jobs of work are slow, and the chunks of long work far between, until this simulated time.
     pub starved_until: u64,

@@ -58,6 +58,8 @@ pub fn describe_recovery(config: &Config, copy: &MetadataCopy, backup: &Path) ->
         "\nIts current metadata log is kept as {}.\n\nWhat may be lost:\n\
          - Every metadata change after that record: topics, partitions, configs, ACLs, users and quotas. Deleted ones come back.\n  \
          Run `trialog recover --dry-run` on every node that kept its disk, and use the copy with the highest epoch, then the highest offset.\n\
+         - The records of partitions that were reassigned after that record. They return to their earlier brokers, which may have no log any more;\n  \
+         the later brokers keep their logs as *-stray.\n\
          - The records that only the lost disks held.",
         backup.display()
     );
@@ -124,7 +126,7 @@ pub fn describe_join(id: i32, backup: &Path) -> String {
         "\nNode {id} gives up this metadata, and fetches that of the recovered quorum. Continue only after `trialog recover` on another node:\n\
          a voter of a working quorum must keep its log. The log is kept as {}.\n\n\
          What may be lost:\n\
-         - The metadata changes that the recovered quorum lacks. The logs of topics that it does not know are renamed to *-stray.",
+         - The metadata changes that the recovered quorum lacks. The logs of topics that it does not know, or assigns to other brokers, are renamed to *-stray.",
         backup.display()
     )
 }

@@ -21,7 +21,9 @@ use std::time::Duration;
 use directories::DirectoryReports;
 use incarnation::Incarnation;
 use lifecycle::{Lifecycle, LifecycleRequest, Status};
-pub use readiness::{can_serve, check_stored_security, warn_of_overridden_settings};
+pub use readiness::{
+    can_serve, check_stored_security, warn_of_overridden_settings, warn_of_stored_security,
+};
 pub use shutdown::{Shutdown, ShutdownStep};
 pub use stall::is_served_while_withdrawn;
 pub use unsupported::{check_features, report_tiered_topics, report_unsupported};

@@ -33,6 +33,20 @@ pub fn check_stored_security(file: &Config, image: &Image) -> Result<(), String>
     }
 }
 
+/// Warns of stored security settings that `server.properties` overrides.
+pub fn warn_of_stored_security(cx: &mut Cx, file: &Config, image: &Image) {
+    let level = Level::Warn;
+    let outdated = file.security_changes(image.dynamic(file.node_id()).own, false);
+    if !outdated.is_empty() {
+        let message = format!(
+            "the cluster's metadata and server.properties differ in {}, and this node uses server.properties. To delete the stored values, run {}",
+            outdated.join(", "),
+            delete_command(file.node_id(), &outdated.join(","))
+        );
+        cx.out.event(Event::Note { level, message });
+    }
+}
+
 fn delete_command(node_id: i32, names: &str) -> String {
     format!(
         "kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-name {node_id} --delete-config {names}"
@@ -47,15 +61,6 @@ pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, 
     if local > cluster {
         let message = format!(
             "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config {MINIMUM}={local}"
-        );
-        cx.out.event(Event::Note { level, message });
-    }
-    let outdated = file.security_changes(image.dynamic(file.node_id()).own, false);
-    if !outdated.is_empty() {
-        let message = format!(
-            "the cluster's metadata and server.properties differ in {}, and this node uses server.properties. To delete the stored values, run {}",
-            outdated.join(", "),
-            delete_command(file.node_id(), &outdated.join(","))
         );
         cx.out.event(Event::Note { level, message });
     }

@@ -123,6 +123,8 @@ impl MetadataCopy {
         const EXHAUSTED: &str = "an offset or epoch of the metadata cannot be raised any further";
         let raise = |epoch: i32| epoch.checked_add(RECOVERY_EPOCH_STEP).ok_or(EXHAUSTED);
         let recoveries = self.end.max(used.end).0 / RECOVERY_OFFSET_STEP + 1;
+        // The copy may be from before earlier recoveries, each of which has taken a step too.
+        let steps = recoveries - self.end.0 / RECOVERY_OFFSET_STEP;
         let id = SnapshotId {
             end: Offset(
                 recoveries
@@ -137,7 +139,9 @@ impl MetadataCopy {
             voters: Some(standalone_voters(config, directory)?.to_record()),
         };
         let image = &mut self.image;
-        image.next_producer_id = image.next_producer_id.saturating_add(PRODUCER_ID_STEP);
+        image.next_producer_id = image
+            .next_producer_id
+            .saturating_add(PRODUCER_ID_STEP.saturating_mul(steps));
         // Their addresses may have changed. Each controller registers again.
         image.controllers.clear();
         let mut writer = CheckpointWriter::new(&head, id.epoch, now_ms);
@@ -146,7 +150,8 @@ impl MetadataCopy {
             let mut records = image.list(&mut listing, BATCH_RECORDS);
             for (record, _) in &mut records {
                 if let MetadataRecord::Partition(partition) = record {
-                    partition.leader_epoch = raise(partition.leader_epoch)?;
+                    partition.leader_epoch =
+                        (0..steps).try_fold(partition.leader_epoch, |epoch, _| raise(epoch))?;
                 }
             }
             writer.add(&records);

@@ -158,7 +158,7 @@ impl Replicas {
                 placement::reconcile(cx, store, image, self.node, LogId(log), &mut self.strays);
                 if self.compare.is_empty() {
                     placement::remove_stray_futures(cx, store, image, self.node);
-                    std::mem::take(&mut self.strays).report(cx);
+                    std::mem::take(&mut self.strays).report(cx, image.offset);
                 }
             } else if let Some(at) = self.next_changed() {
                 self.assign(cx, &mut properties, store, partitions, at, &mut released);

@@ -235,8 +235,15 @@ impl Quorum {
             "active controller {leader} lacks records that were committed: its disk was formatted again, or restored from an older copy. \
              This node may have their last copy (its metadata log ends at offset {log_end}), so it keeps them, and exits at every start until you decide. \
              To keep this node's metadata, stop all nodes, and either put the controller's original disk back, or run `trialog recover --from DIR` on the controller, with a copy of this node's log directory. \
-             To continue with the controller's metadata instead, run `trialog recover --join` on this node, which renames its __cluster_metadata-0, and start it: partitions of topics that the controller lacks are then renamed to *-stray and no longer served"
+             To continue with the controller's metadata instead, stop all nodes, run `trialog recover` on the controller, so that it repeats no producer id or epoch, and then `trialog recover --join` on every other node: partitions of topics that the controller lacks are then renamed to *-stray and no longer served"
         );
+        // Only a snapshot is judged by this broker's registration and topics.
+        let message = match self.copying.is_some() && !self.is_voter() {
+            true => format!(
+                "the active controller knows neither this broker nor its topics. If this broker was unregistered and its topics were deleted, run `trialog recover --join` on it, and start it. Otherwise {message}"
+            ),
+            false => message,
+        };
         let content = format!("{}\n", self.committed_end().min(self.synced));
         let write = store.replace_file(cx, log, MARKER_NAME, Bytes::from(content));
         self.divergence.exit = Some((write, message));

@@ -310,7 +310,11 @@ impl World {
                 fails: error.is_some(),
             },
         );
-        let is_long = delay > SECOND / 2 && delay > self.timeout("broker.session.timeout.ms") / 5;
+        // The node's limits are a third of the session timeout for a write and two for a sync. A pause of the process may add to the delay.
+        let is_long = delay > SECOND / 2 && {
+            let session = self.timeout("broker.session.timeout.ms");
+            delay > if syncs { session * 3 / 2 } else { session / 5 }
+        };
         let host = &mut self.machines[machine];
         let is_blocked = host.stall.is_some_and(|stall| stall.blocks(&host.disk, id));
         host.has_stalled |= is_blocked || is_long;

@@ -309,6 +309,45 @@ fn a_wiped_controller_recovers_from_a_broker() {
     await_health(&broker);
 }
 
+/// A repeated producer id would make the broker drop the third record as a duplicate of the second.
+#[test]
+fn a_second_recovery_from_an_old_copy_repeats_no_producer_id() {
+    let home = tempfile::tempdir().unwrap();
+    let only = node(home.path(), 1);
+    only.format();
+    let cli = Cli(only.bootstrap());
+    let run = |record: &str| {
+        let [mut running] = start([&only]);
+        cli.text("topic create t --partitions 1 --if-not-exists");
+        cli.pipe("produce t", record);
+        assert!(running.stop().0.success());
+    };
+    run("a\n");
+    let old = home.path().join("old");
+    let mut copy = std::process::Command::new("cp");
+    assert!(
+        copy.arg("-a")
+            .args([only.data(), &old])
+            .status()
+            .unwrap()
+            .success()
+    );
+    recover(&only, &["--yes"], 0, "Recovered");
+    run("b\n");
+    recover(
+        &only,
+        &["--yes", "--from", &old.display().to_string()],
+        0,
+        "Recovered",
+    );
+    run("c\n");
+    let _running = start([&only]);
+    assert_eq!(
+        cli.text("consume t --offset start --until end"),
+        "a\nb\nc\n"
+    );
+}
+
 #[test]
 fn a_recovery_drops_a_torn_tail_and_can_be_repeated() {
     let home = tempfile::tempdir().unwrap();

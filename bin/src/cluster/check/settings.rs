@@ -88,7 +88,8 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
                 .or_default()
                 .push(*id);
         }
-        for warning in config.iter().flat_map(changes_in_behaviour) {
+        let changes = config.iter().flat_map(changes_in_behaviour);
+        for warning in changes.chain(dynamic_security(broker)) {
             warnings.entry(warning).or_default().push(*id);
         }
     }
@@ -285,6 +286,26 @@ fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
 
 fn relaxes_fsync(config: &Config, topic: &Properties) -> bool {
     trialog_core::log::LogConfig::from(&LogConfig::resolve(config, topic)).has_relaxed_flush()
+}
+
+/// Kafka applies a stored trust store or key store, and Trialog the one in `server.properties`, which may be older.
+fn dynamic_security(broker: &Broker) -> Option<(String, &'static str)> {
+    let stored = broker.properties.iter().filter(|(name, property)| {
+        matches!(
+            property.source,
+            Source::DynamicBroker | Source::DynamicDefaultBroker
+        ) && name.split('.').any(|word| word == "ssl" || word == "sasl")
+    });
+    let names = Vec::from_iter(stored.map(|(name, _)| name));
+    (!names.is_empty()).then(|| {
+        (
+            format!(
+                "Trialog does not apply these dynamic security properties: {}",
+                some_of(&names)
+            ),
+            "Put their current values into server.properties before you replace each broker.",
+        )
+    })
 }
 
 /// The command that deletes a broker's property from the cluster's metadata, if it is stored there.

@@ -259,3 +259,22 @@ fn partitions_that_need_every_broker_block_only_a_rolling_migration() {
     );
     assert!(rules::check(&cluster, false).blockers.is_empty());
 }
+
+#[test]
+fn a_dynamic_trust_store_is_a_warning() {
+    const NAME: &str = "listener.name.ssl.ssl.truststore.location";
+    let mut cluster = cluster(&[(NAME, "/new.jks")]);
+    let is_reported = |cluster: &Inventory| {
+        let warnings = rules::check(cluster, true).warnings;
+        warnings.iter().any(|warning| {
+            warning
+                .what
+                .contains("dynamic security properties: listener")
+        })
+    };
+    assert!(!is_reported(&cluster));
+    for broker in cluster.brokers.values_mut() {
+        broker.properties.get_mut(NAME).unwrap().source = Source::DynamicBroker;
+    }
+    assert!(is_reported(&cluster));
+}

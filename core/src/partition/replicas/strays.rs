@@ -1,7 +1,9 @@
 //! Reports the logs that startup has renamed to `-stray`, in one line for each cause.
 
 use crate::event::{Event, Level};
+use crate::ids::Offset;
 use crate::io::{Cx, Name};
+use crate::quorum::checkpoint::RECOVERY_OFFSET_STEP;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Strays {
@@ -34,17 +36,25 @@ impl Strays {
         .count += 1;
     }
 
-    pub fn report(self, cx: &mut Cx) {
+    /// `metadata_offset` shows whether the cluster has been through `trialog recover`.
+    pub fn report(self, cx: &mut Cx, metadata_offset: Offset) {
         let mut note = |level, message| cx.out.event(Event::Note { level, message });
         if let Some(Renamed { count, path, name }) = self.reassigned {
             let replicas = match count {
                 1 => "1 replica was".to_owned(),
                 _ => format!("{count} replicas were"),
             };
+            let (level, advice) = match metadata_offset.0 >= RECOVERY_OFFSET_STEP {
+                true => (
+                    Level::Warn,
+                    "If `trialog recover` has undone a reassignment, these may be the only copies of their records: keep them until you have checked each partition",
+                ),
+                false => (Level::Info, "Remove these directories to free their space"),
+            };
             note(
-                Level::Info,
+                level,
                 format!(
-                    "{replicas} reassigned to other brokers while this one was down. Each log stays as a -stray directory, for example {path} as {name}. Remove these directories to free their space"
+                    "{replicas} reassigned to other brokers while this one was down. Each log stays as a -stray directory, for example {path} as {name}. {advice}"
                 ),
             );
         }
