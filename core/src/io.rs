@@ -221,6 +221,15 @@ pub enum Input {
         /// What it found.
         facts: Facts,
     },
+    /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
+    DiskUsage {
+        /// The index in [`Boot::log_dirs`].
+        dir: u32,
+        /// The size of the file system.
+        total_bytes: u64,
+        /// The free space that the node's user may fill.
+        usable_bytes: u64,
+    },
     /// The time of [`Node::next_wakeup`](crate::node::Node::next_wakeup) has come.
     Wakeup,
     /// The operator asks for a graceful stop.

@@ -78,7 +78,7 @@ use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::event::{Event, Level};
 use crate::ids::{ConnId, LogId, NodeId, Offset};
 use crate::io::{Boot, CloseWhy, Cx, DiskDone, Effect, Effects, Halt, Input, Room, Wake};
-use crate::log::{LogEvent, LogStore, Sizes};
+use crate::log::{DiskUsage, LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image};
 use crate::mutant::{Mutant, Mutants};
 use crate::partition::follower::Followers;
@@ -272,6 +272,7 @@ impl Node {
             | Input::Closed { .. }
             | Input::Connected { .. }
             | Input::ConnectFailed { .. }
+            | Input::DiskUsage { .. }
             | Input::Wakeup
             | Input::Shutdown => false,
         };
@@ -349,6 +350,17 @@ impl Node {
                 }
                 Room::Quorum | Room::Broker | Room::Forward => {}
             },
+            Input::DiskUsage {
+                dir,
+                total_bytes,
+                usable_bytes,
+            } => self.store.note_usage(
+                dir as usize,
+                DiskUsage {
+                    total_bytes,
+                    usable_bytes,
+                },
+            ),
             Input::Wakeup => {
                 self.controller.expire_sessions(now);
                 self.broker.client.peers.on_wakeup(cx);

@@ -11,6 +11,8 @@ pub mod clock;
 pub mod conn;
 mod connect;
 pub mod disk;
+#[cfg(not(madsim))]
+pub mod disk_usage;
 pub mod driver;
 pub mod events;
 pub mod frame_memory;

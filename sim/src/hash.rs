@@ -167,6 +167,7 @@ impl Roll {
                 self.word(conn.0);
                 self.shown(outcome);
             }
+            Input::DiskUsage { .. } => self.shown(input),
             Input::Wakeup => self.word(10),
             Input::Shutdown => self.word(11),
         }

@@ -380,7 +380,7 @@ impl Machine for Script {
                 self.completed(now, token, out);
             }
             Input::Worked { token, .. } => self.completed(now, token, out),
-            Input::Wakeup => {}
+            Input::Wakeup | Input::DiskUsage { .. } => {}
             Input::Shutdown => self.stopping = true,
             Input::Connected { .. }
             | Input::ConnectFailed { .. }

@@ -49,7 +49,8 @@ pub fn warn_of_stored_security(cx: &mut Cx, file: &Config, image: &Image) {
 
 fn delete_command(node_id: i32, names: &str) -> String {
     format!(
-        "kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-name {node_id} --delete-config {names}"
+        "trialog cluster config --broker {node_id} --delete-config {}",
+        names.replace(',', " --delete-config ")
     )
 }
 
@@ -60,7 +61,7 @@ pub fn warn_of_overridden_settings(cx: &mut Cx, file: &Config, config: &Config, 
     let (local, cluster) = (file.int(MINIMUM), config.int(MINIMUM));
     if local > cluster {
         let message = format!(
-            "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default --add-config {MINIMUM}={local}"
+            "{MINIMUM}={local} has no effect: the cluster's metadata sets {cluster}. To change that, run: trialog cluster config -X {MINIMUM}={local}"
         );
         cx.out.event(Event::Note { level, message });
     }

@@ -50,8 +50,8 @@ const OF_LISTENERS_EVERYWHERE: [&str; 3] = [
     "max.connections",
     "num.network.threads",
 ];
-/// Bytes a second, dynamic alone: `server.properties` does not know them.
-pub(crate) const RATES: [&str; 3] = [
+/// The throttle rates, in bytes per second. They take effect only as dynamic properties.
+pub const RATES: [&str; 3] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",

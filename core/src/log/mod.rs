@@ -22,7 +22,9 @@ mod cache;
 mod config;
 mod directory;
 mod disk;
-mod format;
+// Public for `trialog dump`, which reads the files of a stopped node.
+#[doc(hidden)]
+pub mod format;
 mod partition;
 mod store;
 mod types;
@@ -30,11 +32,11 @@ mod types;
 pub use config::{CleanerConfig, LogConfig, Sizes, StoreConfig};
 pub use directory::Missing;
 pub use format::frontier::without_batch_checksums as frontier_without_batch_checksums;
-pub use partition::LogView;
+pub use partition::{Epochs, LogView, decode_producer_snapshot};
 pub use store::{IdleFuture, LogStore, MoveView};
 pub use types::{
-    Append, AppendError, Appended, FoundTimestamp, LogEvent, Lookup, LookupOutcome, NewLog, Origin,
-    ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
+    Append, AppendError, Appended, DiskUsage, FoundTimestamp, LogEvent, Lookup, LookupOutcome,
+    NewLog, Origin, ProducerState, Read, ReadError, ReadId, ReadOutcome, Records, TimestampQuery,
 };
 
 #[cfg(test)]

@@ -369,3 +369,12 @@ pub enum LogEvent {
 pub(super) fn has_producer(header: &BatchHeader) -> bool {
     header.producer_id > ProducerId::NONE
 }
+
+/// The space of the file system that holds a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUsage {
+    /// Its size.
+    pub total_bytes: u64,
+    /// The free space that the node's user may fill.
+    pub usable_bytes: u64,
+}

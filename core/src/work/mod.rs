@@ -16,6 +16,8 @@ mod tests;
 
 use bytes::Bytes;
 
+pub use messages::{Message, each as each_message};
+
 use crate::ids::{Offset, ProducerId};
 use crate::time::WallMs;
 use crate::wire::batch::{BatchHeader, Compression};

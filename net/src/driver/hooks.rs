@@ -63,6 +63,8 @@ pub struct Hooks<M> {
     pub observer: Option<Box<dyn Observer>>,
     /// The driver runs one of these at a time, and serves its sockets in between.
     pub inspections: Option<mpsc::Receiver<Inspection<M>>>,
+    /// Brings [`Input::DiskUsage`].
+    pub disk_usage: Option<mpsc::Receiver<Input>>,
 }
 
 impl<M> Default for Hooks<M> {
@@ -72,6 +74,7 @@ impl<M> Default for Hooks<M> {
             ready: None,
             observer: None,
             inspections: None,
+            disk_usage: None,
         }
     }
 }

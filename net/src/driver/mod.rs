@@ -204,7 +204,7 @@ impl<M: Machine> Driver<M> {
                 yield_now().await;
                 yielded = Instant::now();
             }
-            let mut inspection = None;
+            let (mut inspection, mut usage) = (None, None);
             let idle = OptionFuture::from(
                 self.hooks
                     .witness
@@ -221,6 +221,12 @@ impl<M: Machine> Driver<M> {
                     && let Poll::Ready(Some(next)) = inspections.poll_recv(cx)
                 {
                     inspection = Some(next);
+                    return Poll::Ready(());
+                }
+                if let Some(usages) = &mut self.hooks.disk_usage
+                    && let Poll::Ready(Some(next)) = usages.poll_recv(cx)
+                {
+                    usage = Some(next);
                     return Poll::Ready(());
                 }
                 // `Ready` sorts before `Pending`.
@@ -240,6 +246,9 @@ impl<M: Machine> Driver<M> {
             }
             if let Some(inspect) = inspection {
                 inspect(&self.machine);
+            }
+            if let Some(usage) = usage {
+                self.step(usage);
             }
             self.step_results();
             for (conn, outcome) in logins.drain(..) {

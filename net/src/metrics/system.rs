@@ -81,7 +81,6 @@ pub fn open_descriptors() -> Option<usize> {
 
 /// The available and the total bytes of the file system that holds `path`.
 pub fn disk_space(path: &str) -> Option<(f64, f64)> {
-    let stat = rustix::fs::statvfs(path).ok()?;
-    let bytes = |blocks: u64| blocks as f64 * stat.f_frsize as f64;
-    Some((bytes(stat.f_bavail), bytes(stat.f_blocks)))
+    let usage = crate::disk_usage::measure(path)?;
+    Some((usage.usable_bytes as f64, usage.total_bytes as f64))
 }

@@ -444,6 +444,7 @@ enums! {
         10 => Shutdown {}
         11 => Certified { conn: conn, principal: principal }
         12 => Sasl { conn: conn, outcome: outcome }
+        13 => DiskUsage { dir: dir, total_bytes: total_bytes, usable_bytes: usable_bytes }
     }
     Outcome {
         0 => Continue { token: token, state: state }

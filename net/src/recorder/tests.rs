@@ -172,6 +172,7 @@ impl Machine for Store {
             }),
             Input::Shutdown => out.push(Effect::Halt { halt: Halt::Clean }),
             Input::Disk { .. }
+            | Input::DiskUsage { .. }
             | Input::Opened { .. }
             | Input::Certified { .. }
             | Input::Sasl { .. }

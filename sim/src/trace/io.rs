@@ -28,6 +28,7 @@ pub fn input(input: &Input) -> String {
         | Input::ConnectFailed { .. }
         | Input::Sent { .. }
         | Input::Closed { .. }
+        | Input::DiskUsage { .. }
         | Input::Wakeup
         | Input::Shutdown => format!("{input:?}"),
     }

@@ -153,6 +153,7 @@ impl Tracer {
             | Input::Sent { .. }
             | Input::Disk { .. }
             | Input::Worked { .. }
+            | Input::DiskUsage { .. }
             | Input::Wakeup => {}
         }
     }

@@ -1,12 +1,12 @@
 //! DescribeLogDirs: the logs in each of this broker's directories, and their sizes (KIP-113).
 //!
-//! The size of a disk is reported as unknown, and so is its usable space unless it is full. A stalled directory has REQUEST_TIMED_OUT.
+//! A directory that rejects writes for lack of space has 0 usable bytes. A stalled directory has REQUEST_TIMED_OUT.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Config;
 use crate::ids::Uuid;
-use crate::log::{LogStore, LogView};
+use crate::log::{DiskUsage, LogStore, LogView};
 use crate::metadata::Image;
 use crate::metadata::features::CORDONED_DIRECTORIES_FROM;
 use crate::wire::describe_log_dirs_response::{
@@ -62,6 +62,11 @@ pub fn handle(
             partitions,
             ..Default::default()
         });
+        let bytes = |field: fn(DiskUsage) -> u64| {
+            store
+                .usage(at)
+                .map_or(-1, |usage| i64::try_from(field(usage)).unwrap_or(i64::MAX))
+        };
         DescribeLogDirsResult {
             error_code: match store.directory_online(at) {
                 true if store.is_stalled(at) => ErrorCode::REQUEST_TIMED_OUT,
@@ -70,7 +75,12 @@ pub fn handle(
             },
             log_dir: Str::from(config.absolute_dir(at).to_owned()),
             topics: topics.collect(),
-            usable_bytes: if store.is_full(at) { 0 } else { -1 },
+            total_bytes: bytes(|usage| usage.total_bytes),
+            usable_bytes: if store.is_full(at) {
+                0
+            } else {
+                bytes(|usage| usage.usable_bytes)
+            },
             is_cordoned: has_cordons && config.is_cordoned(at),
             ..Default::default()
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::ids::{FileId, LogId};
+use crate::log::types::DiskUsage;
 use crate::time::Instant;
 
 use super::step::Folder;
@@ -14,6 +15,8 @@ pub struct Volume {
     pub path: String,
     /// Why the directory is out of service. A failed directory is never written again.
     pub failure: Option<String>,
+    /// As the driver last reported it.
+    pub usage: Option<DiskUsage>,
     /// Logs that wait for the next sync round.
     pub sync_queue: BTreeSet<LogId>,
     /// The files of the sync round in flight.
@@ -34,6 +37,7 @@ impl Volume {
             root,
             path,
             failure: None,
+            usage: None,
             sync_queue: BTreeSet::new(),
             syncing: None,
             close_after_sync: Vec::new(),

@@ -123,6 +123,12 @@ pub struct Producers {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo(ProducerId, Option<Producer>, Option<Offset>);
 
+/// The producers in a `.snapshot` file; `None` if it is corrupt or of another version.
+#[must_use]
+pub fn decode_producer_snapshot(file: Bytes) -> Option<Vec<ProducerState>> {
+    Some(Producers::decode(file)?.states().collect())
+}
+
 impl Producers {
     pub fn len(&self) -> usize {
         self.producers.len()

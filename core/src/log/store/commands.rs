@@ -134,6 +134,13 @@ impl LogStore {
         }
     }
 
+    /// Records the space of a log directory.
+    pub fn note_usage(&mut self, dir: usize, usage: crate::log::types::DiskUsage) {
+        if let Some(volume) = self.io.volumes.get_mut(dir) {
+            volume.usage = Some(usage);
+        }
+    }
+
     /// Takes two logs of one partition offline, because either could be the outdated one.
     pub fn reject_duplicates(&mut self, cx: &mut Cx<'_>, logs: [LogId; 2]) {
         let [first, second] = logs.map(|id| self.path_of(id));

@@ -4,7 +4,7 @@ use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 use crate::io::{Name, Wake};
 use crate::log::directory::{Directory, Missing};
 use crate::log::partition::{Log, LogView};
-use crate::log::types::ProducerState;
+use crate::log::types::{DiskUsage, ProducerState};
 use crate::time::Instant;
 
 use super::state::LogStore;
@@ -207,6 +207,16 @@ impl LogStore {
     #[must_use]
     pub fn is_full(&self, dir: usize) -> bool {
         self.directory_online(dir) && self.dirs[dir].reserve.is_full()
+    }
+
+    /// The space of a directory that is in service, once the driver has reported it.
+    #[must_use]
+    pub fn usage(&self, dir: usize) -> Option<DiskUsage> {
+        self.io
+            .volumes
+            .get(dir)?
+            .usage
+            .filter(|_| self.directory_online(dir))
     }
 
     /// Whether its reserve is used up too, so that even the node's own writes keep failing.

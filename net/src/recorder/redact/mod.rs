@@ -117,6 +117,7 @@ impl Redactor {
             | Input::Opened { .. }
             | Input::ConnectFailed { .. }
             | Input::Sent { .. }
+            | Input::DiskUsage { .. }
             | Input::Wakeup
             | Input::Shutdown => {}
         }

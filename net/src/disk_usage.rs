@@ -1,0 +1,55 @@
+//! Measures the space of the log directories, off the stepping thread.
+
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use trialog_core::io::{Boot, Input};
+use trialog_core::log::DiskUsage;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The space of the file system that holds `path`. The call blocks while a network file system hangs.
+#[must_use]
+pub fn measure(path: &str) -> Option<DiskUsage> {
+    let stat = rustix::fs::statvfs(path).ok()?;
+    Some(DiskUsage {
+        total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+        usable_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+    })
+}
+
+/// Sends [`Input::DiskUsage`] for each log directory whenever its space has changed. Each has its own thread, so that a stalled one delays
+/// no other. The threads end with the receiver.
+///
+/// # Errors
+/// A thread cannot be started.
+pub fn watch(boot: &Boot) -> io::Result<mpsc::Receiver<Input>> {
+    let (sender, receiver) = mpsc::channel(boot.log_dirs.len().max(1));
+    for (log_dir, dir) in boot.log_dirs.iter().zip(0..) {
+        let (path, sender) = (log_dir.path.clone(), sender.clone());
+        let report = move || {
+            let mut last = None;
+            while !sender.is_closed() {
+                if let Some(usage) = measure(&path).filter(|usage| Some(*usage) != last) {
+                    let DiskUsage {
+                        total_bytes,
+                        usable_bytes,
+                    } = usage;
+                    let sent = sender.try_send(Input::DiskUsage {
+                        dir,
+                        total_bytes,
+                        usable_bytes,
+                    });
+                    last = sent.is_ok().then_some(usage);
+                }
+                thread::sleep(INTERVAL);
+            }
+        };
+        thread::Builder::new()
+            .name("trialog-usage".to_owned())
+            .spawn(report)?;
+    }
+    Ok(receiver)
+}
