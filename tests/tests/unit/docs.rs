@@ -1,8 +1,11 @@
 //! Keeps the manual current: generated pages, tables that repeat the code, and links. `readme.rs` runs its commands.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use trialog_core::config::Config;
+use trialog_core::config::dynamic::RATES;
 use trialog_sim::faults::Fault;
 use trialog_tests::broker::root;
 use trialog_tests::{fresh, reference};
@@ -20,6 +23,40 @@ fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
+/// The lines of all Rust files under `directory`, without comment lines and test modules.
+fn source(directory: impl AsRef<Path>) -> String {
+    let mut text = String::new();
+    for entry in fs::read_dir(root().join(directory)).expect("a source directory") {
+        let path = entry.expect("an entry").path();
+        if path.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            text += &source(&path);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let file = read(&path);
+            let lines = file.lines().take_while(|line| *line != "mod tests {");
+            let code = lines.filter(|line| !line.trim_start().starts_with("//"));
+            text.extend(code.flat_map(|line| [line, "\n"]));
+        }
+    }
+    text
+}
+
+/// The string literals that follow `prefix` and consist of lowercase letters and `separator`.
+fn literals<'a>(source: &'a str, prefix: &str, separator: char) -> BTreeSet<&'a str> {
+    let opening = format!("{prefix}\"");
+    let starts = source.match_indices(&opening);
+    let texts = starts.filter_map(|(at, _)| source[at + opening.len()..].split('"').next());
+    let is_name = |text: &&str| {
+        text.starts_with(|c: char| c.is_ascii_lowercase())
+            && text
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c == separator)
+    };
+    texts.filter(is_name).collect()
+}
+
 #[test]
 fn generated_pages_are_current() {
     for (path, generated) in [
@@ -33,6 +70,42 @@ fn generated_pages_are_current() {
         let stale = fresh::fresh(path, &read(path), &generated);
         assert_eq!(stale, [], "run: {}", reference::UPDATE_COMMAND);
     }
+}
+
+#[test]
+fn every_broker_property_is_documented() {
+    let source = source("core/src/config");
+    let mut names = literals(&source, "", '.');
+    names.retain(|name| !Config::is_unknown(name) && !name.ends_with('.'));
+    assert!(names.contains("super.users"), "no property names found");
+    names.extend(RATES);
+    let page = reference::properties();
+    names.retain(|name| !page.contains(&format!(" `{name}`")));
+    assert!(names.is_empty(), "add to tests/src/reference.rs: {names:?}");
+}
+
+#[test]
+fn the_documented_log_events_are_those_of_the_code() {
+    let (events, all) = (
+        source("net/src/events"),
+        source("net/src") + &source("bin/src"),
+    );
+    // In that module, every literal of this form names an event or a log target.
+    let mut logged = &literals(&events, "", '_') - &literals(&events, "target: ", '_');
+    logged.extend(literals(&all, "event = ", '_'));
+
+    let page = read("docs/logging.md");
+    let (_, table) = page.split_once("| `event` |").expect("the table");
+    let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
+    let first_cells = rows.filter_map(|row| row.split('|').nth(1));
+    let documented: BTreeSet<&str> = first_cells
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .collect();
+    let (missing, obsolete) = (&logged - &documented, &documented - &logged);
+    assert!(
+        missing.is_empty() && obsolete.is_empty(),
+        "docs/logging.md lacks {missing:?}, and the code lacks {obsolete:?}"
+    );
 }
 
 #[test]
