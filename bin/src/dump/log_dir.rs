@@ -1,0 +1,116 @@
+//! Reads the files at the top of a log directory: its identity, its checkpoints and its durable frontier.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+use trialog_core::ids::Offset;
+use trialog_core::log::format::checkpoint::{
+    CLEAN_SHUTDOWN, CheckpointKind, Key, META_PROPERTIES, OffsetsReader,
+};
+use trialog_core::log::format::frontier::{self, LogKey, Mark, Prover};
+
+use super::files::{self, Listing};
+
+pub struct LogDir {
+    pub listing: Listing,
+    /// The node shut down cleanly.
+    pub is_clean: bool,
+    /// Trialog, and not Apache Kafka, used the directory last and crashed.
+    pub has_frontier: bool,
+    /// How far each log was synced before that crash.
+    pub frontier: BTreeMap<LogKey, Mark>,
+    /// The entries of the intact checkpoints, by file name.
+    checkpoints: BTreeMap<&'static str, BTreeMap<Key, Offset>>,
+    /// The checkpoints that cannot be used: name, byte and cause.
+    pub defects: Vec<(&'static str, u64, String)>,
+}
+
+impl LogDir {
+    pub fn exists_at(path: &Path) -> bool {
+        let recovery_points = CheckpointKind::RecoveryPoints.file();
+        path.join(META_PROPERTIES).exists() || path.join(recovery_points).exists()
+    }
+
+    pub fn read(listing: Listing) -> LogDir {
+        let is_clean = listing.names.contains(CLEAN_SHUTDOWN);
+        let numbers = listing.names.iter();
+        let numbers = Vec::from_iter(numbers.filter_map(|name| frontier::number(name)));
+        // As in recovery, a clean shutdown makes the frontier obsolete, and a torn file proves nothing.
+        let frontiers = numbers.iter().filter(|_| !is_clean).filter_map(|number| {
+            frontier::decode(files::read(&listing.path.join(frontier::name(*number))).ok()?)
+        });
+        let frontier = Prover::new(frontiers.collect()).next_chunk(usize::MAX);
+        let (mut checkpoints, mut defects) = (BTreeMap::new(), Vec::new());
+        for name in CheckpointKind::ALL.map(CheckpointKind::file) {
+            if !listing.names.contains(name) {
+                continue;
+            }
+            let content = files::read(&listing.path.join(name));
+            let content = content.map_err(|error| (0, format!("the file cannot be read: {error}")));
+            match content.and_then(|content| decode_checkpoint(&content)) {
+                Ok(entries) => drop(checkpoints.insert(name, entries)),
+                Err((position, cause)) => defects.push((name, position, cause)),
+            }
+        }
+        LogDir {
+            listing,
+            is_clean,
+            has_frontier: !numbers.is_empty() && !numbers.contains(&frontier::AFTER_KAFKA),
+            frontier: frontier.unwrap_or_default(),
+            checkpoints,
+            defects,
+        }
+    }
+
+    pub fn checkpoint(&self, kind: CheckpointKind, partition: &Key) -> Option<Offset> {
+        self.checkpoints.get(kind.file())?.get(partition).copied()
+    }
+
+    /// The names of the subdirectories.
+    pub fn directories(&self) -> impl Iterator<Item = &String> {
+        let names = self.listing.names.iter();
+        names.filter(|name| self.listing.path.join(name).is_dir())
+    }
+}
+
+/// The log directory at or above `path`, if a process holds its lock. The test takes no lock, so it cannot keep a node from starting.
+pub fn running_node(path: &Path) -> Option<&Path> {
+    let dir = path
+        .ancestors()
+        .take(3)
+        .find(|dir| LogDir::exists_at(dir))?;
+    let lock = files::open(&dir.join(".lock")).ok()?;
+    let holder = fcntl_getlk(&lock, &Flock::from(FlockType::WriteLock));
+    holder.ok()?.map(|_| dir)
+}
+
+/// The error holds the position of the first bad line, and the cause.
+fn decode_checkpoint(content: &Bytes) -> Result<BTreeMap<Key, Offset>, (u64, String)> {
+    let lines = || content.split_inclusive(|byte| *byte == b'\n');
+    let defect = |line: usize, cause: &str| {
+        let position = lines().take(line).map(|line| line.len() as u64).sum();
+        (position, cause.to_owned())
+    };
+    let mut reader = OffsetsReader::new(content.clone())
+        .ok_or_else(|| defect(0, "the version or the number of entries is invalid"))?;
+    let has_wrong_checksum = reader.has_wrong_checksum();
+    let (mut entries, mut line) = (BTreeMap::new(), 2);
+    loop {
+        let (entry, has_more) = reader.next_chunk(1).ok_or_else(|| {
+            defect(
+                line,
+                "the line is malformed, or the number of entries is wrong",
+            )
+        })?;
+        entries.extend(entry);
+        match has_more {
+            true => line += 1,
+            false if has_wrong_checksum => {
+                return Err(defect(line, "the checksum does not match the entries"));
+            }
+            false => return Ok(entries),
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Checks one partition: its small files, then every batch of every segment.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use bytes::Bytes;
+use trialog_core::ids::{Offset, ProducerId};
+use trialog_core::log::format::checkpoint::{
+    LEADER_EPOCHS, PARTITION_METADATA, decode_epochs, decode_partition_metadata,
+};
+use trialog_core::log::format::gaps;
+use trialog_core::log::format::names::{LOG, PRODUCER_SNAPSHOT};
+use trialog_core::log::format::truncation::{self, TruncationFile};
+use trialog_core::log::{Epochs, decode_producer_snapshot};
+use trialog_core::quorum::{QuorumState, state_file};
+use trialog_core::wire::batch::BatchView;
+use trialog_core::work::ValidBatch;
+
+use super::evidence::Evidence;
+use super::indexes::{Abort, Indexes};
+use super::report::{Kind, Report};
+use super::sequence::Sequence;
+use super::snapshot;
+use crate::dump::decode::Decoder;
+use crate::dump::files::{self, Listing};
+use crate::dump::log_dir::LogDir;
+use crate::dump::segment::{Item, Segment, each_record};
+
+/// `dir` is the log directory that serves the partition, if there is one.
+pub fn verify(log: &Listing, dir: Option<&LogDir>, report: &mut Report<'_>) {
+    report.partitions += 1;
+    let bases = log.offsets(LOG);
+    let is_metadata = Decoder::of_directory(&log.path) == Decoder::Metadata;
+    if is_metadata {
+        metadata_files(log, &bases, dir.is_some(), report);
+    } else if dir.is_some() {
+        topic_id(log, &bases, report);
+    }
+    let gap_limit = log.names.contains(gaps::FILE).then(|| {
+        let limit = small_file(log, gaps::FILE, Kind::Checkpoint, report, gaps::decode);
+        limit.unwrap_or(Offset(i64::MAX))
+    });
+    let truncation = small_file(
+        log,
+        truncation::FILE,
+        Kind::Corruption,
+        report,
+        TruncationFile::decode,
+    );
+    let evidence = Evidence::new(log, dir, gap_limit, truncation.unwrap_or_default());
+    if evidence.is_truncating || evidence.is_swapping {
+        report.note(
+            &log.path,
+            "a truncation or compaction was interrupted, and the next start completes it",
+        );
+    }
+    for offset in log.offsets(PRODUCER_SNAPSHOT) {
+        if evidence.trusts_indexes(Some(offset)) {
+            let path = log.file(offset, PRODUCER_SNAPSHOT);
+            small_file(
+                log,
+                files::name(&path),
+                Kind::Index,
+                report,
+                decode_producer_snapshot,
+            );
+        }
+    }
+    let epochs = small_file(log, LEADER_EPOCHS, Kind::Checkpoint, report, |content| {
+        let entries = decode_epochs(&content)?;
+        let is_ordered = entries.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1);
+        is_ordered.then(|| Epochs::from_entries(entries))
+    });
+    let start = bases.first().copied().unwrap_or_default();
+    let mut scan = Scan {
+        log,
+        evidence: &evidence,
+        sequence: Sequence::new(&evidence, start, epochs.unwrap_or_default()),
+        open_transactions: BTreeSet::new(),
+    };
+    for (index, base) in bases.iter().enumerate() {
+        scan.segment(*base, bases.get(index + 1).copied(), report);
+    }
+    scan.check_end(bases.last().copied(), report);
+}
+
+struct Scan<'a> {
+    log: &'a Listing,
+    evidence: &'a Evidence,
+    sequence: Sequence<'a>,
+    /// The producers with transactional records after their last marker.
+    open_transactions: BTreeSet<ProducerId>,
+}
+
+impl Scan<'_> {
+    fn segment(&mut self, base: Offset, next_base: Option<Offset>, report: &mut Report<'_>) {
+        let path = self.log.file(base, LOG);
+        if let Some((kind, message)) = self.sequence.start_segment(base) {
+            report.fault(kind, &path, 0, &message);
+            self.open_transactions.clear();
+        }
+        let mut segment = match Segment::open(&path) {
+            Ok(segment) => segment,
+            Err(error) => {
+                self.skip_damage();
+                return report.unreadable(&path, 0, &error);
+            }
+        };
+        report.segments += 1;
+        report.bytes = report.bytes.saturating_add(segment.length);
+        let is_trusted = self.evidence.trusts_indexes(next_base);
+        report.unchecked_indexes += usize::from(segment.length > 0 && !is_trusted);
+        // Dropped at the first fault of the segment, which the indexes would only repeat.
+        let mut indexes = (segment.length > 0 && is_trusted).then(|| Indexes::open(self.log, base));
+        loop {
+            match segment.next_item() {
+                Ok(None) => break,
+                Ok(Some(Item::Batch(position, batch))) => {
+                    let abort = self.track_transactions(&batch);
+                    if !self.batch(&path, base, position, &batch, report) {
+                        indexes = None;
+                    } else if let Some(indexes) = &mut indexes {
+                        indexes.batch(position, &batch.header, abort);
+                    }
+                }
+                Ok(Some(Item::Damage(damage))) => {
+                    let (offset, length) = (self.sequence.end, damage.length);
+                    let is_incomplete_end = damage.is_incomplete_end && next_base.is_none();
+                    let (kind, reason) = self.evidence.classify(offset, is_incomplete_end);
+                    let message = format!(
+                        "{} (offset {offset}, {length} bytes). {reason}",
+                        damage.cause
+                    );
+                    report.fault(kind, &path, damage.position, &message);
+                    self.skip_damage();
+                    indexes = None;
+                }
+                Err(error) => {
+                    self.skip_damage();
+                    return report.unreadable(&path, segment.position, &error);
+                }
+            }
+        }
+        // A segment that was truncated at a batch boundary is reported as missing offsets.
+        let end = self.sequence.end;
+        let is_short = match next_base {
+            Some(next) => {
+                end < next
+                    && self
+                        .evidence
+                        .classify_gap(end, next)
+                        .is_some_and(|(kind, _)| kind == Kind::Corruption)
+            }
+            None => end < self.evidence.synced,
+        };
+        if let Some(indexes) = indexes.filter(|_| !is_short) {
+            indexes.finish(report);
+        }
+    }
+
+    /// Returns false if the batch has a wrong offset.
+    fn batch(
+        &mut self,
+        path: &Path,
+        segment: Offset,
+        position: u64,
+        batch: &BatchView,
+        report: &mut Report<'_>,
+    ) -> bool {
+        let header = &batch.header;
+        if let Some((kind, message)) = self.sequence.offsets(segment, batch) {
+            report.fault(kind, path, position, &message);
+            return false;
+        }
+        if let Some((kind, message)) = self.sequence.epoch(header) {
+            report.fault(kind, path, position, &message);
+        }
+        let (mut previous, mut is_ordered) = (None, true);
+        let decoded = each_record(batch, |record| {
+            is_ordered &= previous < Some(record.offset) && record.offset <= header.last_offset().0;
+            previous = Some(record.offset);
+            report.records += 1;
+        });
+        let unordered = (!is_ordered).then(|| "its records are out of order".to_owned());
+        if let Some(cause) = decoded.err().or(unordered) {
+            let message = format!(
+                "the batch at offset {} has a valid checksum, but {cause}",
+                header.base_offset
+            );
+            report.fault(Kind::Corruption, path, position, &message);
+        }
+        true
+    }
+
+    fn track_transactions(&mut self, batch: &BatchView) -> Option<Abort> {
+        let header = &batch.header;
+        if !header.is_transactional() {
+            return None;
+        }
+        if !header.is_control() {
+            if header.count > 0 && header.last_offset() >= self.evidence.log_start {
+                self.open_transactions.insert(header.producer_id);
+            }
+            return None;
+        }
+        let has_records = self.open_transactions.remove(&header.producer_id);
+        let marker = ValidBatch::trusted(&batch.bytes)?.marker?;
+        (!marker.commit).then_some(if has_records {
+            Abort::WithRecords
+        } else {
+            Abort::Empty
+        })
+    }
+
+    /// The damaged bytes may have held any records and markers.
+    fn skip_damage(&mut self) {
+        self.sequence.follows_damage = true;
+        self.open_transactions.clear();
+    }
+
+    fn check_end(&self, last: Option<Offset>, report: &mut Report<'_>) {
+        let (end, evidence) = (self.sequence.end, self.evidence);
+        if self.sequence.follows_damage || evidence.is_truncating {
+            return;
+        }
+        let cause = if end < evidence.synced {
+            format!("it was synced up to offset {}", evidence.synced)
+        } else if end < evidence.log_start {
+            format!("its log start offset is {}", evidence.log_start)
+        } else {
+            return;
+        };
+        let path = last.map_or_else(|| self.log.path.clone(), |base| self.log.file(base, LOG));
+        let length = last.map_or(0, |_| file_length(&path));
+        let message = format!("the log ends at offset {end}, but {cause}");
+        report.fault(Kind::Corruption, &path, length, &message);
+    }
+}
+
+fn metadata_files(log: &Listing, bases: &[Offset], is_served: bool, report: &mut Report<'_>) {
+    let snapshots = log.snapshots();
+    for id in &snapshots {
+        snapshot::verify(&log.path.join(id.file_name()), report);
+    }
+    let covered = snapshots.last().map_or(Offset(0), |id| id.end);
+    if let Some(first) = bases.first().filter(|first| is_served && **first > covered) {
+        let message =
+            format!("no snapshot holds the metadata from offset {covered} up to this segment");
+        report.fault(Kind::Corruption, &log.file(*first, LOG), 0, &message);
+    }
+    small_file(
+        log,
+        state_file::FILE_NAME,
+        Kind::Checkpoint,
+        report,
+        |content| QuorumState::parse(str::from_utf8(&content).ok()?).ok(),
+    );
+}
+
+fn topic_id(log: &Listing, bases: &[Offset], report: &mut Report<'_>) {
+    // A crash may interrupt the creation of a log, which is then still empty.
+    let is_empty = |base: &Offset| *base == Offset(0) && file_length(&log.file(*base, LOG)) == 0;
+    if bases.iter().all(is_empty) {
+        return;
+    }
+    if !log.names.contains(PARTITION_METADATA) {
+        report.fault(
+            Kind::Corruption,
+            &log.path.join(PARTITION_METADATA),
+            0,
+            "the file is missing",
+        );
+    }
+    small_file(
+        log,
+        PARTITION_METADATA,
+        Kind::Corruption,
+        report,
+        |content| decode_partition_metadata(&content),
+    );
+}
+
+/// Decodes a file if it exists. If that fails, reports a fault of `kind`.
+fn small_file<T>(
+    log: &Listing,
+    name: &str,
+    kind: Kind,
+    report: &mut Report<'_>,
+    decode: impl FnOnce(Bytes) -> Option<T>,
+) -> Option<T> {
+    let path = log.path.join(log.names.get(name)?);
+    let content = files::read(&path).inspect_err(|error| report.unreadable(&path, 0, error));
+    let decoded = decode(content.ok()?);
+    if decoded.is_none() {
+        report.fault(
+            kind,
+            &path,
+            0,
+            "the file is malformed, or its checksum is wrong",
+        );
+    }
+    decoded
+}
+
+fn file_length(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |metadata| metadata.len())
+}

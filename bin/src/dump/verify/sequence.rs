@@ -1,0 +1,134 @@
+//! Checks the order of a log's offsets and leader epochs. A batch's checksum covers neither.
+
+use trialog_core::ids::{LeaderEpoch, Offset};
+use trialog_core::log::Epochs;
+use trialog_core::log::format::index::relative;
+use trialog_core::wire::batch::{BatchHeader, BatchView, Compression};
+
+use super::evidence::{Evidence, Shutdown};
+use super::report::Kind;
+
+/// The kind of a fault, and its message.
+pub type Fault = (Kind, String);
+
+pub struct Sequence<'a> {
+    evidence: &'a Evidence,
+    /// The offset after the last batch.
+    pub end: Offset,
+    /// After a wrong offset it is unknown whether that batch or the one before it is wrong. The next batch may also start here.
+    other_end: Option<Offset>,
+    /// Damage hides an unknown number of records before the next batch.
+    pub follows_damage: bool,
+    has_unexplained_gap: bool,
+    epochs: Epochs,
+    last_epoch: LeaderEpoch,
+    /// Consecutive batches with the same wrong epoch are one fault.
+    wrong_epoch: Option<LeaderEpoch>,
+    /// The checkpoint was complete when the node stopped.
+    knows_all_epochs: bool,
+}
+
+impl<'a> Sequence<'a> {
+    pub fn new(evidence: &'a Evidence, start: Offset, epochs: Epochs) -> Sequence<'a> {
+        Sequence {
+            evidence,
+            end: start,
+            other_end: None,
+            follows_damage: false,
+            has_unexplained_gap: false,
+            knows_all_epochs: evidence.shutdown == Shutdown::Clean && epochs.latest().is_some(),
+            epochs,
+            last_epoch: LeaderEpoch::NONE,
+            wrong_epoch: None,
+        }
+    }
+
+    pub fn start_segment(&mut self, base: Offset) -> Option<Fault> {
+        let expected = std::mem::replace(&mut self.end, base);
+        let follows_damage = std::mem::take(&mut self.follows_damage);
+        if self.other_end.take() == Some(base) {
+            return None;
+        }
+        if self.evidence.is_swapping {
+            self.last_epoch = LeaderEpoch::NONE;
+            return None;
+        }
+        if base < expected {
+            let cause = format!(
+                "the segment starts at offset {base}, but the previous one ends at {expected}"
+            );
+            return Some(self.fault(base, &cause));
+        }
+        self.gap(expected, base).filter(|_| !follows_damage)
+    }
+
+    /// Checks the next batch of the segment at `segment`.
+    pub fn offsets(&mut self, segment: Offset, batch: &BatchView) -> Option<Fault> {
+        let (header, base) = (&batch.header, batch.header.base_offset);
+        let expected = match self.other_end.take() {
+            Some(end) if end == base => end,
+            _ => self.end,
+        };
+        let follows_damage = std::mem::take(&mut self.follows_damage);
+        let span = i64::from(header.last_offset_delta) + 1;
+        let end_if_wrong = Offset(expected.0.saturating_add(span.max(0)));
+        if base < expected || span < 1 || relative(segment, header.last_offset()).is_none() {
+            (self.end, self.other_end) = (end_if_wrong, Some(header.next_offset()));
+            let cause = format!(
+                "the batch has the offsets {base} to {}, but offset {expected} is next",
+                header.last_offset()
+            );
+            return Some(self.fault(expected, &cause));
+        }
+        self.end = header.next_offset();
+        // A compressed v0 or v1 message has the offset of its last record.
+        if follows_damage || (batch.is_message() && header.compression() != Some(Compression::None))
+        {
+            return None;
+        }
+        let fault = self.gap(expected, base)?;
+        self.other_end = Some(end_if_wrong);
+        Some(fault)
+    }
+
+    pub fn epoch(&mut self, header: &BatchHeader) -> Option<Fault> {
+        let (base, epoch) = (header.base_offset, header.leader_epoch);
+        if epoch == LeaderEpoch::NONE {
+            return None;
+        }
+        let is_unlisted = self.knows_all_epochs && Some(epoch) > self.epochs.latest();
+        let cause = if epoch < self.last_epoch {
+            format!("an earlier batch has {}", self.last_epoch)
+        } else if is_unlisted || !self.epochs.allows(base, epoch) {
+            format!("leader-epoch-checkpoint has {}", self.epochs.at(base))
+        } else {
+            if self.epochs.is_news(base, epoch) {
+                self.epochs.assign(epoch, base);
+            }
+            (self.last_epoch, self.wrong_epoch) = (epoch, None);
+            return None;
+        };
+        let cause = format!("the batch at offset {base} has leader epoch {epoch}, but {cause}");
+        (self.wrong_epoch.replace(epoch) != Some(epoch)).then(|| self.fault(base, &cause))
+    }
+
+    fn gap(&mut self, expected: Offset, found: Offset) -> Option<Fault> {
+        if found == expected {
+            return None;
+        }
+        let (kind, reason) = self.evidence.classify_gap(expected, found)?;
+        if kind == Kind::Damage && std::mem::replace(&mut self.has_unexplained_gap, true) {
+            return None;
+        }
+        let last = found.0 - 1;
+        Some((
+            kind,
+            format!("the offsets {expected} to {last} are missing. {reason}"),
+        ))
+    }
+
+    fn fault(&self, offset: Offset, cause: &str) -> Fault {
+        let (kind, reason) = self.evidence.classify(offset, false);
+        (kind, format!("{cause}. {reason}"))
+    }
+}
