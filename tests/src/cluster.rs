@@ -171,10 +171,15 @@ impl Cluster {
         self.brokers[at].as_mut().expect("it runs")
     }
 
-    /// Starts a node that was killed or stopped, and waits until it is a broker again.
-    pub fn restart(&mut self, at: usize) {
+    /// Starts a node that was killed or stopped, while other brokers may stay down.
+    pub fn start_node(&mut self, at: usize) {
         let started = self.setups[at].try_start(PATIENCE);
         self.brokers[at] = Some(started.unwrap_or_else(|why| panic!("{why}")));
+    }
+
+    /// Starts a node that was killed or stopped, and waits until it sees all brokers.
+    pub fn restart(&mut self, at: usize) {
+        self.start_node(at);
         until("the node is a broker again", || {
             at >= NODES || self.brokers_seen_by(at) == NODES
         });

@@ -25,8 +25,6 @@ pub fn command(line: &str) -> Command {
     let tool = |class: &str| java(&format!("org.apache.kafka.tools.{class}"));
     let mut command = match words.next() {
         Some("trialog") => Command::new(binary()),
-        Some("kafka-configs.sh") => tool("ConfigCommand"),
-        Some("kafka-features.sh") => tool("FeatureCommand"),
         Some("kafka-share-groups.sh") => tool("consumer.group.ShareGroupCommand"),
         Some("kafka-streams-groups.sh") => tool("streams.StreamsGroupCommand"),
         _ => panic!("an unknown program in `{line}`"),

@@ -37,9 +37,9 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         | DescribeUserScramCredentials
         | ListPartitionReassignments => "describe",
         CreateTopics => "create",
-        DeleteTopics | DeleteGroups => "delete",
-        DescribeConfigs => "describe-configs",
-        IncrementalAlterConfigs => "alter-configs",
+        DeleteTopics | DeleteGroups | DeleteRecords => "delete",
+        DescribeConfigs | DescribeClientQuotas => "describe-configs",
+        IncrementalAlterConfigs | AlterClientQuotas => "alter-configs",
         // Only a controller's listener denies DescribeCluster.
         DescribeCluster
         | CreatePartitions
@@ -47,6 +47,7 @@ pub fn permission(api: ApiKey, resource: &str) -> String {
         | DeleteAcls
         | AlterUserScramCredentials
         | AlterPartitionReassignments
+        | AlterReplicaLogDirs
         | ElectLeaders
         | WriteTxnMarkers
         | UpdateFeatures

@@ -1,25 +1,20 @@
-//! Partition reassignments (KIP-455), preferred leader elections (KIP-460), and the sizes of replicas.
+//! Partition reassignments (KIP-455), and the current assignments.
 
 use std::collections::BTreeMap;
 
 use trialog_core::wire::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use trialog_core::wire::describe_log_dirs_request::DescribableLogDirTopic;
-use trialog_core::wire::describe_log_dirs_response::DescribeLogDirsResult;
-use trialog_core::wire::elect_leaders_request::TopicPartitions;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
 use trialog_core::wire::{
-    AlterPartitionReassignmentsRequest, ApiKey, DescribeLogDirsRequest, ElectLeadersRequest,
-    ErrorCode, ListPartitionReassignmentsRequest, MetadataRequest, MetadataResponse,
+    AlterPartitionReassignmentsRequest, ApiKey, ErrorCode, ListPartitionReassignmentsRequest,
+    MetadataRequest, MetadataResponse,
 };
 
 use super::admin;
 use super::cluster::{Client, partitions_of};
 use super::error::{Error, Result};
 use super::topic_partition::{TopicPartition, by_topic};
-
-const ELECTIONS_PER_REQUEST: usize = 1000;
 
 /// The leader, replicas and ISR of every partition.
 pub type Assignments = BTreeMap<TopicPartition, MetadataResponsePartition>;
@@ -120,49 +115,6 @@ pub fn alter(
     })
 }
 
-/// Makes the first replica of each partition its leader. Returns the partitions where it now leads. Retries.
-pub fn elect_preferred(
-    client: &mut Client,
-    partitions: &[TopicPartition],
-) -> Result<Vec<TopicPartition>> {
-    let mut elected = Vec::new();
-    for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
-        let topic = |topic, partitions| TopicPartitions {
-            topic,
-            partitions,
-            ..Default::default()
-        };
-        let request = ElectLeadersRequest {
-            topic_partitions: Some(by_topic(chunk, |partition| partition.index, topic)),
-            timeout_ms: client.broker_timeout_ms(),
-            ..Default::default()
-        };
-        elected.extend(client.retry(|client| elect(client, &request))?);
-    }
-    Ok(elected)
-}
-
-fn elect(client: &mut Client, request: &ElectLeadersRequest) -> Result<Vec<TopicPartition>> {
-    let response = client.call_any(request)?;
-    Error::check(response.error_code, None, "elect leaders")?;
-    let mut elected = Vec::new();
-    for topic in &response.replica_election_results {
-        for result in &topic.partition_result {
-            let partition = TopicPartition::new(&topic.topic, result.partition_id);
-            match result.error_code {
-                ErrorCode::NONE | ErrorCode::ELECTION_NOT_NEEDED => elected.push(partition),
-                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                | ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => {}
-                code => {
-                    let action = format_args!("elect the leader of {partition}");
-                    Error::check(code, result.error_message.as_ref(), action)?;
-                }
-            }
-        }
-    }
-    Ok(elected)
-}
-
 /// All partitions, according to any broker. Does not retry.
 pub fn assignments(client: &mut Client) -> Result<Assignments> {
     client.metadata(None, false).map(by_partition)
@@ -186,36 +138,4 @@ pub fn by_partition(metadata: MetadataResponse) -> Assignments {
     topics
         .flat_map(|topic| partitions_of(&topic).into_iter().zip(topic.partitions))
         .collect()
-}
-
-/// The log directories of the broker at `address`, with the given partitions or with all. Does not retry.
-pub fn log_dirs(
-    client: &mut Client,
-    address: &str,
-    partitions: Option<&[TopicPartition]>,
-) -> Result<Vec<DescribeLogDirsResult>> {
-    let topic = |topic, partitions| DescribableLogDirTopic {
-        topic,
-        partitions,
-        ..Default::default()
-    };
-    let request = DescribeLogDirsRequest {
-        topics: partitions.map(|partitions| by_topic(partitions, |name| name.index, topic)),
-        ..Default::default()
-    };
-    let response = client.call(address, &request)?;
-    Error::check(response.error_code, None, "describe the log directories")?;
-    Ok(response.results)
-}
-
-/// The bytes of each replica in a broker's log directories.
-pub fn sizes(dirs: &[DescribeLogDirsResult]) -> BTreeMap<TopicPartition, u64> {
-    let mut sizes = BTreeMap::new();
-    for topic in dirs.iter().flat_map(|dir| &dir.topics) {
-        for replica in topic.partitions.iter().filter(|log| !log.is_future_key) {
-            let name = TopicPartition::new(&topic.name, replica.partition_index);
-            sizes.insert(name, u64::try_from(replica.partition_size).unwrap_or(0));
-        }
-    }
-    sizes
 }

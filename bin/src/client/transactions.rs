@@ -1,12 +1,14 @@
-//! The transactions that are open in partitions, and two ways to abort one. KIP-664.
+//! The transactions that coordinators and partitions know, and two ways to abort one. KIP-664.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::wire::describe_producers_request::TopicRequest;
+use trialog_core::wire::describe_transactions_response::TransactionState;
 use trialog_core::wire::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use trialog_core::wire::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest, ErrorCode,
-    FindCoordinatorRequest, InitProducerIdRequest, Str, WriteTxnMarkersRequest,
+    FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest, Str,
+    WriteTxnMarkersRequest,
 };
 
 use super::error::{Error, Result};
@@ -15,6 +17,15 @@ use super::{Client, TopicPartition, address};
 
 /// `key_type` of FindCoordinator.
 const TRANSACTION: i8 = 1;
+const IDS_PER_REQUEST: usize = 1000;
+
+/// The states of a transaction that has begun and is not complete.
+pub const OPEN_STATES: [&str; 4] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "PrepareEpochFence",
+];
 
 /// A transaction as a partition knows it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +65,47 @@ pub fn open_transactions(response: &DescribeProducersResponse) -> BTreeSet<OpenT
         }
     }
     open
+}
+
+/// The coordinator and state of each transactional id that is in one of `states`, or in any if there are none. Does not retry.
+pub fn list(
+    client: &mut Client,
+    states: &[&'static str],
+) -> Result<BTreeMap<Str, (i32, TransactionState)>> {
+    let request = ListTransactionsRequest {
+        state_filters: states.iter().copied().map(Str::from).collect(),
+        ..Default::default()
+    };
+    let mut transactions = BTreeMap::new();
+    for (coordinator, broker) in client.brokers()? {
+        let listed = client.call(&broker, &request)?;
+        Error::check(listed.error_code, None, "list the transactions")?;
+        for chunk in listed.transaction_states.chunks(IDS_PER_REQUEST) {
+            let request = DescribeTransactionsRequest {
+                transactional_ids: chunk
+                    .iter()
+                    .map(|state| state.transactional_id.clone())
+                    .collect(),
+                ..Default::default()
+            };
+            for state in client.call(&broker, &request)?.transaction_states {
+                // The id may have expired since it was listed.
+                if state.error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND {
+                    continue;
+                }
+                let id = state.transactional_id.clone();
+                Error::check(
+                    state.error_code,
+                    None,
+                    format_args!("describe transactional id {id}"),
+                )?;
+                if states.is_empty() || states.contains(&state.transaction_state.as_str()) {
+                    transactions.insert(id, (coordinator, state));
+                }
+            }
+        }
+    }
+    Ok(transactions)
 }
 
 /// Writes an abort marker to one partition, past any coordinator.

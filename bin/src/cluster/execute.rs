@@ -13,8 +13,9 @@ use super::progress::Progress;
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
 use crate::client::configs::Operation;
+use crate::client::elections::{self, Election};
 use crate::client::reassignments::{self, Assignments};
-use crate::client::{Client, Error, TopicPartition};
+use crate::client::{Client, Error, TopicPartition, log_dirs};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
 use crate::signals;
@@ -163,8 +164,8 @@ fn measure(client: &mut Client, moves: &[&Move], replicated: &mut Replicated) {
         if partitions.is_empty() {
             continue;
         }
-        let dirs = reassignments::log_dirs(client, &address, Some(&partitions));
-        let sizes = reassignments::sizes(&dirs.unwrap_or_default());
+        let dirs = log_dirs::describe(client, &address, Some(&partitions));
+        let sizes = log_dirs::sizes(&dirs.unwrap_or_default());
         replicated.extend(sizes.into_iter().map(|(name, size)| ((name, id), size)));
     }
 }
@@ -219,7 +220,7 @@ fn elect_leaders(
             && partition.replica_nodes.first() != Some(&partition.leader_id)
     });
     let wanted = Vec::from_iter(misled.map(|(name, _)| name.clone()));
-    let elected = reassignments::elect_preferred(client, &wanted)?;
+    let elected = elections::elect(client, Election::Preferred, &wanted)?;
     if elected.len() < wanted.len() {
         let partitions = counted(wanted.len() - elected.len(), "partition");
         exit::say(format_args!(

@@ -1,11 +1,15 @@
-//! `trialog cluster`: grows and shrinks a cluster. Uses only Kafka's admin APIs, so it works with Apache Kafka, too.
+//! `trialog cluster`: grows, shrinks and repairs a cluster. Uses only Kafka's admin APIs, so it works with Apache Kafka, too.
 //!
-//! `rebalance` and `drain` read a `snapshot`, let the `planner` place the replicas, show the `plan`, and `execute` it under a `throttle`.
+//! `rebalance`, `drain` and `reassign` read a `snapshot`, let the `planner` place the replicas, show the `plan`, and `execute` it under a `throttle`.
 
 mod balance;
 mod check;
 mod config;
+mod elect;
 mod execute;
+mod features;
+mod log_dirs;
+mod move_replica;
 mod moves;
 mod nodes;
 mod obstacles;
@@ -14,6 +18,7 @@ mod planner;
 mod progress;
 mod snapshot;
 mod throttle;
+mod wait;
 
 use crate::exit::Failure;
 use crate::tools::options::Options;
@@ -33,6 +38,18 @@ enum Command {
     Rebalance(moves::Rebalance),
     /// Move all replicas off brokers, so that they can be removed.
     Drain(moves::Drain),
+    /// Move one partition to the given brokers.
+    Reassign(moves::Reassign),
+    /// Move replicas to another log directory of their broker.
+    ///
+    /// The broker property replica.alter.log.dirs.io.max.bytes.per.second limits the rate. An interrupted command leaves the moves running.
+    MoveReplica(move_replica::Args),
+    /// Return leadership to the preferred replicas, or bring offline partitions back with --unclean.
+    Elect(elect::Args),
+    /// Show the size and the free space of each log directory.
+    LogDirs(log_dirs::Args),
+    /// Show the feature levels, such as metadata.version, or change them.
+    Features(features::Args),
     /// Make a running controller a voter of the metadata quorum.
     AddController(nodes::AddController),
     /// Remove a voter from the metadata quorum.
@@ -41,6 +58,8 @@ enum Command {
     UpgradeQuorum,
     /// Make the cluster forget a node that is drained and stopped.
     Unregister(nodes::Node),
+    /// Wait up to --timeout until a broker is running, and is in the ISR of each of its partitions that has a leader.
+    Wait(wait::Args),
     /// Show or change the dynamic properties of all brokers, or of one.
     Config(config::Args),
     /// List what blocks the migration of an Apache Kafka cluster to Trialog, and the commands that clear it.
@@ -52,8 +71,14 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     match command {
         Command::Rebalance(args) => moves::rebalance(args, options),
         Command::Drain(args) => moves::drain(args, options),
+        Command::Reassign(args) => moves::reassign(args, options),
+        Command::MoveReplica(args) => move_replica::run(args, options),
+        Command::Elect(args) => elect::run(args, options),
+        Command::LogDirs(args) => log_dirs::run(args, options),
+        Command::Features(args) => features::run(args, options),
         Command::AddController(args) => nodes::add_controller(args, options),
         Command::RemoveController(node) => nodes::remove_controller(node, options),
+        Command::Wait(args) => wait::run(args, options),
         Command::UpgradeQuorum => nodes::upgrade_quorum(options),
         Command::Unregister(node) => nodes::unregister(node, options),
         Command::Config(args) => config::run(args, options),

@@ -1,20 +1,21 @@
-//! `trialog cluster rebalance` and `drain`: their flags, and the steps from a snapshot to the result.
+//! `trialog cluster rebalance`, `drain` and `reassign`: their flags, and the steps from a snapshot to the result.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use trialog_core::wire::Str;
 
 use super::plan::{Plan, named};
-use super::planner::{self, Goal, TooFewBrokers};
+use super::planner::{self, Goal, State, TooFewBrokers};
 use super::snapshot::Snapshot;
 use super::throttle::Throttle;
 use super::{execute, nodes};
-use crate::client::Client;
+use crate::client::{Client, TopicPartition};
 use crate::exit::{self, Failure};
 use crate::output::{counted, plain};
+use crate::tools::confirm::confirm;
 use crate::tools::options::{Options, name};
+use crate::tools::rate::bytes_per_second;
 
 /// The moves that are listed before a real run.
 const ROWS_MAX: usize = 20;
@@ -41,6 +42,21 @@ pub struct Drain {
     /// Drop the replicas that no remaining broker can take, instead of failing.
     #[arg(long)]
     lower_replication_factor: bool,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// The arguments of `trialog cluster reassign`.
+#[derive(clap::Args)]
+pub struct Reassign {
+    #[arg(value_parser = name)]
+    topic: Str,
+    /// The partition of the topic.
+    #[arg(short, long)]
+    partition: i32,
+    /// The brokers, such as 3,1,2. The first becomes the leader. A move in progress to other brokers is cancelled.
+    #[arg(long, required = true, value_name = "BROKERS", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    replicas: Vec<i32>,
     #[command(flatten)]
     flags: Flags,
 }
@@ -81,21 +97,42 @@ pub fn drain(args: &Drain, options: &Options) -> Result<(), Failure> {
     run(&goal, &[], &args.flags, options)
 }
 
+/// Runs `trialog cluster reassign`.
+pub fn reassign(args: &Reassign, options: &Options) -> Result<(), Failure> {
+    if BTreeSet::from_iter(&args.replicas).len() < args.replicas.len() {
+        return Err(Failure::usage("--replicas names a broker twice."));
+    }
+    let goal = Goal::Reassign {
+        partition: TopicPartition::new(&args.topic, args.partition),
+        replicas: args.replicas.clone(),
+    };
+    run(
+        &goal,
+        std::slice::from_ref(&args.topic),
+        &args.flags,
+        options,
+    )
+}
+
 /// `selected` limits the plan to some topics, unless it is empty.
 fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Result<(), Failure> {
     if options.json && !flags.yes && !flags.dry_run {
         return Err(Failure::usage("--json needs --yes or --dry-run."));
     }
     let client = &mut options.connect()?;
-    for topic in selected {
-        client.topic(topic)?;
-    }
+    let index = match goal {
+        Goal::Reassign { partition, .. } => Some(partition.index),
+        Goal::Rebalance { .. } | Goal::Drain { .. } => None,
+    };
+    client.partitions(selected, index.as_slice())?;
     let mut snapshot = Snapshot::read(client, goal)?;
     reject_unknown_brokers(goal, &snapshot)?;
     let partitions = &mut snapshot.partitions;
     let mut topics = Vec::from_iter(partitions.iter().map(|each| each.name.topic.clone()));
     topics.dedup();
     partitions.retain(|each| selected.is_empty() || selected.contains(&each.name.topic));
+    partitions.retain(|each| index.is_none_or(|index| index == each.name.index));
+    reject_unusable_targets(goal, &snapshot)?;
     let targets = planner::assign(&snapshot.brokers, &snapshot.partitions, goal)
         .map_err(|error| too_few_brokers(goal, &error))?;
     let mut throttle = Throttle::read(client, &topics, flags.throttle.0)?;
@@ -107,7 +144,7 @@ fn run(goal: &Goal, selected: &[Str], flags: &Flags, options: &Options) -> Resul
         exit::print(plan.text(ROWS_MAX))?;
     }
     if !flags.yes && !plan.is_empty() {
-        confirm()?;
+        confirm("run the plan")?;
     }
     let started = Instant::now();
     execute::run(
@@ -141,9 +178,38 @@ fn reject_unknown_brokers(goal: &Goal, snapshot: &Snapshot) -> Result<(), Failur
     Ok(())
 }
 
+/// The controller would reject these brokers, or wait for them, after the throttles are set.
+fn reject_unusable_targets(goal: &Goal, snapshot: &Snapshot) -> Result<(), Failure> {
+    let Goal::Reassign {
+        partition,
+        replicas,
+    } = goal
+    else {
+        return Ok(());
+    };
+    let current = snapshot
+        .partition(partition)
+        .map_or(&[][..], |each| &each.replicas);
+    for id in replicas {
+        let problem = match snapshot.brokers.get(id).map(|broker| broker.state) {
+            Some(State::Active) => continue,
+            Some(State::Fenced) if current.contains(id) => continue,
+            Some(State::Cordoned) if current == replicas => continue,
+            Some(State::Fenced) => "is fenced",
+            Some(State::Cordoned) => "has only cordoned or offline log directories",
+            Some(State::Unregistered) | None => "is not registered",
+        };
+        return Err(Failure::failed(format_args!(
+            "broker {id} {problem}. See `trialog status`."
+        )));
+    }
+    Ok(())
+}
+
 fn too_few_brokers(goal: &Goal, error: &TooFewBrokers) -> Failure {
     let alternative = match goal {
         _ if error.available == 0 => "",
+        Goal::Reassign { .. } => "",
         Goal::Rebalance { .. } => ", or choose a lower --replication-factor",
         Goal::Drain { .. } => ", or pass --lower-replication-factor",
     };
@@ -173,42 +239,13 @@ fn verify_drained(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<String
     Ok(text)
 }
 
-fn confirm() -> Result<(), Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::usage(
-            "nothing was changed. Pass --yes to run the plan without a terminal.",
-        ));
-    }
-    let mut answer = String::new();
-    let prompted = io::stderr().write_all(b"Run this plan? [y/N] ");
-    prompted
-        .and_then(|()| io::stdin().read_line(&mut answer))
-        .map_err(Failure::failed)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed("nothing was changed.")),
-    }
-}
-
 fn rate(text: &str) -> Result<Rate, &'static str> {
-    const EXPECTED: &str = "expected bytes a second, such as 500kB, 50MB or 1GiB, or `none`";
-    let text = text.trim_end_matches("/s");
-    let unit = text.trim_start_matches(|digit: char| digit.is_ascii_digit());
-    let factor: u64 = match unit {
-        _ if text == "none" => return Ok(Rate(None)),
-        "" | "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => return Err(EXPECTED),
-    };
-    let number = text[..text.len() - unit.len()].parse::<u64>().ok();
-    let bytes = number.and_then(|number| number.checked_mul(factor));
-    let bytes = bytes.filter(|bytes| (1..=i64::MAX as u64).contains(bytes));
-    bytes.map(|bytes| Rate(Some(bytes))).ok_or(EXPECTED)
+    match bytes_per_second(text) {
+        None if text != "none" => {
+            Err("expected bytes a second, such as 500kB, 50MB or 1GiB, or `none`")
+        }
+        bytes => Ok(Rate(bytes)),
+    }
 }
 
 #[cfg(test)]

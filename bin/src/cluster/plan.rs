@@ -41,7 +41,7 @@ impl Move {
     }
 }
 
-/// What a rebalance or a drain will do.
+/// What a rebalance, a drain or a reassignment will do.
 pub struct Plan {
     /// The adopted moves come first. A partition may have one of each kind.
     pub moves: Vec<Move>,
@@ -331,7 +331,7 @@ impl Plan {
         }
         if !self.cancelled.is_empty() {
             let partitions = plain(&named(&self.cancelled));
-            summary += &format!("\nIt cancels the moves of {partitions} to a drained broker.");
+            summary += &format!("\nIt cancels the moves of {partitions} that are in progress.");
         }
         summary
     }

@@ -49,6 +49,11 @@ pub enum Goal {
         brokers: BTreeSet<i32>,
         may_lower: bool,
     },
+    /// The operator has chosen the replicas of one partition.
+    Reassign {
+        partition: TopicPartition,
+        replicas: Vec<i32>,
+    },
 }
 
 /// A partition needs more brokers than it can have.
@@ -72,6 +77,9 @@ impl Goal {
                 replication_factor.is_none_or(|count| count == replicas.len())
             }
             Goal::Drain { .. } => !replicas.iter().any(|id| self.drains(*id)),
+            Goal::Reassign {
+                replicas: target, ..
+            } => replicas == target,
         }
     }
 }
@@ -93,6 +101,17 @@ pub fn assign(
     partitions: &[Partition],
     goal: &Goal,
 ) -> Result<Vec<Vec<i32>>, TooFewBrokers> {
+    if let Goal::Reassign {
+        partition,
+        replicas,
+    } = goal
+    {
+        let target = |each: &Partition| match each.name == *partition {
+            true => replicas.clone(),
+            false => each.replicas.clone(),
+        };
+        return Ok(partitions.iter().map(target).collect());
+    }
     let planner = Planner::new(brokers, partitions, goal);
     let items = (0..partitions.len()).map(|index| planner.replica_item(index));
     let replicas = balance::place(&planner.racks, &items.collect::<Result<Vec<_>, _>>()?);
@@ -185,6 +204,7 @@ impl<'a> Planner<'a> {
                 let on_targets = current.len() - item.fixed.len();
                 item.fixed.truncate(item.count.saturating_sub(on_targets));
             }
+            Goal::Reassign { .. } => unreachable!("`assign` returns the given replicas"),
             Goal::Drain { brokers, .. } => {
                 item.fixed.retain(|old| !brokers.contains(&self.ids[*old]));
             }

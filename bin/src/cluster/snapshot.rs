@@ -7,7 +7,7 @@ use trialog_core::wire::ErrorCode;
 
 use super::planner::{Broker, Goal, Partition, State};
 use crate::client::reassignments::{self, Reassignment};
-use crate::client::{Client, Error, TopicPartition, address, membership};
+use crate::client::{Client, Error, TopicPartition, address, log_dirs, membership};
 
 /// The time between two reads that must agree.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ impl Snapshot {
         let (mut partitions, mut cancelled) = (Vec::new(), Vec::new());
         for (name, metadata) in reassignments::assignments(client)? {
             let replicas = match adopted.get(&name).cloned() {
-                Some(unwanted) if cancels(goal, &unwanted, &metadata.isr_nodes) => {
+                Some(unwanted) if cancels(goal, &name, &unwanted, &metadata.isr_nodes) => {
                     adopted.remove(&name);
                     cancelled.push(name.clone());
                     unwanted.from
@@ -90,8 +90,8 @@ impl Snapshot {
             };
             if !registered.is_fenced {
                 let address = address(&registered.host, registered.port);
-                let mut dirs = reassignments::log_dirs(client, &address, None)?;
-                let sizes = reassignments::sizes(&dirs);
+                let mut dirs = log_dirs::describe(client, &address, None)?;
+                let sizes = log_dirs::sizes(&dirs);
                 // Without a leader, the live replicas may have only a part of the data.
                 for partition in self
                     .partitions
@@ -123,9 +123,11 @@ impl Snapshot {
     }
 }
 
-/// A drain cancels a move that adds a drained broker, which may be down. It lets the move end instead if a cancellation is unsafe.
-fn cancels(goal: &Goal, moving: &Reassignment, isr: &[i32]) -> bool {
-    moving.added().any(|id| goal.drains(id)) && moving.can_revert(isr)
+/// A drain cancels a move that adds a drained broker, which may be down. A reassignment cancels a move of its partition to other
+/// brokers. Both let the move end instead if a cancellation is unsafe.
+fn cancels(goal: &Goal, name: &TopicPartition, moving: &Reassignment, isr: &[i32]) -> bool {
+    let is_replaced = matches!(goal, Goal::Reassign { partition, replicas } if partition == name && moving.added().any(|id| !replicas.contains(&id)));
+    (is_replaced || moving.added().any(|id| goal.drains(id))) && moving.can_revert(isr)
 }
 
 #[cfg(test)]
@@ -138,14 +140,15 @@ mod tests {
             from: vec![1],
             to: vec![3, 4],
         };
+        let name = TopicPartition::new(&"t".into(), 0);
         let drain = |id| Goal::Drain {
             brokers: [id].into(),
             may_lower: false,
         };
-        assert!(cancels(&drain(3), &moving, &[1, 3]));
-        assert!(!cancels(&drain(1), &moving, &[1, 3]));
+        assert!(cancels(&drain(3), &name, &moving, &[1, 3]));
+        assert!(!cancels(&drain(1), &name, &moving, &[1, 3]));
         for isr in [&[3][..], &[4], &[]] {
-            assert!(!cancels(&drain(3), &moving, isr), "{isr:?}");
+            assert!(!cancels(&drain(3), &name, &moving, isr), "{isr:?}");
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::output::counted;
 const SILENT_MS: i64 = 3_000;
 /// So many partitions are named; the others are counted.
 const NAMED_MAX: usize = 5;
+const UNCLEAN_ADVICE: &str = " If the in-sync replicas are lost for good, `trialog cluster elect --unclean` elects others, and loses the records that they lack.";
 
 /// A cluster, as people and programs see it.
 #[derive(Serialize)]
@@ -214,17 +215,19 @@ impl Faults {
             (
                 self.leaderless,
                 "offline (no leader, so reads and writes fail)",
+                UNCLEAN_ADVICE,
             ),
             (
                 self.under_min_isr,
                 "under min ISR (writes with acks=all fail)",
+                "",
             ),
-            (self.under_replicated, "under-replicated"),
+            (self.under_replicated, "under-replicated", ""),
         ];
         let kinds = kinds
             .into_iter()
-            .filter(|(faulty, _)| !faulty.names.is_empty());
-        let of_partitions = kinds.map(|(faulty, fault)| {
+            .filter(|(faulty, ..)| !faulty.names.is_empty());
+        let of_partitions = kinds.map(|(faulty, fault, last_resort)| {
             let count = faulty.names.len();
             let mut named = faulty.names[..count.min(NAMED_MAX)].join(", ");
             if count > NAMED_MAX {
@@ -236,7 +239,7 @@ impl Faults {
                     counted(count, "partition"),
                     if count == 1 { "is" } else { "are" }
                 ),
-                to_do: bring_back(&faulty.nodes, nodes),
+                to_do: bring_back(&faulty.nodes, nodes) + last_resort,
             }
         });
         // A node that is down or has a bad disk is reported already.
@@ -413,7 +416,7 @@ fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
     let id = node.id;
     let full = node.full_log_dirs.iter().map(move |path| Problem {
         what: format!("The disk of log directory {path} on broker {id} is full."),
-        to_do: "Free space on that disk, or lower the retention of its topics. The broker then catches up without a restart.".to_owned(),
+        to_do: format!("Free space on that disk, or lower the retention of its topics: `trialog cluster log-dirs --broker {id} --replicas` lists the largest. The broker then catches up without a restart."),
     });
     let offline = node.offline_log_dirs.iter().map(move |path| Problem {
         what: format!("Log directory {path} on broker {id} is offline."),

@@ -1,11 +1,15 @@
-//! The commands that are clients of a cluster: `topic`, `group`, `transaction`, `user`, `acl`, `produce` and `consume`.
+//! The commands that are clients of a cluster: `topic`, `group`, `transaction`, `user`, `acl`, `quota`, `produce` and `consume`.
 
 pub mod acl;
+pub mod confirm;
 pub mod consume;
+mod delete_records;
 pub mod group;
 pub mod options;
 mod password;
 pub mod produce;
+pub mod quota;
+pub mod rate;
 mod record_format;
 pub mod topic;
 pub mod transaction;

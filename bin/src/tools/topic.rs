@@ -1,11 +1,13 @@
 //! `trialog topic`: creates, lists, describes, alters and deletes topics.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
-use serde_json::json;
 use trialog_core::wire::Str;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
+use super::delete_records;
 use super::options::{Options, name};
 use crate::client::admin::{self, Configs};
 use crate::client::offsets::{self, EARLIEST, LATEST};
@@ -25,7 +27,7 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Create a topic.
+    /// Create topics.
     Create(Create),
     /// List the topics.
     List {
@@ -33,30 +35,32 @@ enum Command {
         #[arg(long)]
         internal: bool,
     },
-    /// Show a topic's properties, and the replicas and offsets of its partitions.
+    /// Show the properties of topics, and the replicas and offsets of their partitions.
     Describe {
-        #[arg(value_parser = name)]
-        topic: Str,
+        #[arg(required = true, value_name = "TOPIC", value_parser = name)]
+        topics: Vec<Str>,
         /// Include the properties that the topic inherits from the broker.
         #[arg(long)]
         all_configs: bool,
     },
     /// Change a topic's properties, or add partitions.
     Alter(Alter),
-    /// Delete a topic and all its records.
+    /// Delete topics and all their records.
     Delete {
-        #[arg(value_parser = name)]
-        topic: Str,
-        /// Succeed if the topic does not exist.
+        #[arg(required = true, value_name = "TOPIC", value_parser = name)]
+        topics: Vec<Str>,
+        /// Skip the topics that do not exist.
         #[arg(long)]
         if_exists: bool,
     },
+    /// Delete the records before a position, on all replicas. This cannot be undone.
+    DeleteRecords(delete_records::Args),
 }
 
 #[derive(clap::Args)]
 struct Create {
-    #[arg(value_parser = name)]
-    topic: Str,
+    #[arg(required = true, value_name = "TOPIC", value_parser = name)]
+    topics: Vec<Str>,
     /// Number of partitions. Default: the cluster's num.partitions.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
@@ -66,7 +70,7 @@ struct Create {
     /// Set a topic property, such as retention.ms=3600000. Repeatable.
     #[arg(short = 'X', long, value_name = "NAME=VALUE")]
     config: Vec<Override>,
-    /// Succeed, and change nothing, if the topic exists.
+    /// Keep the topics that exist as they are.
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -95,6 +99,12 @@ struct Summary {
 }
 
 #[derive(Serialize)]
+struct Deletion {
+    deleted: bool,
+    name: String,
+}
+
+#[derive(Serialize)]
 struct Description {
     name: String,
     id: String,
@@ -117,13 +127,18 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     let client = &mut options.connect()?;
     match command {
         Command::Create(args) => {
-            let verb = if create(client, args)? {
-                "Created"
-            } else {
-                "Kept the existing"
-            };
-            options.print(&Summary::of(&client.topic(&args.topic)?), |topic| {
-                topic.sentence(verb)
+            for topic in &args.topics {
+                if client.find_topic(topic)?.is_some() && !args.if_not_exists {
+                    return Err(already_exists(topic));
+                }
+            }
+            for_each(&args.topics, options, "\n", |topic| {
+                let verb = match create(client, topic, args)? {
+                    true => "Created",
+                    false => "Kept the existing",
+                };
+                let summary = Summary::of(&client.topic(topic)?);
+                Ok((summary.sentence(verb), summary))
             })
         }
         Command::List { internal } => {
@@ -140,8 +155,15 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 )
             })
         }
-        Command::Describe { topic, all_configs } => {
-            options.print(&describe(client, topic, *all_configs)?, Description::text)
+        Command::Describe {
+            topics,
+            all_configs,
+        } => {
+            client.partitions(topics, &[])?;
+            for_each(topics, options, "\n\n", |topic| {
+                let description = describe(client, topic, *all_configs)?;
+                Ok((description.text(), description))
+            })
         }
         Command::Alter(args) => {
             alter(client, args)?;
@@ -149,48 +171,88 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 topic.sentence("Altered")
             })
         }
-        Command::Delete { topic, if_exists } => {
-            let found = client.find_topic(topic)?;
-            let deleted = found.is_some();
-            if let Some(found) = found {
-                reject_internal(&found, "deleting it")?;
-                admin::delete_topic(client, topic)?;
-            } else if !if_exists {
-                return Err(Failure::failed(format_args!(
-                    "topic {} does not exist. See `trialog topic list`.",
-                    plain(topic)
-                )));
+        Command::Delete { topics, if_exists } => {
+            for topic in topics {
+                is_deletable(client, topic, *if_exists)?;
             }
-            options.print(
-                &json!({"name": topic.as_str(), "deleted": deleted}),
-                |_| match deleted {
-                    true => format!("Deleted topic {}.", plain(topic)),
-                    false => format!("Topic {} does not exist.", plain(topic)),
-                },
-            )
+            for_each(topics, options, "\n", |topic| {
+                let deleted = is_deletable(client, topic, *if_exists)?;
+                let text = if deleted {
+                    admin::delete_topic(client, topic)?;
+                    format!("Deleted topic {}.", plain(topic))
+                } else {
+                    format!("Topic {} does not exist.", plain(topic))
+                };
+                let name = topic.to_string();
+                Ok((text, Deletion { deleted, name }))
+            })
         }
+        Command::DeleteRecords(args) => delete_records::run(client, args, options),
     }
 }
 
+/// Runs `action` once for each topic, up to the first failure, and prints the texts or values that it has returned.
+///
+/// The JSON is an object if the command names one topic, and otherwise an array.
+fn for_each<T: Serialize>(
+    topics: &[Str],
+    options: &Options,
+    separator: &str,
+    mut action: impl FnMut(&Str) -> Result<(String, T), Failure>,
+) -> Result<(), Failure> {
+    let (mut seen, mut texts, mut values) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let outcome = topics
+        .iter()
+        .filter(|topic| seen.insert(*topic))
+        .try_for_each(|topic| {
+            let (text, value) = action(topic)?;
+            texts.push(text);
+            values.push(value);
+            Ok(())
+        });
+    match (topics, &values[..]) {
+        (_, []) => {}
+        ([_], [value]) => options.print(value, |_| texts.join(separator))?,
+        _ => options.print(&values, |_| texts.join(separator))?,
+    }
+    outcome
+}
+
+/// Returns false if the topic does not exist and `if_exists` allows that.
+fn is_deletable(client: &mut Client, topic: &Str, if_exists: bool) -> Result<bool, Failure> {
+    match client.find_topic(topic)? {
+        Some(found) => reject_internal(&found, "deleting it").map(|()| true),
+        None if if_exists => Ok(false),
+        None => Err(Failure::failed(format_args!(
+            "topic {} does not exist. See `trialog topic list`.",
+            plain(topic)
+        ))),
+    }
+}
+
+fn already_exists(topic: &Str) -> Failure {
+    Failure::failed(format_args!(
+        "topic {} already exists. Change it with `trialog topic alter`, or pass --if-not-exists.",
+        plain(topic)
+    ))
+}
+
 /// Returns whether the topic is new.
-fn create(client: &mut Client, args: &Create) -> Result<bool, Failure> {
+fn create(client: &mut Client, name: &Str, args: &Create) -> Result<bool, Failure> {
     let configs = args.config.iter().map(|config| CreatableTopicConfig {
         name: config.name().to_owned().into(),
         value: Some(config.value().to_owned().into()),
         ..Default::default()
     });
     let topic = CreatableTopic {
-        name: args.topic.clone(),
+        name: name.clone(),
         num_partitions: args.partitions.unwrap_or(-1),
         replication_factor: args.replication_factor.unwrap_or(-1),
         configs: configs.collect(),
         ..Default::default()
     };
     match admin::create_topic(client, topic)? {
-        false if !args.if_not_exists => Err(Failure::failed(format_args!(
-            "topic {} already exists. Change it with `trialog topic alter`, or pass --if-not-exists.",
-            plain(&args.topic)
-        ))),
+        false if !args.if_not_exists => Err(already_exists(name)),
         is_new => Ok(is_new),
     }
 }
@@ -240,7 +302,7 @@ fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
 }
 
 /// Brokers allow these changes. A coordinator finds its records by a hash modulo the partition count, so that count must not change.
-fn reject_internal(topic: &MetadataResponseTopic, change: &str) -> Result<(), Failure> {
+pub(super) fn reject_internal(topic: &MetadataResponseTopic, change: &str) -> Result<(), Failure> {
     if !topic.is_internal {
         return Ok(());
     }

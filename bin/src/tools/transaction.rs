@@ -1,12 +1,20 @@
-//! `trialog transaction`: ends the transactions that `trialog status` reports.
+//! `trialog transaction`: lists transactions, and ends those that `trialog status` reports.
 
+use std::time::{Duration, SystemTime};
+
+use serde::Serialize;
 use serde_json::json;
 use trialog_core::wire::Str;
+use trialog_core::wire::describe_transactions_response::TransactionState;
 
 use super::options::{Options, name};
-use crate::client::{TopicPartition, transactions};
-use crate::exit::Failure;
-use crate::output::plain;
+use crate::client::offsets::epoch_ms;
+use crate::client::transactions::{self, OPEN_STATES};
+use crate::client::{Client, TopicPartition};
+use crate::exit::{self, Failure};
+use crate::output::{counted, joined, or_dash, plain, table};
+
+const STATE_TOPIC: Str = Str::from_static("__transaction_state");
 
 /// The arguments of `trialog transaction`.
 #[derive(clap::Args)]
@@ -19,6 +27,12 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
+    /// List the transactional ids and their transactions. `trialog status` finds the hanging ones, which no coordinator knows.
+    List {
+        /// Only transactions that have begun and are not complete.
+        #[arg(long)]
+        open: bool,
+    },
     /// Abort the open transaction of a transactional id in all its partitions. Its producer fails, and must restart.
     Fence {
         #[arg(value_parser = name)]
@@ -37,10 +51,47 @@ enum Command {
     },
 }
 
+#[derive(Serialize)]
+struct Transaction {
+    transactional_id: String,
+    state: String,
+    coordinator: i32,
+    producer_id: i64,
+    producer_epoch: i16,
+    timeout_ms: i32,
+    /// Set while the transaction is open.
+    start_time_ms: Option<i64>,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    topic: String,
+    partition: i32,
+}
+
 /// Runs a `transaction` subcommand.
 pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     let client = &mut options.connect()?;
     match command {
+        Command::List { open } => {
+            let states = if *open { &OPEN_STATES[..] } else { &[] };
+            let listed = client.retry(|client| transactions::list(client, states))?;
+            warn_of_offline_coordinators(client);
+            let listed = Vec::from_iter(listed.into_values().map(Transaction::new));
+            options.print(&listed, |listed| {
+                let header = [
+                    "transactional id",
+                    "state",
+                    "open for",
+                    "timeout",
+                    "producer id",
+                    "coordinator",
+                    "partitions",
+                ];
+                table(header, listed.iter().map(Transaction::row))
+            })
+        }
         Command::Fence { transactional_id } => {
             transactions::fence(client, transactional_id)?;
             options.print(&json!({ "fenced": transactional_id.as_str() }), |_| {
@@ -62,6 +113,68 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                 ))
             })
         }
+    }
+}
+
+/// No broker lists the ids of a partition that has no leader.
+fn warn_of_offline_coordinators(client: &mut Client) {
+    let partitions = client
+        .find_topic(&STATE_TOPIC)
+        .into_iter()
+        .flatten()
+        .flat_map(|topic| topic.partitions);
+    let offline = partitions
+        .filter(|partition| partition.leader_id < 0)
+        .count();
+    if offline > 0 {
+        exit::say(format_args!(
+            "the list may be incomplete: {STATE_TOPIC} has {} without a leader. See `trialog status`.",
+            counted(offline, "partition")
+        ));
+    }
+}
+
+impl Transaction {
+    fn new((coordinator, state): (i32, TransactionState)) -> Transaction {
+        let is_open = OPEN_STATES.contains(&state.transaction_state.as_str());
+        let partitions = state.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|&partition| Partition {
+                topic: topic.topic.to_string(),
+                partition,
+            })
+        });
+        Transaction {
+            transactional_id: state.transactional_id.to_string(),
+            state: state.transaction_state.to_string(),
+            coordinator,
+            producer_id: state.producer_id,
+            producer_epoch: state.producer_epoch,
+            timeout_ms: state.transaction_timeout_ms,
+            start_time_ms: Some(state.transaction_start_time_ms)
+                .filter(|time| is_open && *time >= 0),
+            partitions: partitions.collect(),
+        }
+    }
+
+    fn row(&self) -> [String; 7] {
+        let duration =
+            |ms: i64| humantime::format_duration(Duration::from_millis(ms.max(0).unsigned_abs()));
+        let age_ms = self
+            .start_time_ms
+            .map(|start| epoch_ms(SystemTime::now()) - start);
+        let partitions = self
+            .partitions
+            .iter()
+            .map(|name| format!("{}-{}", name.topic, name.partition));
+        [
+            self.transactional_id.clone(),
+            self.state.clone(),
+            or_dash(age_ms.map(|ms| duration(ms / 1000 * 1000))),
+            duration(self.timeout_ms.into()).to_string(),
+            self.producer_id.to_string(),
+            self.coordinator.to_string(),
+            joined(&Vec::from_iter(partitions)),
+        ]
     }
 }
 

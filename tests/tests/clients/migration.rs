@@ -41,7 +41,7 @@ fn prepared_kafka_cluster(quorum: Quorum) -> Site {
         !site::succeeds(&check),
         "share.version and streams.version are on"
     );
-    guide::execute(&site.line(GUIDE, "kafka-features.sh"));
+    guide::execute(&site.line(GUIDE, "trialog cluster features"));
     site::until_it_succeeds(&check);
     site
 }
@@ -98,7 +98,7 @@ fn the_previous_release_is_upgraded_node_by_node() {
     }
     site.load("transact");
     site.load("progress");
-    guide::execute(&site.line("transactions.md", "kafka-features.sh"));
+    guide::execute(&site.line("transactions.md", "trialog cluster features"));
     site.load("progress");
     site.finish();
 }

@@ -101,7 +101,7 @@ fn apache_kafka_loads_consumer_groups_that_replaced_share_and_streams_groups() {
     create_groups(&kafka, &[0]);
     guide::execute(&guide::line(
         "migration.md",
-        "kafka-features.sh",
+        "trialog cluster features",
         &kafka.bootstrap(),
     ));
     kafka.stop();

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use trialog_tests::broker::{Kind, Setup, java, root, run};
+use trialog_tests::broker::{Kind, Setup};
+use trialog_tests::guide;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
-    let guide = std::fs::read_to_string(root().join("docs/migration.md")).expect("the guide");
-    let command = guide
-        .lines()
-        .find_map(|line| line.strip_prefix("kafka-features.sh "));
-    let command = command.expect("the guide shows it");
+    let command =
+        |bootstrap: &str| guide::line("migration.md", "trialog cluster features", bootstrap);
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");
     let as_kafka = Setup::new(Kind::Kafka, home.path(), &data).with_default_features();
@@ -24,16 +22,12 @@ fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
     kafka.stop();
 
     let refusal = as_trialog.try_start(PATIENCE).err().expect("a refusal");
-    for level in command.split(" --feature ").skip(1) {
+    for level in command("HOST:PORT").split(" --feature ").skip(1) {
         assert!(refusal.contains(level), "{level}: {refusal}");
     }
 
     let mut kafka = as_kafka.start();
-    let command = command.replace("127.0.0.1:9092", &kafka.bootstrap());
-    run(
-        java("org.apache.kafka.tools.FeatureCommand").args(command.split(' ')),
-        PATIENCE,
-    );
+    guide::execute(&command(&kafka.bootstrap()));
     kafka.stop();
     let trialog = as_trialog.start();
     assert_eq!(trialog.client().read_all("t", 0).expect("records").len(), 1);

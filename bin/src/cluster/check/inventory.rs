@@ -8,9 +8,9 @@ use trialog_core::wire::describe_configs_request::DescribeConfigsResource;
 use trialog_core::wire::describe_configs_response::DescribeConfigsResourceResult;
 use trialog_core::wire::list_groups_response::ListedGroup;
 use trialog_core::wire::metadata_response::MetadataResponsePartition;
-use trialog_core::wire::{ApiVersionsRequest, DescribeConfigsRequest, ErrorCode, Str};
+use trialog_core::wire::{DescribeConfigsRequest, ErrorCode, Str};
 
-use crate::client::{Client, Error, groups, membership};
+use crate::client::{Client, Error, features, groups, membership};
 
 /// The most topics in one DescribeConfigs request.
 const TOPICS_AT_ONCE: usize = 500;
@@ -90,16 +90,7 @@ impl Inventory {
 }
 
 fn features(client: &mut Client) -> Result<BTreeMap<Str, i16>, Error> {
-    let response = client.call_any(&ApiVersionsRequest {
-        client_software_name: "trialog".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        ..Default::default()
-    })?;
-    Error::check(response.error_code, None, "read the feature levels")?;
-    let finalized = response.finalized_features.into_iter();
-    Ok(finalized
-        .map(|feature| (feature.name, feature.max_version_level))
-        .collect())
+    Ok(features::describe(client)?.finalized)
 }
 
 fn describe(resource_type: i8, names: impl Iterator<Item = Str>) -> DescribeConfigsRequest {

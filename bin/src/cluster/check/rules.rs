@@ -60,7 +60,7 @@ fn check_groups(cluster: &Inventory, report: &mut Report) {
 
 fn check_features(cluster: &Inventory, report: &mut Report) {
     let tool = format!(
-        "kafka-features.sh --bootstrap-server {}",
+        "trialog cluster features --bootstrap-server {}",
         quoted(&cluster.bootstrap)
     );
     let missing = features::missing(cluster.features.iter());

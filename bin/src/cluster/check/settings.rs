@@ -22,11 +22,19 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
     let defaults = Config::single(1, &["/"], &[]).expect("the defaults are valid");
     let (mut relaxed, mut commands) = (Vec::new(), Vec::new());
     for topic in &cluster.topics {
-        let alter = format!(
-            "kafka-configs.sh --bootstrap-server {} --alter --topic {}",
-            quoted(&cluster.bootstrap),
-            quoted(&topic.name)
-        );
+        let alter = |flags: &str| {
+            let separator = if topic.name.starts_with('-') {
+                "-- "
+            } else {
+                ""
+            };
+            format!(
+                "trialog topic alter --bootstrap-server {} {flags} {separator}{}",
+                quoted(&cluster.bootstrap),
+                quoted(&topic.name)
+            )
+        };
+        let delete = |name: &String| alter(&format!("--delete-config {}", quoted(name)));
         // Each property is checked alone: Kafka has checked their combination, with its brokers' defaults.
         for (name, value) in &topic.overrides {
             let Err(error) = check_topic(
@@ -41,9 +49,9 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
                     format!("Topic {} uses tiered storage, which Trialog lacks.", topic.name),
                     "Copy the records that you need to another topic. This command DELETES those that are only in remote storage:",
                 )
-                .with_command(format!("{alter} --add-config {TIERED}=false,remote.log.delete.on.disable=true")),
+                .with_command(alter(&format!("-X {TIERED}=false -X remote.log.delete.on.disable=true"))),
                 _ => Finding::new(Kind::TopicConfig, format!("Topic {}: {}.", topic.name, sentence(&error.message)), "Delete the property:")
-                    .with_command(format!("{alter} --delete-config {}", quoted(name))),
+                    .with_command(delete(name)),
             };
             report.blockers.push(finding);
         }
@@ -53,7 +61,7 @@ pub fn check_topics(cluster: &Inventory, report: &mut Report) {
                 .overrides
                 .keys()
                 .filter(|name| name.starts_with("flush."));
-            commands.extend(names.map(|name| format!("{alter} --delete-config {}", quoted(name))));
+            commands.extend(names.map(delete));
         }
     }
     if !relaxed.is_empty() {
@@ -312,12 +320,12 @@ fn dynamic_security(broker: &Broker) -> Option<(String, &'static str)> {
 fn delete_dynamic(cluster: &Inventory, id: i32, name: &str) -> Option<String> {
     let Property { source, .. } = cluster.brokers.get(&id)?.properties.get(name)?;
     let entity = match source {
-        Source::DynamicBroker => format!("--entity-name {id}"),
-        Source::DynamicDefaultBroker => "--entity-default".to_owned(),
+        Source::DynamicBroker => format!(" --broker {id}"),
+        Source::DynamicDefaultBroker => String::new(),
         Source::StaticBroker | Source::Topic | Source::Default => return None,
     };
     Some(format!(
-        "kafka-configs.sh --bootstrap-server {} --alter --entity-type brokers {entity} --delete-config {}",
+        "trialog cluster config --bootstrap-server {}{entity} --delete-config {}",
         quoted(&cluster.bootstrap),
         quoted(name)
     ))

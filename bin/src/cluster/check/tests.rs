@@ -103,7 +103,7 @@ fn groups_come_before_the_features_that_are_needed_to_delete_them() {
         Vec::from_iter(blockers.iter().flat_map(|blocker| &blocker.commands)),
         [
             r#"kafka-share-groups.sh --bootstrap-server kafka:9092 --delete --group 'it'"'"'s; $x'"#,
-            "kafka-features.sh --bootstrap-server kafka:9092 downgrade --feature share.version=0 --feature streams.version=0",
+            "trialog cluster features --bootstrap-server kafka:9092 downgrade --feature share.version=0 --feature streams.version=0",
         ]
     );
 }
@@ -171,7 +171,7 @@ fn a_dynamic_property_comes_with_the_command_that_deletes_it() {
     );
     assert_blockers(
         &cluster,
-        &["--entity-name 2 --delete-config listener.name.a.ssl.engine.factory.class"],
+        &["--broker 2 --delete-config listener.name.a.ssl.engine.factory.class"],
     );
 }
 
@@ -226,7 +226,7 @@ fn tiered_topics_block_and_flush_settings_warn() {
     assert_blockers(
         &cluster,
         &[
-            "--topic t --add-config remote.storage.enable=false",
+            "-X remote.storage.enable=false -X remote.log.delete.on.disable=true t",
             "--delete-config message.format.version",
         ],
     );

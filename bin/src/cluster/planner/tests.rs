@@ -91,6 +91,7 @@ impl Case {
         let mut sets = Vec::from_iter((1..1 << ids.len()).map(subset));
         sets.retain(|set| set.iter().all(|id| old.contains(id) || self.is_target(*id)));
         match &self.goal {
+            Goal::Reassign { .. } => unreachable!("no case has this goal"),
             Goal::Drain { brokers, may_lower } => {
                 sets.retain(|set| set.iter().all(|id| !brokers.contains(id)));
                 sets.retain(|set| {

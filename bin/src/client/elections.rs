@@ -1,0 +1,116 @@
+//! Leader elections on request (KIP-460), and the replicas that can lead without a loss (KIP-966).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use trialog_core::wire::describe_topic_partitions_request::{Cursor, TopicRequest};
+use trialog_core::wire::elect_leaders_request::TopicPartitions;
+use trialog_core::wire::{ApiKey, DescribeTopicPartitionsRequest, ElectLeadersRequest, ErrorCode};
+
+use super::cluster::Client;
+use super::error::{Error, Result};
+use super::topic_partition::{TopicPartition, by_topic};
+
+const ELECTIONS_PER_REQUEST: usize = 1000;
+
+/// The `election_type` of ElectLeaders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Election {
+    /// The first replica leads, if it is in sync.
+    Preferred = 0,
+    /// Any live replica leads a partition that has no leader.
+    Unclean = 1,
+}
+
+/// Returns the partitions that now have the requested kind of leader. Retries.
+pub fn elect(
+    client: &mut Client,
+    election: Election,
+    partitions: &[TopicPartition],
+) -> Result<Vec<TopicPartition>> {
+    let mut elected = Vec::new();
+    for chunk in partitions.chunks(ELECTIONS_PER_REQUEST) {
+        let topic = |topic, partitions| TopicPartitions {
+            topic,
+            partitions,
+            ..Default::default()
+        };
+        let request = ElectLeadersRequest {
+            election_type: election as i8,
+            topic_partitions: Some(by_topic(chunk, |partition| partition.index, topic)),
+            timeout_ms: client.broker_timeout_ms(),
+            ..Default::default()
+        };
+        elected.extend(client.retry(|client| send(client, &request))?);
+    }
+    Ok(elected)
+}
+
+/// The ISR of each partition in the topics of `partitions`, else its ELR, else its last known ELR. Empty before Kafka 3.8. Does not retry.
+pub fn last_in_sync(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Vec<i32>>> {
+    let mut in_sync = BTreeMap::new();
+    let (broker, version) = client.any_broker_version(ApiKey::DescribeTopicPartitions)?;
+    if version.is_none() {
+        return Ok(in_sync);
+    }
+    for name in BTreeSet::from_iter(partitions.iter().map(|partition| &partition.topic)) {
+        let mut request = DescribeTopicPartitionsRequest {
+            topics: vec![TopicRequest {
+                name: name.clone(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        loop {
+            let response = client.call(&broker, &request)?;
+            let known = in_sync.len();
+            for state in response
+                .topics
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+            {
+                let sets = [
+                    Some(state.isr_nodes),
+                    state.eligible_leader_replicas,
+                    state.last_known_elr,
+                ];
+                let ids = sets.into_iter().flatten().find(|ids| !ids.is_empty());
+                let partition = TopicPartition::new(name, state.partition_index);
+                in_sync.insert(partition, ids.unwrap_or_default());
+            }
+            let Some(next) = response.next_cursor.filter(|_| in_sync.len() > known) else {
+                break;
+            };
+            request.cursor = Some(Cursor {
+                topic_name: next.topic_name,
+                partition_index: next.partition_index,
+                ..Default::default()
+            });
+        }
+    }
+    Ok(in_sync)
+}
+
+fn send(client: &mut Client, request: &ElectLeadersRequest) -> Result<Vec<TopicPartition>> {
+    let response = client.call_any(request)?;
+    Error::check(response.error_code, None, "elect leaders")?;
+    let mut elected = Vec::new();
+    for topic in &response.replica_election_results {
+        for result in &topic.partition_result {
+            let partition = TopicPartition::new(&topic.topic, result.partition_id);
+            match result.error_code {
+                ErrorCode::NONE | ErrorCode::ELECTION_NOT_NEEDED => elected.push(partition),
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                | ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE
+                | ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE => {}
+                code => {
+                    let action = format_args!("elect the leader of {partition}");
+                    Error::check(code, result.error_message.as_ref(), action)?;
+                }
+            }
+        }
+    }
+    Ok(elected)
+}

@@ -1,0 +1,124 @@
+//! `trialog topic delete-records`: raises the log start offsets of a topic's partitions.
+
+use serde::Serialize;
+use trialog_core::wire::Str;
+
+use super::options::{Options, name};
+use super::topic::reject_internal;
+use crate::client::offsets::{self, Isolation, Position};
+use crate::client::{Client, Offsets, TopicPartition, deletion};
+use crate::exit::Failure;
+use crate::output::{counted, plain, table};
+
+/// The arguments of `trialog topic delete-records`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[arg(value_parser = name)]
+    topic: Str,
+    /// The first record to keep: an offset, end (keep none), -N (keep the last N), +N (delete the first N), or a time such as @2026-01-01T00:00:00Z or @-24h.
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    before: Position,
+    /// Only these partitions. Repeatable. Default: all.
+    #[arg(short, long, value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Show the new start offsets, and delete nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Report {
+    topic: String,
+    dry_run: bool,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Serialize)]
+struct Partition {
+    partition: i32,
+    previous_start_offset: i64,
+    start_offset: i64,
+    end_offset: i64,
+}
+
+/// Deletes the records, and prints the old and new start offsets.
+pub fn run(client: &mut Client, args: &Args, options: &Options) -> Result<(), Failure> {
+    reject_internal(&client.topic(&args.topic)?, "deleting its records")?;
+    let partitions = client.partitions(std::slice::from_ref(&args.topic), &args.partition)?;
+    let mut resolve = |position| {
+        offsets::resolve(
+            client,
+            &partitions,
+            position,
+            &Offsets::new(),
+            Isolation::ReadUncommitted,
+        )
+    };
+    let (previous, mut starts) = (resolve(Position::Start)?, resolve(args.before)?);
+    let ends = resolve(Position::End)?;
+    if let Position::Offset(offset) = args.before {
+        check_offset(args, offset, &ends)?;
+    }
+    if !args.dry_run {
+        starts = deletion::delete_records(client, &starts)?;
+    }
+    let row = |name: &TopicPartition| Partition {
+        partition: name.index,
+        previous_start_offset: previous[name],
+        start_offset: starts[name],
+        end_offset: ends[name],
+    };
+    let report = Report {
+        topic: args.topic.to_string(),
+        dry_run: args.dry_run,
+        partitions: partitions.iter().map(row).collect(),
+    };
+    options.print(&report, Report::text)
+}
+
+/// Other commands clamp an offset to the end of each partition. Here that would turn a mistake into the loss of all records.
+fn check_offset(args: &Args, offset: i64, ends: &Offsets) -> Result<(), Failure> {
+    if args.partition.is_empty() && ends.len() > 1 {
+        return Err(Failure::usage(
+            "each partition has its own offsets, so an offset needs --partition.",
+        ));
+    }
+    match ends.iter().find(|(_, end)| offset > **end) {
+        None => Ok(()),
+        Some((partition, end)) => Err(Failure::failed(format_args!(
+            "nothing was deleted: {} ends at offset {end}. To delete all its records, pass --before end.",
+            plain(&partition.to_string())
+        ))),
+    }
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let rows = self.partitions.iter().map(|row| {
+            [
+                row.partition.to_string(),
+                row.previous_start_offset.to_string(),
+                row.start_offset.to_string(),
+                row.end_offset.to_string(),
+            ]
+        });
+        let changed = self
+            .partitions
+            .iter()
+            .filter(|row| row.start_offset > row.previous_start_offset);
+        let verb = if self.dry_run {
+            "Would delete"
+        } else {
+            "Deleted"
+        };
+        let summary = match changed.count() {
+            0 => "No record is before that position.".to_owned(),
+            count => format!(
+                "{verb} records in {} of {}.",
+                counted(count, "partition"),
+                plain(&self.topic)
+            ),
+        };
+        table(["partition", "old start", "new start", "end"], rows) + "\n\n" + &summary
+    }
+}
