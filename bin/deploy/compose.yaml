@@ -1,11 +1,19 @@
 # Three nodes, each a broker and a controller: docker compose -f bin/deploy/compose.yaml up --build --wait
+# To run a released image instead, set TRIALOG_IMAGE=trialog:VERSION and omit --build.
 # Clients on the host connect to 127.0.0.1:19092, and other containers to trialog-1:9092.
 name: trialog
 
 x-node: &node
-  build:
-    context: ../..
-    dockerfile: bin/deploy/Dockerfile
+  image: ${TRIALOG_IMAGE:-trialog}
+  # The image is local: trialog-1 builds it, or you load or pull it first.
+  pull_policy: never
+  # An image in OCI format has no health check of its own.
+  healthcheck:
+    test: ["CMD", "/trialog", "health"]
+    interval: 5s
+    start_period: 5m
+  read_only: true
+  cap_drop: [ALL]
   restart: unless-stopped
   stop_grace_period: 1m
 
@@ -24,6 +32,9 @@ x-environment: &environment
 services:
   trialog-1:
     <<: *node
+    build:
+      context: ../..
+      dockerfile: bin/deploy/Dockerfile
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1

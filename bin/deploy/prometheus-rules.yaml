@@ -143,7 +143,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects new clients at {{ $labels.property }}."
-          description: "The broker logs limit_reached with the rejected id or partition. Raise the property with kafka-configs.sh."
+          description: "The broker logs limit_reached with the rejected id or partition. Raise the property with `trialog cluster config`."
 
       - alert: TrialogUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0

@@ -93,8 +93,9 @@ impl Compose {
             .find_map(|line| line.strip_prefix("    CMD "))
             .unwrap();
         let words: Vec<String> = serde_json::from_str(check).unwrap();
+        assert_eq!(words[0], "/trialog");
         Process::spawn(
-            Command::new(&words[0])
+            Command::new(binary())
                 .args(&words[1..])
                 .envs(self.environment(node)),
         )
@@ -170,6 +171,10 @@ fn nodes_that_cannot_reach_each_other_name_the_flag() {
     assert_eq!(status(&endpoint, "/readyz"), Some(503));
     assert_eq!(status(&endpoint, "/metrics"), Some(200));
     assert!(!compose.is_healthy(1));
+    let health =
+        |arguments: &[&str]| Process::spawn(Command::new(binary()).arg("health").args(arguments));
+    health(&["--metrics", &endpoint]).fails(1, "is not ready: /readyz returned HTTP status 503");
+    assert_eq!(health(&["--metrics", &endpoint, "--live"]).wait(), 0);
 }
 
 /// Clients keep reconnecting while a node waits for its quorum. If their requests stayed queued, they would exceed

@@ -1,0 +1,119 @@
+# Tests, builds and publishes a release for a tag such as v1.2.3. A manual run publishes nothing.
+#
+# Repository variables: IMAGE_REGISTRY (a host), IMAGE_NAME (such as team/trialog), REGISTRY_USER, and optionally DEBEMAIL.
+# Secret: REGISTRY_PASSWORD. Without IMAGE_REGISTRY, the image is only attached to the release.
+name: release
+
+on:
+  push:
+    tags: ["v[0-9]*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # As root in Debian, tests/run installs its own tools. The power loss tests need FUSE and loop devices.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade test builds the previous release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD"
+      - run: tests/run
+
+  build:
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the tools
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          sudo apt-get update
+          sudo apt-get install -y buildah podman
+      - run: bin/deploy/release
+        env:
+          DEBEMAIL: ${{ vars.DEBEMAIL }}
+      - name: Check that the tag is the binary's version
+        if: github.event_name == 'push'
+        run: test "$(target/release/trialog --version)" = "trialog ${GITHUB_REF_NAME#v}"
+      - name: Run the package under systemd
+        timeout-minutes: 5
+        run: |
+          sudo dpkg -i target/dist/trialog_*.deb
+          sudo runuser -u trialog -- trialog format --standalone -c /etc/trialog/server.properties
+          sudo systemctl enable --now trialog
+          trialog health
+          echo hello | trialog produce smoke
+          test "$(trialog consume smoke -e)" = hello
+          sudo dpkg --purge trialog
+      - name: Run the image
+        timeout-minutes: 5
+        run: |
+          podman load -i target/dist/*.docker.tar
+          podman run -d --name smoke "trialog:$(target/release/trialog --version | cut -d ' ' -f 2)" dev
+          until podman healthcheck run smoke; do sleep 1; done
+          podman exec smoke trialog status
+          podman stop smoke
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: target/dist/
+          if-no-files-found: error
+
+  publish:
+    if: github.event_name == 'push'
+    needs: [test, build]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          path: dist
+          merge-multiple: true
+      - name: Verify the checksums
+        working-directory: dist
+        run: sha256sum --check SHA256SUMS-*
+      - name: Push one image for both architectures
+        if: vars.IMAGE_REGISTRY != ''
+        env:
+          REGISTRY: ${{ vars.IMAGE_REGISTRY }}
+          NAME: ${{ vars.IMAGE_NAME || github.repository }}
+          REGISTRY_USER: ${{ vars.REGISTRY_USER || github.actor }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          buildah login --username "$REGISTRY_USER" --password-stdin "$REGISTRY" <<<"$REGISTRY_PASSWORD"
+          buildah manifest create release
+          for archive in dist/*.docker.tar; do
+            buildah manifest add release "docker-archive:$archive"
+          done
+          # Docker's format keeps the health check.
+          buildah manifest push --all --format v2s2 release "docker://$REGISTRY/${NAME,,}:${GITHUB_REF_NAME#v}"
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: gh release create "$GITHUB_REF_NAME" dist/* --verify-tag --title "Trialog ${GITHUB_REF_NAME#v}" --generate-notes
