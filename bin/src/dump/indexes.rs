@@ -76,6 +76,8 @@ pub struct Index<E> {
     /// The position of the entry that was read last.
     pub position: u64,
     next_position: u64,
+    /// The entries have ended, and zeros follow them.
+    pub is_preallocated: bool,
     entry: PhantomData<E>,
 }
 
@@ -88,6 +90,7 @@ impl<E: Entry> Index<E> {
             base,
             position: 0,
             next_position: 0,
+            is_preallocated: false,
             entry: PhantomData,
         })
     }
@@ -109,7 +112,7 @@ impl<E: Entry> Index<E> {
         // The first entry can be zeros: offset 0 with timestamp 0.
         if bytes.iter().all(|byte| *byte == 0) && self.length > E::BYTES as u64 {
             if self.is_zeros_to_end().map_err(unreadable)? {
-                self.next_position = self.length;
+                (self.next_position, self.is_preallocated) = (self.length, true);
                 return Ok(None);
             }
             if self.position > 0 {

@@ -201,6 +201,13 @@ fn prints_and_verifies_a_node_with_groups_and_transactions() {
         },
     );
 
+    let identity = orders.join("partition.metadata");
+    with_change(
+        &identity,
+        |file| *file = "version: 0\ntopic_id: dHJpYWxvZy10ZXN0cy0wMQ".into(),
+        || expect_faults(data, &[("corruption", &identity, 0)]),
+    );
+
     // The advice for a wrong index works.
     let index = aborted.with_extension("index");
     with_change(
@@ -333,6 +340,14 @@ fn names_the_file_and_byte_of_each_fault() {
         "checkpoint",
         4,
     );
+    // Only the active segment's time index may be preallocated and lack its last entry.
+    let rolled = segment.with_extension("timeindex");
+    let active = log.join("00000000000000000018.timeindex");
+    let unclose = |file: &mut Vec<u8>| file[12..].fill(0);
+    with_change(&rolled, unclose, || {
+        expect_faults(&log, &[("index", &rolled, 12)])
+    });
+    with_change(&active, unclose, || expect_faults(&log, &[]));
     let bootstrap = data.path().join("bootstrap.checkpoint");
     let footer = positions(&bootstrap).pop().unwrap();
     with_change(
@@ -393,7 +408,7 @@ fn hides_secrets_in_a_copied_metadata_segment() {
         ("listener.name.external.plain.sasl.jaas.config", "hunter2"),
         (
             "sasl.oauthbearer.jwks.endpoint.url",
-            "https://user:hunter2@example.com",
+            "https://localhost/keys?token=hunter2",
         ),
         ("plugin.token", "hunter2"),
         ("listener.name.external.ssl.keystore.location", "/shown"),

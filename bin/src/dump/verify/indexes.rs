@@ -49,14 +49,22 @@ impl Indexes {
                 && entry.offset >= end
                 && previous.is_none_or(|previous| previous.offset < entry.offset);
             self.offsets.advance_if(is_valid, || {
-                format!("the entry maps offset {} to byte {} of the segment, which does not match its batches", entry.offset, entry.position)
+                format!(
+                    "the entry maps offset {} to byte {} of the segment, \
+                     which does not match its batches",
+                    entry.offset, entry.position
+                )
             });
         }
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
         let max = self.max_timestamp;
         while let Some(entry) = self.times.next.filter(|entry| entry.offset <= last) {
             self.times.advance_if(entry.timestamp == max, || {
-                format!("the entry has timestamp {} for offset {}, but the greatest timestamp up to there is {max}", entry.timestamp, entry.offset)
+                format!(
+                    "the entry has timestamp {} for offset {}, \
+                     but the greatest timestamp up to there is {max}",
+                    entry.timestamp, entry.offset
+                )
             });
         }
         // The node trusts a well-formed transaction index, so a wrong one is corruption.
@@ -80,7 +88,7 @@ impl Indexes {
         }
     }
 
-    pub fn finish(mut self, report: &mut Report<'_>) {
+    pub fn finish(mut self, is_active: bool, report: &mut Report<'_>) {
         if let Some(last) = self.offsets.previous.filter(|last| last.offset >= self.end) {
             self.offsets.fail(format!(
                 "the last entry has offset {}, which is not in the segment",
@@ -91,8 +99,15 @@ impl Indexes {
             .times
             .previous
             .map_or(NO_TIMESTAMP, |entry| entry.timestamp);
-        // A single entry with timestamp 0 may look like preallocated space.
-        if self.times.next.is_none() && indexed.max(0) < self.max_timestamp {
+        // The last entry is added when the segment is closed. Kafka 4.4.0 can exit after its clean shutdown marker without closing the
+        // metadata log, whose indexes then keep their preallocated size.
+        let is_open = is_active
+            && self
+                .times
+                .index
+                .as_ref()
+                .is_some_and(|index| index.is_preallocated);
+        if !is_open && self.times.next.is_none() && indexed < self.max_timestamp {
             self.times.fail(format!(
                 "the segment's greatest timestamp, {}, is missing",
                 self.max_timestamp

@@ -10,7 +10,7 @@ use trialog_core::log::format::checkpoint::{
     LEADER_EPOCHS, PARTITION_METADATA, decode_epochs, decode_partition_metadata,
 };
 use trialog_core::log::format::gaps;
-use trialog_core::log::format::names::{LOG, PRODUCER_SNAPSHOT};
+use trialog_core::log::format::names::{LOG, PRODUCER_SNAPSHOT, parse_topic_marker};
 use trialog_core::log::format::truncation::{self, TruncationFile};
 use trialog_core::log::{Epochs, decode_producer_snapshot};
 use trialog_core::quorum::{QuorumState, state_file};
@@ -155,7 +155,7 @@ impl Scan<'_> {
             None => end < self.evidence.synced,
         };
         if let Some(indexes) = indexes.filter(|_| !is_short) {
-            indexes.finish(report);
+            indexes.finish(next_base.is_none(), report);
         }
     }
 
@@ -272,13 +272,18 @@ fn topic_id(log: &Listing, bases: &[Offset], report: &mut Report<'_>) {
             "the file is missing",
         );
     }
-    small_file(
-        log,
-        PARTITION_METADATA,
-        Kind::Corruption,
-        report,
-        |content| decode_partition_metadata(&content),
-    );
+    let decode = |content: Bytes| decode_partition_metadata(&content);
+    let topic_id = small_file(log, PARTITION_METADATA, Kind::Corruption, report, decode);
+    let marked = log.names.iter().find_map(|name| parse_topic_marker(name));
+    if let Some((topic_id, marked)) = topic_id.zip(marked).filter(|ids| ids.0 != ids.1) {
+        let message = format!("the topic id is {topic_id}, but the log was created for {marked}");
+        report.fault(
+            Kind::Corruption,
+            &log.path.join(PARTITION_METADATA),
+            0,
+            &message,
+        );
+    }
 }
 
 /// Decodes a file if it exists. If that fails, reports a fault of `kind`.

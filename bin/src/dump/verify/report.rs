@@ -43,10 +43,12 @@ impl Kind {
                 "This is normal after a crash. The next start truncates the log there."
             }
             Kind::Damage => {
-                "The files do not show whether this data was synced. Copy the directory before you start the node, which may truncate the log there."
+                "The files do not show whether this data was synced. Copy the directory before you start the node, \
+                 which may truncate the log there."
             }
             Kind::Index => {
-                "No record is lost. Delete a wrong .index or .timeindex file, and the next start rebuilds it. The node itself discards a malformed .snapshot or .txnindex file."
+                "No record is lost. Delete a wrong .index or .timeindex file, and the next start rebuilds it. \
+                 The node itself discards a malformed .snapshot or .txnindex file."
             }
             Kind::Checkpoint => "The file is wrong, but the records may be intact.",
             Kind::Unreadable => "Check the permissions and the kernel log.",

@@ -74,6 +74,7 @@ impl<'a> Sequence<'a> {
         let end_if_wrong = Offset(expected.0.saturating_add(span.max(0)));
         if base < expected || span < 1 || relative(segment, header.last_offset()).is_none() {
             (self.end, self.other_end) = (end_if_wrong, Some(header.next_offset()));
+            self.follows_damage = follows_damage;
             let cause = format!(
                 "the batch has the offsets {base} to {}, but offset {expected} is next",
                 header.last_offset()
