@@ -1,4 +1,4 @@
-//! Runs the commands of the README, and the manual's deployment, recording and scenario examples. Only the ports differ.
+//! Runs the commands of the README and of the manual's pages. Only the ports differ.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
@@ -35,7 +35,7 @@ fn block(page: &str, start: &str) -> String {
     found.unwrap_or_else(|| panic!("{page} has no block that begins with `{start}`"))
 }
 
-/// An empty working directory. A link to the binary under test stands in for `cargo install`.
+/// An empty working directory. A link to the binary under test stands in for an installation.
 fn installed() -> tempfile::TempDir {
     let home = tempfile::tempdir().expect("a home");
     std::fs::create_dir(home.path().join("tools")).expect("created");
@@ -113,7 +113,8 @@ fn every_block_of_the_readme_has_a_test() {
     assert_eq!(
         starts,
         [
-            "cargo install --locked --path bin",
+            "cargo run --release -- dev",
+            "tests/run",
             "trialog topic create greetings --partitions 4",
             "trialog sim run --nodes 3 --seeds 1..5",
             "trialog sim replay 1 --mutant AckBeforeSync",
@@ -147,6 +148,83 @@ fn a_node_is_formatted_started_recorded_and_replayed() {
     node.ends_at(Signal::TERM);
     let out = run(home, replay);
     assert!(out.contains("effects as recorded by release"), "{out}");
+}
+
+/// The `trialog` commands of a page: the lines of its shell blocks, and then those in its text.
+fn commands(page: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(root().join(page)).expect("the page");
+    let blocks = blocks(page).concat();
+    let prose = text.split("```").step_by(2);
+    let spans = prose.flat_map(|part| part.split('`').skip(1).step_by(2));
+    let all = blocks.lines().chain(spans);
+    let commands = all.filter(|command| command.starts_with("trialog "));
+    commands.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_commands_of_the_operators_pages_work() {
+    let (home, port) = (installed(), free_port());
+    let (address, home) = (format!("127.0.0.1:{port}"), home.path());
+    let text = block(DEPLOYMENT, "cat > server.properties")
+        .replace("9092", &port.to_string())
+        .replace("9093", &free_port().to_string())
+        .replace("log.dirs=data", "log.dirs=data,disk2");
+    let (prepare, start) = text.trim_end().rsplit_once('\n').expect("lines");
+    run(home, prepare);
+    let start =
+        format!("{start} -X group.initial.rebalance.delay.ms=0 -X offsets.topic.num.partitions=1");
+    let (node, _) = Node::begin(home, &start);
+    round_trip(&address, 0);
+    let run_against_node = |text: &str| {
+        let text = text.replace("/disk2", "\"$(pwd -P)\"/disk2");
+        run(
+            home,
+            &format!("export TRIALOG_BOOTSTRAP_SERVER={address}\n{text}"),
+        )
+    };
+    run_against_node(
+        "trialog topic create orders
+         seq 10 | trialog produce orders
+         trialog consume orders --group billing --count 1",
+    );
+
+    let mut all = Vec::new();
+    for page in ["upgrading", "production", "troubleshooting"] {
+        all.extend(commands(&format!("docs/{page}.md")));
+    }
+    // The text also mentions these two by name only.
+    all.retain(|command| command != "trialog dump" && command != "trialog recover");
+    all.retain(|command| !command.starts_with("trialog sim"));
+    all.extend(blocks("docs/log-directories.md"));
+    all.extend(blocks("docs/compaction.md"));
+    let (offline, online): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|command| command.starts_with("trialog dump"));
+    for command in online {
+        run_against_node(command);
+    }
+    let group = run_against_node("trialog group describe billing");
+    assert!(group.contains("Lag: 8\n"), "one record is skipped: {group}");
+    assert!(home.join("disk2/orders-0").is_dir());
+    node.ends_at(Signal::TERM);
+    assert!(!offline.is_empty());
+    for command in offline {
+        run(home, command);
+    }
+}
+
+#[test]
+fn the_production_properties_pass_their_simulation() {
+    let (home, page) = (installed(), "docs/production.md");
+    let text = std::fs::read_to_string(root().join(page)).expect("the page");
+    let mut parts = text.split("```");
+    let properties = parts.find_map(|part| part.strip_prefix("properties\n"));
+    let file = home.path().join("server.properties");
+    std::fs::write(file, properties.expect("a block of properties")).expect("written");
+    // One seed keeps the test short.
+    let text = block(page, "trialog sim run").replace("--seeds 1..3", "--seeds 1..1");
+    let out = run(home.path(), text.lines().next().expect("a command"));
+    assert!(out.contains(": 1 passed, 0 violated"), "{out}");
 }
 
 /// Four digits that make free ports behind a 1, a 2 and a 3, and those after them do, too.
@@ -205,9 +283,8 @@ fn the_secured_cluster_of_the_manual_works() {
 #[test]
 fn the_quick_start_works() {
     let home = installed();
-    let text = block(README, "cargo install");
-    let (_, dev) = text.trim_end().split_once('\n').expect("two lines");
-    let (node, mut out) = Node::begin(home.path(), dev);
+    let dev = block(README, "cargo run").replace("cargo run --release --", "trialog");
+    let (node, mut out) = Node::begin(home.path(), dev.trim_end());
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
     let address = line.trim_end().strip_prefix("bootstrap.servers=");
