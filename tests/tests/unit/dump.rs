@@ -408,7 +408,7 @@ fn hides_secrets_in_a_copied_metadata_segment() {
         ("listener.name.external.plain.sasl.jaas.config", "hunter2"),
         (
             "sasl.oauthbearer.jwks.endpoint.url",
-            "https://localhost/keys?token=hunter2",
+            "file:keys?token=hunter2",
         ),
         ("plugin.token", "hunter2"),
         ("listener.name.external.ssl.keystore.location", "/shown"),
