@@ -3,6 +3,10 @@
 //! Every file is written beside its place, synced, renamed, and its directory synced: a power cut at any moment leaves a
 //! directory that is formatted or is not. `meta.properties`, which makes it formatted, comes last.
 
+mod discovery;
+mod release;
+mod variable;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,11 +15,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use trialog_core::config::{Channel, Config};
 use trialog_core::format::{Format, FormatFile, InitialController, InitialVoters};
 use trialog_core::ids::Uuid;
+use trialog_core::metadata::features::METADATA_VERSION;
 use trialog_core::metadata::scram_record;
 use trialog_core::sasl::{Mechanism, scram};
 use trialog_core::wire::UserScramCredentialRecord;
 use trialog_net::recorder::is_secret;
 
+use crate::endpoint::Endpoint;
 use crate::exit::{self, Failure};
 use crate::properties::{Override, Properties};
 
@@ -31,6 +37,29 @@ pub struct Args {
     /// The node's configuration file, in the format of Kafka's server.properties. Optional if KAFKA_* variables configure the node.
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Let the other nodes decide between --standalone and --no-initial-controllers. Takes the --metrics addresses of all nodes, this one
+    /// included; a name may resolve to many. Joins once a node is ready, and starts a cluster only if all nodes run this command on empty disks.
+    #[arg(
+        long,
+        group = "voters",
+        requires = "discovery_listener",
+        value_name = "HOST:PORT",
+        value_delimiter = ','
+    )]
+    discover: Vec<Endpoint>,
+    /// Where this node responds to the other nodes' --discover: the address that it will later pass to --metrics.
+    #[arg(long, requires = "discover", value_name = "HOST:PORT")]
+    discovery_listener: Option<Endpoint>,
+    /// Override a property of the file or the environment. Repeatable.
+    #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
+    overrides: Vec<Override>,
+}
+
+/// The flags of Kafka's storage tool, which `STORAGE_FORMAT_ARGS` takes too.
+#[derive(clap::Args)]
+struct Settings {
     /// The cluster id, which must be the same on every node. `trialog random-uuid` generates one, and `trialog status` shows that of a
     /// running cluster. Default: the id of this node's formatted log directories, else $CLUSTER_ID, else a random id.
     #[arg(short = 't', long, value_name = "ID")]
@@ -53,15 +82,48 @@ pub struct Args {
     /// Skip log directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
+    /// Use the feature levels of this Kafka release, such as 4.0 or 4.0-IV2. Default: the newest.
+    #[arg(short, long, value_name = "RELEASE", value_parser = release::level)]
+    release_version: Option<i16>,
     /// Set a feature level, such as metadata.version=25. Repeatable.
     #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
     features: Vec<(String, i16)>,
     /// Give a new cluster a SCRAM credential: SCRAM-SHA-512=[name=admin,password=SECRET]. Pass the same on every controller. Repeatable.
-    #[arg(short = 'S', long, value_name = "MECHANISM=[name=…,password=…]")]
+    #[arg(
+        short = 'S',
+        long,
+        value_name = "MECHANISM=[name=…,password=…]",
+        env = "TRIALOG_ADD_SCRAM",
+        hide_env_values = true
+    )]
     add_scram: Vec<String>,
-    /// Override a property of the file or the environment. Repeatable.
-    #[arg(short = 'X', long = "override", value_name = "NAME=VALUE")]
-    overrides: Vec<Override>,
+}
+
+impl Settings {
+    /// The levels of `--feature` and `--release-version`.
+    fn features(&self) -> Result<Vec<(&str, i16)>, Failure> {
+        let features = self.features.iter();
+        let mut features = Vec::from_iter(features.map(|(name, level)| (name.as_str(), *level)));
+        if let Some(level) = self.release_version {
+            if features.iter().any(|(name, _)| *name == METADATA_VERSION) {
+                return Err(Failure::usage(
+                    "--release-version and --feature both set metadata.version. Pass only one of them.",
+                ));
+            }
+            features.push((METADATA_VERSION, level));
+        }
+        Ok(features)
+    }
+
+    /// `None` if no flag chooses the voters.
+    fn voters(&self) -> Option<InitialVoters<'_>> {
+        match self.initial_controllers.as_slice() {
+            [] if self.standalone => Some(InitialVoters::Standalone),
+            [] if self.no_initial_controllers => Some(InitialVoters::None),
+            [] => None,
+            list => Some(InitialVoters::Listed(list)),
+        }
+    }
 }
 
 fn feature(text: &str) -> Result<(String, i16), String> {
@@ -81,40 +143,45 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     for note in properties.notes(&config) {
         exit::say(format_args!("{note}."));
     }
-    let features: Vec<(&str, i16)> = args
-        .features
-        .iter()
-        .map(|(name, level)| (name.as_str(), *level))
-        .collect();
-    let scram = scram_records(&config, &args.add_scram)?;
+    let settings = &args.settings;
+    let features = settings.features()?;
+    let scram = scram_records(&settings.add_scram)?;
+    if scram.is_empty() {
+        warn_if_scram_is_needed(&config);
+    }
     let from_environment = environment_cluster_id();
     let stored = stored_cluster_id(&config);
-    let requested = args.cluster_id.as_ref().or(from_environment.as_ref());
+    let requested = settings.cluster_id.as_ref().or(from_environment.as_ref());
     if let Some((requested, stored)) = requested.zip(stored.as_ref())
         && requested != stored
     {
         exit::say(format_args!("warning: {}", id_mismatch(stored, requested)));
     }
-    let chosen = args.cluster_id.clone().or(stored).or(from_environment);
+    let chosen = settings.cluster_id.clone().or(stored).or(from_environment);
     let cluster_id = chosen.clone().unwrap_or_else(random_id);
-    let voters = match args.initial_controllers.as_slice() {
-        [] if args.standalone => InitialVoters::Standalone,
-        [] if args.no_initial_controllers => InitialVoters::None,
-        [] => InitialVoters::Static,
-        list => InitialVoters::Listed(list),
+    let voters = match &args.discovery_listener {
+        None => settings.voters().unwrap_or(InitialVoters::Static),
+        Some(_) if chosen.is_none() => {
+            return Err(Failure::usage(format_args!(
+                "--discover needs a cluster id. {CLUSTER_ID_HELP}."
+            )));
+        }
+        // A node with any formatted directory already belongs to a cluster.
+        Some(_) if !is_new(&config) => InitialVoters::None,
+        Some(listen) => discovery::run(&config, &cluster_id, listen, &args.discover)?,
     };
     for outcome in format(
         &config,
         Some(&cluster_id),
         voters,
-        args.ignore_formatted,
+        settings.ignore_formatted,
         &features,
         &scram,
     )? {
         exit::print(outcome)?;
     }
     let is_alone =
-        args.standalone || (voters == InitialVoters::Static && !has_other_nodes(&config));
+        settings.standalone || (voters == InitialVoters::Static && !has_other_nodes(&config));
     if chosen.is_none() && !is_alone {
         exit::say(format_args!(
             "warning: no cluster id was given, so this node got a random one, but it is not the only node.\n\
@@ -125,15 +192,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Parses `--add-scram` here, because clap's error would repeat the password.
-fn scram_records(
-    config: &Config,
-    arguments: &[String],
-) -> Result<Vec<UserScramCredentialRecord>, Failure> {
+fn warn_if_scram_is_needed(config: &Config) {
     let uses_scram =
         |channel| matches!(config.channel_mechanism(channel), Some(Mechanism::Scram(_)));
-    if arguments.is_empty()
-        && config.roles().controller
+    if config.roles().controller
         && has_other_nodes(config)
         && (uses_scram(Channel::Controller) || uses_scram(Channel::InterBroker))
     {
@@ -141,6 +203,10 @@ fn scram_records(
             "warning: the nodes log in to each other with SCRAM. A new cluster needs their credential from --add-scram.",
         );
     }
+}
+
+/// Parses `--add-scram` here, because clap's error would repeat the password.
+fn scram_records(arguments: &[String]) -> Result<Vec<UserScramCredentialRecord>, Failure> {
     let record = |argument: &String| {
         let (name, hash, credential) = scram::parse_argument(argument, &rand::random())
             .map_err(|why| Failure::usage(format_args!("--add-scram: {why}.")))?;
@@ -165,11 +231,12 @@ pub fn if_needed(config: &Config, cluster_id: Option<&str>) -> Result<(), Failur
     Ok(())
 }
 
-/// Formats a new node for `trialog start`, if `CLUSTER_ID` is set or the environment alone configures a single node.
+/// Formats a new node for `trialog start`, if it has a cluster id or the environment alone configures a single node.
 ///
 /// Never formats a directory beside a formatted one: it may be the mount point of a missing disk.
 pub fn on_first_start(config: &Config, has_file: bool) -> Result<(), Failure> {
-    let requested = environment_cluster_id();
+    let settings = variable::read()?;
+    let requested = settings.cluster_id.clone().or_else(environment_cluster_id);
     if let Some((requested, stored)) = requested.as_ref().zip(stored_cluster_id(config))
         && *requested != stored
     {
@@ -179,24 +246,32 @@ pub fn on_first_start(config: &Config, has_file: bool) -> Result<(), Failure> {
         }
         tracing::warn!("Ignoring CLUSTER_ID: {message}");
     }
-    let is_new = !config
-        .log_dirs()
-        .iter()
-        .any(|dir| is_formatted(Path::new(dir)));
-    let is_alone = config.voters().len() == 1 && !has_other_nodes(config);
-    if is_new && (requested.is_some() || (is_alone && !has_file)) {
+    let is_alone = (config.voters().len() == 1 || settings.standalone) && !has_other_nodes(config);
+    if is_new(config) && (requested.is_some() || (is_alone && !has_file)) {
+        let voters = settings.voters().unwrap_or(default_voters(config));
         for outcome in format(
             config,
             requested.as_deref(),
-            default_voters(config),
+            voters,
             false,
-            &[],
-            &[],
+            &settings.features()?,
+            &scram_records(&settings.add_scram)?,
         )? {
             tracing::info!("{outcome}");
         }
     }
+    if has_other_nodes(config) && (settings.standalone || !settings.initial_controllers.is_empty())
+    {
+        tracing::warn!(
+            "STORAGE_FORMAT_ARGS creates the quorum whenever this node starts with an empty disk, which can lose metadata. Once the cluster runs, set it to --no-initial-controllers."
+        );
+    }
     Ok(())
+}
+
+fn is_new(config: &Config) -> bool {
+    let mut dirs = config.log_dirs().iter();
+    !dirs.any(|dir| is_formatted(Path::new(dir)))
 }
 
 /// Only the operator may start a new dynamic quorum, but a controller that adds itself to one needs no flag.
@@ -225,6 +300,9 @@ fn id_mismatch(stored: &str, requested: &str) -> String {
 pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
     let command = command(config, file, overrides);
     match has_other_nodes(config) && stored_cluster_id(config).is_none() {
+        true if file.is_none() && std::env::var_os(variable::NAME).is_some() => {
+            format!("set CLUSTER_ID to format it at startup. {CLUSTER_ID_HELP}")
+        }
         true if needs_voters_flag(config) => format!(
             "run `{command} -t ID` first to join a running cluster. For a new cluster, use --standalone or --initial-controllers instead. {CLUSTER_ID_HELP}"
         ),

@@ -524,6 +524,7 @@ const COMMON_PATHS: &[&str] = &[
     "/etc/trialog/",
     // Prometheus's HTTP API.
     "/api/v1/query",
+    "/etc/kafka/secrets",
     "/tmp/kafka-logs",
     "/data/",
 ];

@@ -5,6 +5,7 @@ mod directories;
 mod environment;
 mod literals;
 pub mod providers;
+mod secrets;
 pub mod text;
 
 use std::collections::BTreeMap;
@@ -276,9 +277,11 @@ impl Properties {
             let why = self.at(&name, &format!("{name}: {why}"));
             Failure::config(format_args!("the configuration is invalid:\n{why}."))
         })?;
-        self.find_directories().map_err(|why| {
-            Failure::config(format_args!("the configuration is invalid:\n{why}."))
-        })?;
+        self.resolve_secret_files()
+            .and_then(|()| self.find_directories())
+            .map_err(|why| {
+                Failure::config(format_args!("the configuration is invalid:\n{why}."))
+            })?;
         let errors = match Config::parse(&self.values) {
             Ok(config) => return Ok(config),
             Err(errors) => errors.0,
@@ -338,6 +341,12 @@ impl Properties {
         let is_relaxed = config.roles().broker
             && trialog_core::log::LogConfig::from(&defaults).has_relaxed_flush();
         let mut warnings = Vec::new();
+        if self.get("broker.rack") == Some("") {
+            warnings.push(self.at(
+                "broker.rack",
+                "broker.rack is empty, so replicas are not spread by this node's location",
+            ));
+        }
         for (name, value) in self
             .values
             .iter()

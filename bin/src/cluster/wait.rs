@@ -1,0 +1,39 @@
+//! `trialog cluster wait`: waits until a restarted broker has caught up, so that the next one can be stopped.
+
+use crate::client::{Client, Error};
+use crate::exit::Failure;
+use crate::tools::options::Options;
+
+/// The arguments of `trialog cluster wait`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The id of the broker.
+    #[arg(value_name = "ID", env = "KAFKA_NODE_ID", value_parser = clap::value_parser!(i32).range(0..))]
+    broker: i32,
+}
+
+/// Fails if the broker is not in sync within `--timeout`.
+pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
+    let id = args.broker;
+    options.connect()?.retry(|client| check(client, id))?;
+    let result = serde_json::json!({ "broker": id, "in_sync": true });
+    options.print(&result, |_| format!("Broker {id} is in sync."))
+}
+
+fn check(client: &mut Client, id: i32) -> Result<(), Error> {
+    let metadata = client.metadata(None, false)?;
+    if !metadata.brokers.iter().any(|broker| broker.node_id == id) {
+        return Err(Error::retriable(format_args!("broker {id} is not running")));
+    }
+    // A partition without a leader may be waiting for a broker that restarts after this one.
+    let behind = (metadata.topics.iter().flat_map(|topic| &topic.partitions))
+        .filter(|partition| partition.leader_id >= 0 && partition.replica_nodes.contains(&id))
+        .filter(|partition| !partition.isr_nodes.contains(&id))
+        .count();
+    match behind {
+        0 => Ok(()),
+        _ => Err(Error::retriable(format_args!(
+            "broker {id} is out of sync in {behind} of its partitions"
+        ))),
+    }
+}
