@@ -1,0 +1,75 @@
+{{/* A StatefulSet's name must leave space for the hash in its pods' revision label. */}}
+{{- define "trialog.name" -}}
+{{ ternary .Release.Name (printf "%s-trialog" .Release.Name) (contains "trialog" .Release.Name) | trunc 52 | trimSuffix "-" }}
+{{- end }}
+
+{{/* The headless service. It resolves to all pods, and POD.<this name> to one. */}}
+{{- define "trialog.domain" -}}
+{{ include "trialog.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "trialog.selector" -}}
+app.kubernetes.io/name: trialog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "trialog.labels" -}}
+{{ include "trialog.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* The default is the same in every rendering, and is a valid Kafka UUID: 22 characters, of which the last holds two bits. */}}
+{{- define "trialog.clusterId" -}}
+{{ .Values.clusterId | default (printf "%sA" (printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | trunc 21)) }}
+{{- end }}
+
+{{- define "trialog.controllers" -}}
+{{ min .Values.controllers .Values.replicas }}
+{{- end }}
+
+{{- define "trialog.protocol" -}}
+{{ if .Values.scram.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* What both containers have in common. It ends with the list of variables, which each container extends. */}}
+{{- define "trialog.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+resources: {{ toJson .Values.resources }}
+volumeMounts:
+  - {name: data, mountPath: /var/lib/trialog}
+  - {name: config, mountPath: /etc/trialog/config, readOnly: true}
+  {{- if .Values.tls.secretName }}
+  - {name: tls, mountPath: /etc/trialog/tls, readOnly: true}
+  {{- end }}
+env:
+  - name: POD_NAME
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.name
+  - name: KAFKA_NODE_ID
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+  {{- if .Values.rack.enabled }}
+  - name: KAFKA_BROKER_RACK
+    valueFrom:
+      fieldRef:
+        fieldPath: metadata.labels['{{ .Values.rack.podLabel }}']
+  {{- end }}
+  {{- if .Values.scram.secretName }}
+  - name: SCRAM_PASSWORD
+    valueFrom:
+      secretKeyRef:
+        name: {{ .Values.scram.secretName | quote }}
+        key: password
+  {{- end }}
+{{- end }}

@@ -1,0 +1,62 @@
+{{/* The properties that nodes and commands share. Secrets stay out of the ConfigMap. */}}
+{{- define "trialog.commonProperties" -}}
+config.providers=env,dir
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+{{- if .Values.tls.secretName }}
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/trialog/tls/ca.crt
+ssl.keystore.type=PEM
+{{- if .Values.tls.combinedPem }}
+ssl.keystore.location=/etc/trialog/tls/{{ .Values.tls.combinedPem }}
+{{- else }}
+ssl.keystore.key=${dir:/etc/trialog/tls:tls.key}
+ssl.keystore.certificate.chain=${dir:/etc/trialog/tls:tls.crt}
+{{- end }}
+{{- else if .Values.tls.combinedPem }}
+{{- fail "tls.combinedPem needs tls.secretName" }}
+{{- end }}
+{{- end }}
+
+{{- define "trialog.jaas" -}}
+org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ .Values.scram.username }}" password="${env:SCRAM_PASSWORD}";
+{{- end }}
+
+{{/* The properties of all nodes. A change restarts the pods, so they must not depend on the number of pure brokers. */}}
+{{- define "trialog.nodeProperties" -}}
+{{- $protocol := include "trialog.protocol" . }}
+{{- $factor := min 3 .Values.replicas }}
+{{- $minIsr := max 1 (sub $factor 1) }}
+{{- $servers := list }}
+{{- range until (include "trialog.controllers" . | int) }}
+{{- $servers = append $servers (printf "%s-%d.%s:9093" (include "trialog.name" $) . (include "trialog.domain" $)) }}
+{{- end -}}
+log.dirs=/var/lib/trialog/data
+controller.listener.names=CONTROLLER
+controller.quorum.bootstrap.servers={{ join "," $servers }}
+inter.broker.listener.name=INTERNAL
+listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
+default.replication.factor={{ $factor }}
+min.insync.replicas={{ $minIsr }}
+offsets.topic.replication.factor={{ $factor }}
+transaction.state.log.replication.factor={{ $factor }}
+transaction.state.log.min.isr={{ $minIsr }}
+{{ include "trialog.commonProperties" . }}
+{{- if .Values.scram.secretName }}
+sasl.enabled.mechanisms=SCRAM-SHA-512
+sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
+sasl.mechanism.controller.protocol=SCRAM-SHA-512
+{{- range list "client" "internal" "controller" }}
+listener.name.{{ . }}.scram-sha-512.sasl.jaas.config={{ include "trialog.jaas" $ }}
+{{- end }}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:{{ .Values.scram.username }}
+{{- end }}
+{{- range $name, $value := .Values.config }}
+{{- if has $name (list "node.id" "broker.id" "process.roles" "log.dir" "log.dirs" "metadata.log.dir" "listeners" "advertised.listeners" "controller.quorum.voters" "controller.quorum.bootstrap.servers" "controller.quorum.auto.join.enable") }}
+{{- fail (printf "config: the chart manages %s; remove it" $name) }}
+{{- end }}
+{{- /* toJson prints 604800000 where Go's default is 6.048e+08. */}}
+{{ $name }}={{ if kindIs "string" $value }}{{ $value | replace "\\" "\\\\" | replace "\n" "\\n" }}{{ else }}{{ toJson $value }}{{ end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,77 @@
+image:
+  repository: trialog
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of pods. Each is a broker whose node id is the pod's ordinal. Drain brokers before you lower it.
+replicas: 3
+# The pods with the lowest ordinals are also voters of the metadata quorum.
+controllers: 3
+# Default: derived from the namespace and the release's name. Never change it.
+clusterId: ""
+clusterDomain: cluster.local
+
+# Kafka properties for every node, such as `log.retention.hours: 72`. They override the chart's.
+config: {}
+
+# Kubernetes cannot change these after the installation.
+storage:
+  size: 20Gi
+  # Default: the cluster's default storage class.
+  className: ""
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners.
+  secretName: ""
+  # An entry of that secret with both the key and the certificate, such as cert-manager's tls-combined.pem.
+  # With it, nodes load a renewed certificate without a restart.
+  combinedPem: ""
+
+scram:
+  # A secret with the entry `password`. It enables SCRAM-SHA-512 on all Kafka listeners, and ACLs.
+  secretName: ""
+  # The super user with that password. The nodes log in to each other as this user.
+  username: admin
+
+rack:
+  # Set broker.rack from a label of the pod.
+  enabled: false
+  # Kubernetes 1.35 and newer copy this label from the pod's node.
+  podLabel: topology.kubernetes.io/zone
+
+metrics:
+  # Create a PodMonitor for the Prometheus operator. Otherwise the pods get prometheus.io annotations.
+  podMonitor: false
+  podMonitorLabels: {}
+
+podDisruptionBudget:
+  enabled: true
+
+# text or json
+logFormat: text
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+# How long a pod may take to recover its logs and catch up before Kubernetes restarts it.
+startupTimeoutSeconds: 21600
+terminationGracePeriodSeconds: 120
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+# Default: spread over zones and machines where possible.
+topologySpreadConstraints: []
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault

@@ -1,0 +1,377 @@
+//! Runs the pods of the rendered Helm chart as processes, in place of a kubelet. Only hosts, ports and paths differ.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kafka_protocol::messages::DescribeQuorumRequest;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use serde_json::Value;
+use trialog_tests::broker::{binary, free_port, root};
+use trialog_tests::cli::Process;
+use trialog_tests::client::{Client, text};
+use trialog_tests::cluster::until;
+use trialog_tests::metrics::status;
+use trialog_tests::tls::fixture;
+
+const DOMAIN: &str = "trialog-nodes.logs.svc.cluster.local";
+const SECURED: &str = "tls.secretName=tls,scram.secretName=admin";
+const PASSWORD: &str = "a $ecret]=";
+
+/// A template that prints the documents of a YAML file as one line of JSON.
+const TO_JSON: &str = r#"{{ $items := list }}{{ range splitList "\n---\n" (.Files.Get "rendered") }}{{ $items = append $items (fromYaml .) }}{{ end -}}
+{{ dict "apiVersion" "v1" "kind" "List" "items" $items | toJson }}"#;
+
+fn helm_template(chart: &Path, values: &str) -> Process {
+    let cached = root().join(".cache/helm/bin/helm");
+    let helm = if cached.exists() {
+        cached
+    } else {
+        "helm".into()
+    };
+    let flags = ["--namespace=logs", "--kube-version=1.35.0", "--set", values];
+    Process::spawn(
+        Command::new(helm)
+            .args(["template", "trialog"])
+            .arg(chart)
+            .args(flags),
+    )
+}
+
+fn chart() -> PathBuf {
+    root().join("bin/deploy/helm/trialog")
+}
+
+/// The chart's objects by kind.
+fn render(values: &str) -> BTreeMap<String, Value> {
+    let converter = tempfile::tempdir().unwrap();
+    let write = |name, text: &str| fs::write(converter.path().join(name), text).unwrap();
+    fs::create_dir(converter.path().join("templates")).unwrap();
+    write("Chart.yaml", "apiVersion: v2\nname: json\nversion: 1.0.0\n");
+    write("templates/list.yaml", TO_JSON);
+    write("rendered", &output(helm_template(&chart(), values)));
+    let text = output(helm_template(converter.path(), "unused=1"));
+    let line = text.lines().find(|line| line.starts_with('{')).unwrap();
+    let list: Value = serde_json::from_str(line).unwrap();
+    let by_kind = |object: &Value| (string(&object["kind"]).to_owned(), object.clone());
+    items(&list["items"]).iter().map(by_kind).collect()
+}
+
+fn output(mut process: Process) -> String {
+    assert_eq!(process.wait(), 0);
+    process.stdout()
+}
+
+fn string(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().unwrap()
+}
+
+/// An installed chart.
+struct Release {
+    home: tempfile::TempDir,
+    objects: BTreeMap<String, Value>,
+    /// The real port for each pod and container port.
+    ports: BTreeMap<(usize, u16), u16>,
+    running: BTreeMap<usize, Process>,
+}
+
+impl Release {
+    fn install(values: &str) -> Release {
+        let home = tempfile::tempdir().unwrap();
+        let pem = fs::read_to_string(fixture("node.pem")).unwrap();
+        let block = |label: &str| {
+            let end = format!("-----END {label}-----\n");
+            &pem[pem.find(&format!("-----BEGIN {label}")).unwrap()
+                ..pem.rfind(&end).unwrap() + end.len()]
+        };
+        let tls = home.path().join("tls");
+        fs::create_dir(&tls).unwrap();
+        fs::write(tls.join("tls.key"), block("PRIVATE KEY")).unwrap();
+        fs::write(tls.join("tls.crt"), block("CERTIFICATE")).unwrap();
+        fs::write(tls.join("tls-combined.pem"), &pem).unwrap();
+        fs::copy(fixture("ca.pem"), tls.join("ca.crt")).unwrap();
+        let ports =
+            (0..4).flat_map(|pod| [9092, 9093, 9094, 9404].map(|port| ((pod, port), free_port())));
+        Release {
+            home,
+            objects: render(values),
+            ports: ports.collect(),
+            running: BTreeMap::new(),
+        }
+    }
+
+    fn template(&self) -> &Value {
+        &self.objects["StatefulSet"]["spec"]["template"]
+    }
+
+    fn container(&self) -> &Value {
+        &self.template()["spec"]["containers"][0]
+    }
+
+    fn volume(&self, pod: usize) -> PathBuf {
+        self.home.path().join(format!("data-{pod}"))
+    }
+
+    fn metrics(&self, pod: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[&(pod, 9404)])
+    }
+
+    fn localize(&self, pod: usize, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (&(owner, port), real) in &self.ports {
+            text = text.replace(
+                &format!("trialog-{owner}.{DOMAIN}:{port}"),
+                &format!("localhost:{real}"),
+            );
+            if owner == pod {
+                text = text.replace(&format!("0.0.0.0:{port}"), &format!("127.0.0.1:{real}"));
+            }
+        }
+        let replicas = self.objects["StatefulSet"]["spec"]["replicas"]
+            .as_u64()
+            .unwrap();
+        let all =
+            Vec::from_iter((0..usize::try_from(replicas).unwrap()).map(|pod| self.metrics(pod)));
+        let home = self.home.path().display();
+        text.replace(&format!("{DOMAIN}:9404"), &all.join(","))
+            .replace("/etc/trialog/tls", &format!("{home}/tls"))
+            .replace("/etc/trialog/config", &format!("{home}/config-{pod}"))
+            .replace("/var/lib/trialog", &self.volume(pod).display().to_string())
+    }
+
+    /// Runs the binary with the environment of `container`, and expands `$(NAME)` as Kubernetes does.
+    fn spawn<'a>(
+        &self,
+        pod: usize,
+        container: &Value,
+        arguments: impl Iterator<Item = &'a str>,
+    ) -> Process {
+        let expand = |text: &str, variables: &[(&str, String)]| {
+            let replace = |text: String, (name, value): &(&str, String)| {
+                text.replace(&format!("$({name})"), value)
+            };
+            self.localize(pod, &variables.iter().fold(text.to_owned(), replace))
+        };
+        let mut variables = Vec::new();
+        for variable in items(&container["env"]) {
+            let source = &variable["valueFrom"];
+            let value = match source["fieldRef"]["fieldPath"].as_str() {
+                Some("metadata.name") => format!("trialog-{pod}"),
+                Some("metadata.labels['apps.kubernetes.io/pod-index']") => pod.to_string(),
+                Some("metadata.labels['topology.kubernetes.io/zone']") => {
+                    format!("zone-{}", pod % 3)
+                }
+                _ if source["secretKeyRef"]["name"] == "admin" => PASSWORD.to_owned(),
+                _ => expand(string(&variable["value"]), &variables),
+            };
+            variables.push((string(&variable["name"]), value));
+        }
+        let arguments = Vec::from_iter(arguments.map(|word| expand(word, &variables)));
+        Process::spawn(Command::new(binary()).args(arguments).envs(variables))
+    }
+
+    /// Mounts the ConfigMap, and starts the init container.
+    fn create(&self, pod: usize) -> Process {
+        let directory = PathBuf::from(self.localize(pod, "/etc/trialog/config"));
+        fs::create_dir_all(&directory).unwrap();
+        for (name, text) in self.objects["ConfigMap"]["data"].as_object().unwrap() {
+            fs::write(directory.join(name), self.localize(pod, string(text))).unwrap();
+        }
+        let init = &self.template()["spec"]["initContainers"][0];
+        self.spawn(pod, init, items(&init["args"]).iter().map(string))
+    }
+
+    /// Waits for the init container, and starts the node. Returns the init container's log.
+    fn run(&mut self, pod: usize, mut init: Process) -> String {
+        assert_eq!(init.wait(), 0);
+        let arguments = items(&self.container()["args"]).iter().map(string);
+        let node = self.spawn(pod, self.container(), arguments);
+        self.running.insert(pod, node);
+        init.stderr()
+    }
+
+    fn start(&mut self, pod: usize) -> String {
+        self.run(pod, self.create(pod))
+    }
+
+    fn stop(&mut self, pod: usize) {
+        self.running.remove(&pod).unwrap().stop();
+    }
+
+    fn await_probes(&self, pod: usize) {
+        let container = self.container();
+        let command = items(&container["startupProbe"]["exec"]["command"]);
+        assert_eq!(command[0], "/trialog");
+        until("the startup probe succeeds", || {
+            self.spawn(pod, container, command[1..].iter().map(string))
+                .wait()
+                == 0
+        });
+        for probe in ["readinessProbe", "livenessProbe"] {
+            let path = string(&container[probe]["httpGet"]["path"]);
+            until(probe, || status(&self.metrics(pod), path) == Some(200));
+        }
+    }
+
+    /// `kubectl exec -- /trialog ARGUMENTS`.
+    fn exec(&self, pod: usize, arguments: &str) -> Process {
+        self.spawn(pod, self.container(), arguments.split(' '))
+    }
+
+    fn produce(&self, pod: usize, line: &str) {
+        let mut producer = self.exec(pod, "produce t --timeout 100s");
+        producer.write(line);
+        output(producer);
+    }
+
+    fn voters(&self) -> usize {
+        let mut process = self.exec(0, "status --json");
+        process.wait();
+        let status: Value = serde_json::from_str(&process.stdout()).unwrap_or_default();
+        let nodes = status["nodes"].as_array().into_iter().flatten();
+        nodes.filter(|node| node["is_controller"] == true).count()
+    }
+
+    /// Starts three pods with empty volumes, and writes a record.
+    fn boot(values: &str) -> Release {
+        let mut release = Release::install(values);
+        let inits = [0, 1, 2].map(|pod| release.create(pod));
+        for (pod, init) in inits.into_iter().enumerate() {
+            assert_eq!(
+                release.run(pod, init).contains("starting a new cluster"),
+                pod == 0
+            );
+        }
+        (0..3).for_each(|pod| release.await_probes(pod));
+        until("three voters", || release.voters() == 3);
+        release.produce(0, "first\n");
+        release
+    }
+}
+
+#[test]
+fn a_secured_cluster_scales_up_and_restarts() {
+    let mut release = Release::boot(SECURED);
+    let template = release.template().clone();
+    let values = format!("{SECURED},replicas=4");
+    release.objects = render(&values);
+    assert_eq!(*release.template(), template, "scaling up restarts no pod");
+    release.start(3);
+    release.await_probes(3);
+    assert_eq!(release.voters(), 3);
+    output(release.exec(3, "topic create wide --replication-factor 4"));
+
+    release.objects = render(&format!("{values},tls.combinedPem=tls-combined.pem"));
+    assert_ne!(
+        *release.template(),
+        template,
+        "a new configuration restarts the pods"
+    );
+    for pod in (0..4).rev() {
+        release.stop(pod);
+        release.produce((pod + 1) % 4, &format!("{pod}\n"));
+        release.start(pod);
+        release.await_probes(pod);
+    }
+    assert_eq!(
+        output(release.exec(3, "consume t -e")),
+        "first\n3\n2\n1\n0\n"
+    );
+
+    output(release.exec(0, "cluster drain 3 --lower-replication-factor --yes"));
+    release.stop(3);
+    output(release.exec(0, "cluster unregister 3"));
+    release
+        .exec(0, "cluster wait 3 --timeout 1s")
+        .fails(1, "broker 3 is not running");
+}
+
+#[test]
+fn a_pod_with_an_empty_volume_never_starts_a_second_cluster() {
+    let mut release = Release::boot("rack.enabled=true");
+    (0..3).for_each(|pod| release.stop(pod));
+    fs::remove_dir_all(release.volume(0)).unwrap();
+    let init = release.create(0);
+    until("pod 0 waits for the others", || {
+        init.stderr().contains("cannot reach")
+    });
+    assert!(!release.volume(0).exists());
+    release.start(1);
+    release.start(2);
+    assert!(release.run(0, init).contains("joining its cluster"));
+    release.await_probes(0);
+    let mut client = Client::connect(&format!("127.0.0.1:{}", release.ports[&(0, 9092)])).unwrap();
+    let meta = fs::read_to_string(release.volume(0).join("data/meta.properties")).unwrap();
+    let partitions = vec![PartitionData::default()];
+    let request = DescribeQuorumRequest::default().with_topics(vec![
+        TopicData::default()
+            .with_topic_name(text("__cluster_metadata").into())
+            .with_partitions(partitions),
+    ]);
+    until("the new volume votes", || {
+        let response = client.call(2, &request).unwrap();
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut voters = partitions.flat_map(|partition| &partition.current_voters);
+        voters.any(|voter| {
+            meta.contains(&URL_SAFE_NO_PAD.encode(voter.replica_directory_id.as_bytes()))
+        })
+    });
+    let brokers = client.metadata().unwrap().brokers;
+    assert!(
+        brokers
+            .iter()
+            .any(|broker| broker.rack == Some(text("zone-0")))
+    );
+    assert_eq!(output(release.exec(0, "consume t -e")), "first\n");
+}
+
+#[test]
+fn the_chart_has_the_binarys_version_and_rejects_mistakes() {
+    let set = &render("replicas=1")["StatefulSet"];
+    assert_eq!(
+        set["metadata"]["labels"]["app.kubernetes.io/version"],
+        env!("CARGO_PKG_VERSION")
+    );
+    for (values, message) in [
+        ("replicaCount=3", "replicaCount"),
+        (r"config.log\.dirs=/data", "the chart manages log.dirs"),
+        ("tls.combinedPem=a.pem", "needs tls.secretName"),
+    ] {
+        helm_template(&chart(), values).fails(1, message);
+    }
+}
+
+#[test]
+fn a_single_pod_grows_into_a_quorum() {
+    let mut release = Release::install("replicas=1");
+    release.start(0);
+    release.await_probes(0);
+    release.produce(0, "first\n");
+    release.objects = render("replicas=3");
+    release.start(1);
+    release.start(2);
+    until("three voters", || release.voters() == 3);
+    assert_eq!(output(release.exec(2, "consume t -e")), "first\n");
+
+    // The throttle keeps the new replicas out of sync, which the startup probe must notice.
+    (0..8).for_each(|_| release.produce(0, &("x".repeat(900_000) + "\n")));
+    (1..3).for_each(|pod| release.await_probes(pod));
+    let _moves = release.exec(
+        0,
+        "cluster rebalance --replication-factor 3 --throttle 10kB --yes",
+    );
+    until("broker 1 is out of sync", || {
+        let mut probe = release.exec(1, "cluster wait --timeout 1s");
+        probe.wait() == 1
+            && probe
+                .stderr()
+                .contains("out of sync in 1 of its partitions")
+    });
+}
