@@ -45,6 +45,8 @@ struct Cluster<'a> {
     is_stopping: bool,
     /// A node that did not end well when it was stopped.
     fault: Option<Failure>,
+    /// The `trialog dev stop` commands that wait for a node, or for the cluster (`None`).
+    stop_requests: Vec<(Option<u16>, Asker)>,
 }
 
 /// Runs `count` nodes until they are stopped.
@@ -65,6 +67,7 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
         is_greeted: false,
         is_stopping: false,
         fault: None,
+        stop_requests: Vec::new(),
     };
     let ended = cluster.run(&happens);
     // Whatever happened: no process is left behind, and none writes into what is removed.
@@ -73,6 +76,8 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
         let _ = node.reap();
     }
     super::remove(cluster.plan.temporary);
+    let requests = cluster.stop_requests.into_iter().map(|(_, asker)| asker);
+    super::stop::respond(requests, "cluster", &cluster.data, &ended);
     ended
 }
 
@@ -174,16 +179,29 @@ impl Cluster<'_> {
         let node = &mut self.nodes[at];
         let (id, status) = (node.id, node.reap().map_err(Failure::failed)?);
         let how = status.map(|status| status.to_string()).unwrap_or_default();
+        let stopped = match status.is_some_and(|status| status.success()) {
+            true => Ok(format!(
+                "node {id} is stopped, and stays down until `{} dev restart {id}`.",
+                me()
+            )),
+            false => Err(format!(
+                "node {id} did not stop gracefully ({how}): its next start recovers the logs."
+            )),
+        };
+        let was_requested = self.respond_to_stops(id, &stopped);
         if self.is_stopping {
-            if !status.is_some_and(|status| status.success()) {
-                self.fault = Some(Failure::failed(format_args!(
-                    "node {id} did not stop gracefully ({how}): its next start recovers the logs."
-                )));
+            if let Err(why) = stopped {
+                self.fault = Some(Failure::failed(why));
             }
             return Ok(());
         }
+        let node = &mut self.nodes[at];
         if std::mem::take(&mut node.restarts) {
             self.start_as_asked(at);
+            return Ok(());
+        }
+        if was_requested {
+            exit::say(stopped.unwrap_or_else(|why| why));
             return Ok(());
         }
         let ended = format!("node {id} exited ({how}): see its last log lines.");
@@ -200,6 +218,19 @@ impl Cluster<'_> {
         Ok(())
     }
 
+    /// Responds to the commands that wait for a node to stop. Returns false if there are none.
+    fn respond_to_stops(&mut self, id: u16, outcome: &Outcome) -> bool {
+        let requests = self
+            .stop_requests
+            .extract_if(.., |(node, _)| *node == Some(id));
+        let requests = Vec::from_iter(requests);
+        let has_requests = !requests.is_empty();
+        for (_, asker) in requests {
+            asker.tell(outcome);
+        }
+        has_requests
+    }
+
     /// Starts a node that somebody waits for.
     fn start_as_asked(&mut self, at: usize) {
         if let Err(why) = self.start(at)
@@ -212,6 +243,12 @@ impl Cluster<'_> {
     fn asked(&mut self, order: Order, asker: Asker) {
         let outcome = match order {
             Order::Addresses => Ok(self.addresses()),
+            Order::Stop { node: None, .. } => {
+                if !self.is_stopping {
+                    self.stop();
+                }
+                return self.stop_requests.push((None, asker));
+            }
             _ if self.is_stopping => Err("the cluster is being stopped.".to_owned()),
             Order::Add => match self.add() {
                 Ok(at) => return self.respond_when_serving(at, asker),
@@ -219,6 +256,10 @@ impl Cluster<'_> {
             },
             Order::Restart { node } => match self.restart(node) {
                 Ok(at) => return self.respond_when_serving(at, asker),
+                Err(why) => Err(why),
+            },
+            Order::Stop { node: Some(id), .. } => match self.stop_node(id) {
+                Ok(()) => return self.stop_requests.push((Some(id), asker)),
                 Err(why) => Err(why),
             },
             Order::Kill { node } => self.kill(node),
@@ -277,6 +318,25 @@ impl Cluster<'_> {
         }
     }
 
+    /// Begins the controlled shutdown of a node.
+    fn stop_node(&mut self, id: u16) -> Result<(), String> {
+        self.require_not_stopping(id)?;
+        let node = self.running(id)?;
+        if node.asker.is_some() {
+            return Err(format!("node {id} is being restarted."));
+        }
+        node.stop()
+            .map_err(|error| format!("node {id} cannot be stopped: {error}."))
+    }
+
+    /// A second signal would interrupt the node's controlled shutdown.
+    fn require_not_stopping(&self, id: u16) -> Result<(), String> {
+        match self.stop_requests.iter().any(|(node, _)| *node == Some(id)) {
+            true => Err(format!("node {id} is being stopped.")),
+            false => Ok(()),
+        }
+    }
+
     fn kill(&mut self, id: u16) -> Outcome {
         let node = self.running(id)?;
         let killed = node.signal(Signal::KILL).and_then(|()| node.reap());
@@ -285,6 +345,7 @@ impl Cluster<'_> {
         if let Some(asker) = node.asker.take() {
             asker.tell(&Err(format!("node {id} was killed meanwhile.")));
         }
+        self.respond_to_stops(id, &Err(format!("node {id} was killed meanwhile.")));
         Ok(format!(
             "node {id} is killed, and stays down until `{} dev restart {id}`.",
             me()
@@ -310,6 +371,7 @@ impl Cluster<'_> {
 
     /// Stops a node that runs, so that it can start again.
     fn restart(&mut self, id: u16) -> Result<usize, String> {
+        self.require_not_stopping(id)?;
         let at = self.find(id)?;
         let node = &mut self.nodes[at];
         if node.asker.is_some() {

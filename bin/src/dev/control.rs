@@ -1,7 +1,7 @@
-//! How `trialog dev kill 2` and its like reach the `trialog dev -n` of the same directory.
+//! How commands such as `trialog dev kill 2` reach the `trialog dev` that was started in the same directory.
 //!
-//! Its process listens on a Unix socket without a file, named after the directory: the name ends with the process. Only the user who
-//! started it, and root, are heard. One question and one answer a connection, a line of JSON each.
+//! That process listens on an abstract Unix socket named after the directory, so the name ends with the process. It accepts only its
+//! own user and root. A connection carries one request and one response, each a line of JSON.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::linux::net::SocketAddrExt;
@@ -12,17 +12,27 @@ use std::{io, thread};
 
 use clap::Subcommand;
 use rustix::net::sockopt::socket_peercred;
-use rustix::process::{Uid, geteuid};
+use rustix::process::{Pid, Uid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
 /// No question and no answer is longer.
 const LINE_BYTES_MAX: u64 = 64 << 10;
+/// A directory has one socket for a cluster, and this many for single nodes.
+const SINGLE_NODES_MAX: u16 = 64;
 
 /// What the `trialog dev -n` of this directory can be told.
 #[derive(Subcommand, Clone, Copy, Serialize, Deserialize)]
 pub enum Order {
+    /// Stop the node or cluster that runs in this directory, as Ctrl-C does. Waits until it has exited.
+    Stop {
+        /// Stop only this node of the cluster. It stays down until it is restarted.
+        node: Option<u16>,
+        /// If `trialog dev` runs several times in this directory, stop them all.
+        #[arg(long, conflicts_with = "node")]
+        all: bool,
+    },
     /// Add a broker to the cluster that runs in this directory. It is part of the cluster in later runs with the same --data, too.
     Add,
     /// Kill a node of the cluster that runs in this directory, as `kill -9` does. It stays down until it is restarted.
@@ -64,6 +74,33 @@ impl Asker {
     }
 }
 
+/// A connection to a running `trialog dev`.
+pub struct Peer {
+    stream: UnixStream,
+    pub pid: Pid,
+}
+
+impl Peer {
+    fn connect(slot: Option<u16>) -> Option<Peer> {
+        let stream = address(slot).and_then(|address| UnixStream::connect_addr(&address));
+        let stream = stream.ok().filter(is_ours)?;
+        let pid = socket_peercred(&stream).ok()?.pid;
+        Some(Peer { stream, pid })
+    }
+
+    /// Sends the connection's one request, and waits for the response.
+    pub fn request(&mut self, order: Order) -> io::Result<Outcome> {
+        send(&mut self.stream, &order)?;
+        receive(&mut self.stream)
+    }
+}
+
+/// Connects to the cluster and to each single node of this directory.
+pub fn connect_all() -> Vec<Peer> {
+    let slots = std::iter::once(None).chain((0..SINGLE_NODES_MAX).map(Some));
+    slots.filter_map(Peer::connect).collect()
+}
+
 /// Listens for orders, each of which goes to `hear`.
 pub fn listen(hear: impl Fn(Order, Asker) + Send + 'static) -> Result<(), Failure> {
     let failed = |error: io::Error| {
@@ -72,33 +109,48 @@ pub fn listen(hear: impl Fn(Order, Asker) + Send + 'static) -> Result<(), Failur
             _ => format!("cannot open the control socket of `trialog dev`: {error}."),
         })
     };
-    let listener = address().and_then(|own| UnixListener::bind_addr(&own));
-    let listener = listener.map_err(failed)?;
+    serve(bind(None).map_err(failed)?, hear);
+    Ok(())
+}
+
+/// Listens on the first free socket for a single node, and passes each request to `handler`.
+pub fn listen_as_single_node(handler: impl Fn(Order, Asker) + Send + 'static) -> io::Result<()> {
+    for slot in 0..SINGLE_NODES_MAX {
+        match bind(Some(slot)) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            result => return result.map(|listener| serve(listener, handler)),
+        }
+    }
+    Err(io::Error::other("too many nodes run in this directory"))
+}
+
+fn bind(slot: Option<u16>) -> io::Result<UnixListener> {
+    UnixListener::bind_addr(&address(slot)?)
+}
+
+fn serve(listener: UnixListener, handler: impl Fn(Order, Asker) + Send + 'static) {
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten().filter(is_ours) {
             // Nobody keeps others waiting who says nothing.
             let in_time = stream.set_read_timeout(Some(Duration::from_secs(1)));
             if let Ok(order) = in_time.and_then(|()| receive(&mut stream)) {
-                hear(order, Asker(stream));
+                handler(order, Asker(stream));
             }
         }
     });
-    Ok(())
 }
 
 /// Gives an order to the cluster of this directory, and waits for the outcome; `None` if there is no cluster.
 pub fn order(order: Order) -> Option<io::Result<Outcome>> {
-    let stream = address().and_then(|own| UnixStream::connect_addr(&own));
-    let mut stream = stream.ok().filter(is_ours)?;
-    let sent = send(&mut stream, &order);
-    Some(sent.and_then(|()| receive(&mut stream)))
+    Some(Peer::connect(None)?.request(order))
 }
 
-/// The name of the socket: a directory is one whatever path leads to it.
-fn address() -> io::Result<SocketAddr> {
+/// The socket of the cluster, or of the single node in `slot`. All paths to a directory give the same name.
+fn address(slot: Option<u16>) -> io::Result<SocketAddr> {
     let here = std::fs::metadata(".")?;
     let (user, device, file) = (geteuid().as_raw(), here.dev(), here.ino());
-    SocketAddr::from_abstract_name(format!("trialog-dev-{user}-{device}-{file}"))
+    let suffix = slot.map(|slot| format!("-{slot}")).unwrap_or_default();
+    SocketAddr::from_abstract_name(format!("trialog-dev-{user}-{device}-{file}{suffix}"))
 }
 
 /// Such a socket has no permissions: whoever is at the other end says who they are.

@@ -5,6 +5,7 @@ mod control;
 mod environment;
 mod node;
 mod plan;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -28,7 +29,7 @@ const VOTERS: &str = "controller.quorum.voters";
 pub struct Args {
     #[command(subcommand)]
     order: Option<Order>,
-    /// Run a cluster of COUNT processes. Control them with `trialog dev add`, `kill`, `restart`, `pause` and `resume`.
+    /// Run a cluster of COUNT processes. Control them with `trialog dev add`, `kill`, `restart`, `pause`, `resume` and `stop`.
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::NODES_MAX)))]
     nodes: Option<u16>,
     /// Client port (default 9092; 0 picks a free one). A cluster also uses the following ports.
@@ -50,6 +51,7 @@ pub struct Args {
 /// Runs what is asked for until it is stopped, or passes on an order to what runs.
 pub fn run(args: Args) -> Result<(), Failure> {
     match (args.order, args.nodes) {
+        (Some(Order::Stop { node: None, all }), _) => stop::run(all),
         (Some(order), _) => obey(order),
         (None, Some(count)) => cluster::run(&args, count),
         (None, None) => run_one(args),
@@ -100,6 +102,8 @@ fn run_one(args: Args) -> Result<(), Failure> {
     let data = data(&config.log_dirs().join(", "), temporary.as_ref());
     let clients = config.advertised_listeners().first();
     let clients = clients.map(|listener| listener.name.clone());
+    let (stop_sender, stop_requests) = std::sync::mpsc::channel();
+    let data_in_greeting = data.clone();
     let ended = serve::run(Serve {
         notes: properties.notes(&config),
         config,
@@ -107,14 +111,17 @@ fn run_one(args: Args) -> Result<(), Failure> {
         bind_all: false,
         options: args.options,
         ready: Some(Box::new(move |bound| {
+            // The node handles stop signals by now.
+            stop::listen(stop_sender);
             let clients = bound.iter().find(|own| Some(&own.name) == clients.as_ref());
             if let Some(clients) = clients {
                 let address = format!("{}:{}", bracketed(&clients.host), clients.port);
-                greet(&address, &data, "");
+                greet(&address, &data_in_greeting, "");
             }
         })),
     });
     remove(temporary);
+    stop::respond(stop_requests.try_iter(), "node", &data, &ended);
     ended
 }
 
