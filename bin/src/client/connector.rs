@@ -1,7 +1,7 @@
-//! How the commands connect: the bootstrap addresses, and the properties of `--command-config`.
+//! How the commands connect: the bootstrap addresses, and the properties of `--command-config` and `-X`.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use trialog_core::config::properties::{self, Entry};
@@ -11,8 +11,48 @@ use trialog_tls::{CLIENT_PROPERTIES, Context};
 
 use super::bootstrap::{self, Protocol};
 use super::librdkafka::{self, Translation};
-use crate::properties::{providers, text};
+use crate::properties::{Override, providers, text};
 use crate::security::Login;
+
+/// Properties of the Java client, kcat and rpk that the commands do not read, and what to use instead.
+const REPLACEMENTS: [(&[&str], &str); 11] = [
+    (
+        &["acks", "enable.idempotence"],
+        "`produce` is always idempotent, with acks=all",
+    ),
+    (&["auto.offset.reset"], "Use `consume --offset`"),
+    (&["brokers"], "Use --bootstrap-server"),
+    (
+        &["compression.type", "compression.codec"],
+        "Use `produce --compression`",
+    ),
+    (&["group.id"], "Use `consume --group`"),
+    (
+        &["isolation.level"],
+        "`consume` reads uncommitted records unless you pass --read-committed",
+    ),
+    (
+        &[
+            "request.timeout.ms",
+            "delivery.timeout.ms",
+            "message.timeout.ms",
+        ],
+        "Use --timeout",
+    ),
+    (&["user", "pass"], "Use sasl.username and sasl.password"),
+    (&["tls.enabled"], "Use security.protocol=SSL or SASL_SSL"),
+    (&["tls.ca"], "Use ssl.ca.location"),
+    (
+        &["tls.cert", "tls.key"],
+        "Use ssl.certificate.location and ssl.key.location",
+    ),
+];
+/// Settings that describe what the commands always do.
+const IMPLIED: [(&str, &str); 3] = [
+    ("acks", "all"),
+    ("acks", "-1"),
+    ("enable.idempotence", "true"),
+];
 
 /// The security settings and identity of a client. The default is anonymous plaintext.
 #[derive(Default)]
@@ -25,16 +65,26 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Reads the properties file of a Java or librdkafka client, if there is one. `addresses` override its `bootstrap.servers`.
+    /// Reads the properties file of a Java or librdkafka client, if there is one. `overrides` replace its properties, and
+    /// `addresses` replace `bootstrap.servers`. An override without effect is an error.
     ///
     /// Also returns warnings. Messages have no final period, and contain no secret.
     pub fn load(
         path: Option<&Path>,
+        overrides: &[Override],
         addresses: &[String],
     ) -> Result<(Connector, Vec<String>), String> {
         let entries = path.map(read_entries).transpose()?.unwrap_or_default();
         let pairs = entries.iter().cloned();
-        let mut values = pairs.map(|entry| (entry.name, entry.value)).collect();
+        let mut values = BTreeMap::from_iter(pairs.map(|entry| (entry.name, entry.value)));
+        let mut replaced = Vec::new();
+        for property in overrides {
+            if let Some(synonym) = librdkafka::synonym(property.name()) {
+                values.remove(synonym);
+                replaced.push(synonym.to_owned());
+            }
+            values.insert(property.name().to_owned(), property.value().to_owned());
+        }
         providers::resolve(&mut values).map_err(|(name, why)| format!("{name}: {why}"))?;
         let mut file = Translation::new(values)?;
 
@@ -67,6 +117,15 @@ impl Connector {
                 used.insert(name);
             }
         }
+        for property in overrides {
+            let is_replaced =
+                librdkafka::synonym(property.name()).is_some_and(|name| used.contains(name));
+            if is_replaced || IMPLIED.contains(&(property.name(), property.value())) {
+                continue;
+            }
+            require_used(property.name(), &used, protocol)?;
+        }
+        used.extend(replaced);
         let mut warnings = Vec::from_iter(connector.tls.iter().flat_map(Context::warnings));
         warnings.extend(unused_warning(&entries, &used, protocol));
         Ok((connector, warnings))
@@ -96,7 +155,7 @@ impl Connector {
         }
         if protocol.has_sasl && set("sasl.mechanism").is_none() {
             return Err(format!(
-                "{} needs sasl.mechanism and credentials in --command-config. Choose PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER: Kafka's default, Kerberos, is not supported",
+                "{} needs sasl.mechanism and credentials in --command-config or -X. Choose PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER: Kafka's default, Kerberos, is not supported",
                 protocol.name()
             ));
         }
@@ -132,6 +191,23 @@ fn configured_protocol(file: &Translation) -> Result<Option<Protocol>, String> {
         })
     });
     protocol.transpose()
+}
+
+fn require_used(name: &str, used: &BTreeSet<String>, protocol: Protocol) -> Result<(), String> {
+    if used.contains(name) || name.starts_with("config.providers") {
+        return Ok(());
+    }
+    let advice = match REPLACEMENTS.iter().find(|(names, _)| names.contains(&name)) {
+        Some((_, advice)) => (*advice).to_owned(),
+        None if name.starts_with("ssl.") || name.starts_with("sasl.") => format!(
+            "Check its spelling, and whether it applies to security.protocol={}",
+            protocol.name()
+        ),
+        None => "The commands read bootstrap.servers, client.id, security.protocol, ssl.*, sasl.* and config.providers".to_owned(),
+    };
+    Err(format!(
+        "the client property {name} would have no effect. {advice}"
+    ))
 }
 
 fn unused_warning(

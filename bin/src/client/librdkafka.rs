@@ -53,6 +53,14 @@ pub struct Translation {
     pub origins: Vec<(String, &'static str)>,
 }
 
+/// The other client's name for a property, if the two differ in nothing else.
+pub fn synonym(name: &str) -> Option<&'static str> {
+    let mut pairs = ALIASES
+        .into_iter()
+        .flat_map(|(one, other)| [(one, other), (other, one)]);
+    pairs.find(|(one, _)| *one == name).map(|(_, other)| other)
+}
+
 /// Doubles the backslashes that Java's syntax would take for escapes, and kcat's does not.
 pub fn protect_backslashes(text: &str) -> String {
     let lines = text.split_inclusive('\n').map(|line| {

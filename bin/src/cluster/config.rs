@@ -6,6 +6,19 @@ use crate::output::{plain, table};
 use crate::properties::Override;
 use crate::tools::options::Options;
 
+/// Properties that only clients have. In other commands `-X` sets them; here it would store them, and brokers accept unknown names.
+const CLIENT_ONLY: [&str; 9] = [
+    "bootstrap.servers",
+    "client.id",
+    "metadata.broker.list",
+    "sasl.mechanism",
+    "sasl.mechanisms",
+    "sasl.password",
+    "sasl.username",
+    "security.protocol",
+    "ssl.ca.location",
+];
+
 /// The arguments of `trialog cluster config`.
 #[derive(clap::Args)]
 pub struct Args {
@@ -22,6 +35,12 @@ pub struct Args {
 
 /// Applies the changes, and prints the resulting properties.
 pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
+    let mut names = args.config.iter().map(Override::name);
+    if let Some(name) = names.find(|name| CLIENT_ONLY.contains(name)) {
+        return Err(Failure::usage(format_args!(
+            "{name} is a client property, and here -X sets broker properties. Pass it with --command-property."
+        )));
+    }
     let client = &mut options.connect()?;
     let not_live = || Failure::failed("that broker is not running. See `trialog status`.");
     let mut current = configs::of_broker(client, args.broker)?.ok_or_else(not_live)?;

@@ -1,5 +1,8 @@
 //! The flags that all client commands share: how to connect, and how to print.
 
+mod properties;
+
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +10,7 @@ use std::time::Duration;
 use trialog_core::wire::Str;
 use trialog_core::wire::reader::STRING_BYTES_MAX;
 
+use self::properties::ClientProperties;
 use crate::client::{Client, Connector, Error};
 use crate::dev;
 use crate::exit::{self, Failure};
@@ -15,7 +19,9 @@ use crate::output::plain;
 /// Which cluster to connect to, and how.
 #[derive(clap::Args)]
 pub struct Bootstrap {
-    /// Brokers to connect to, separated by commas. A prefix such as PLAINTEXT:// or SSL:// is accepted. Default: bootstrap.servers of --command-config, else those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
+    #[command(flatten)]
+    properties: ClientProperties,
+    /// Brokers to connect to, separated by commas. A prefix such as PLAINTEXT:// or SSL:// is accepted. Default: the client property bootstrap.servers, else those of the `trialog dev -n` that runs in this directory, else 127.0.0.1:9092.
     #[arg(
         short,
         long,
@@ -36,14 +42,21 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// The bootstrap addresses, of which there is at least one, and the settings of `--command-config`.
+    /// The bootstrap addresses, of which there is at least one, and the settings of `--command-config` and `-X`.
     pub fn load(&self) -> Result<(Vec<String>, Arc<Connector>), Failure> {
         let path = self.command_config.as_deref();
+        let properties = &self.properties.values;
         let sentence = |text| match path {
-            Some(path) => plain(&format!("--command-config {}: {text}.", path.display())),
+            Some(path) if properties.is_empty() => {
+                plain(&format!("--command-config {}: {text}.", path.display()))
+            }
+            Some(path) => plain(&format!(
+                "--command-config {} with -X: {text}.",
+                path.display()
+            )),
             None => plain(&format!("{text}.")),
         };
-        let (connector, warnings) = Connector::load(path, &self.bootstrap_server)
+        let (connector, warnings) = Connector::load(path, properties, self.addresses()?)
             .map_err(|why| Failure::config(sentence(why)))?;
         warnings.into_iter().map(sentence).for_each(exit::say);
         let given = Some(connector.servers.clone()).filter(|servers| !servers.is_empty());
@@ -52,6 +65,22 @@ impl Bootstrap {
             servers.unwrap_or_else(|| vec!["127.0.0.1:9092".to_owned()]),
             Arc::new(connector),
         ))
+    }
+
+    /// The addresses that override `bootstrap.servers`. Those of the environment do not override `-X`.
+    fn addresses(&self) -> Result<&[String], Failure> {
+        let mut names = self
+            .properties
+            .values
+            .iter()
+            .map(|property| property.name());
+        match names.find(|name| ["bootstrap.servers", "metadata.broker.list"].contains(name)) {
+            None => Ok(&self.bootstrap_server),
+            Some(name) if self.properties.has_bootstrap_flag => Err(Failure::usage(format_args!(
+                "--bootstrap-server and the client property {name} are both set. Remove one."
+            ))),
+            Some(_) => Ok(&[]),
+        }
     }
 }
 
@@ -95,6 +124,33 @@ impl Options {
             true => exit::print(serde_json::to_string(result).map_err(Failure::failed)?),
             false => exit::print(text(result)),
         }
+    }
+
+    /// Runs `action` once for each distinct name, up to the first failure, and prints the texts or values that it has returned.
+    ///
+    /// The JSON is an object if there is one name, and otherwise an array.
+    pub fn print_each<T: serde::Serialize>(
+        &self,
+        names: &[Str],
+        separator: &str,
+        mut action: impl FnMut(&Str) -> Result<(String, T), Failure>,
+    ) -> Result<(), Failure> {
+        let (mut seen, mut texts, mut values) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let outcome = names
+            .iter()
+            .filter(|name| seen.insert(*name))
+            .try_for_each(|name| {
+                let (text, value) = action(name)?;
+                texts.push(text);
+                values.push(value);
+                Ok(())
+            });
+        match (names, &values[..]) {
+            (_, []) => {}
+            ([_], [value]) => self.print(value, |_| texts.join(separator))?,
+            _ => self.print(&values, |_| texts.join(separator))?,
+        }
+        outcome
     }
 }
 

@@ -229,3 +229,33 @@ fn the_open_file_limit_is_not_mistaken_for_tls() {
     status.fails(2, "open file limit");
     assert!(!status.stderr().contains("TLS"));
 }
+
+#[test]
+fn client_properties_on_the_command_line_log_in_and_override_the_file() {
+    let node = Node::start(|setup| setup);
+    let file = node.password_file("PLAIN", "alice", PASSWORD);
+    let succeeds = |file: &str, arguments: &str| {
+        let mut command = node.spawn(file, arguments);
+        assert_eq!((command.wait(), command.stderr()), (0, String::new()));
+        command.stdout()
+    };
+    let run = |arguments: &str, flag: &str| {
+        let mut command = Command::new(binary());
+        command.args(arguments.split(' '));
+        command.args(file.lines().flat_map(|line| [flag, line]));
+        // A flag overrides the environment.
+        command.env("TRIALOG_BOOTSTRAP_SERVER", &node.ssl);
+        let mut command = Process::spawn(&mut command);
+        assert_eq!((command.wait(), command.stderr()), (0, String::new()));
+        command.stdout()
+    };
+    run("topic create t -X retention.ms=77000", "--command-property");
+    assert!(run("topic describe t", "-X").contains("77000"));
+    run("consume t -e", "-X");
+
+    node.spawn(&file, "topic list -X sasl.password=wrong")
+        .fails(1, "rejected the login");
+    let other = node.password_file("GSSAPI", "alice", PASSWORD);
+    let listed = succeeds(&other, "topic list --json -X sasl.mechanism=PLAIN");
+    assert!(listed.contains(r#""name":"t""#), "{listed}");
+}
