@@ -109,6 +109,16 @@ impl Producer {
         self.queues[index].records.push(record);
     }
 
+    /// Buffers a record for the given partition. Returns false if the producer has no such partition.
+    pub fn push_to(&mut self, partition: i32, record: RecordToWrite) -> bool {
+        let found = self
+            .queues
+            .binary_search_by_key(&partition, |queue| queue.partition.index);
+        found
+            .map(|index| self.queues[index].records.push(record))
+            .is_ok()
+    }
+
     /// Returns once all buffered records are acknowledged.
     pub fn flush(&mut self) -> Result<()> {
         while self.queues.iter().any(|queue| !queue.records.is_empty()) {

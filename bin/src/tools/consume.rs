@@ -38,6 +38,9 @@ pub struct Args {
     /// epoch milliseconds). A group's committed offsets take precedence. Default: start.
     #[arg(short, long, value_name = "POSITION", allow_negative_numbers = true)]
     offset: Option<Position>,
+    /// The same as --offset start, which is the default.
+    #[arg(long, conflicts_with = "offset")]
+    from_beginning: bool,
     /// Exit before this position, or at the current end if that comes first. +N counts from where the command begins.
     #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
     until: Option<Position>,
@@ -299,14 +302,19 @@ impl Consumer<'_> {
             plain(&joined(&partitions))
         ));
         if is_first_join
-            && self.args.offset.is_some()
+            && (self.args.offset.is_some() || self.args.from_beginning)
             && partitions
                 .iter()
                 .any(|partition| self.committed.contains_key(partition))
         {
-            exit::say(
-                "the group's committed offsets override --offset. Change them with `trialog group reset`.",
-            );
+            let flag = if self.args.from_beginning {
+                "--from-beginning"
+            } else {
+                "--offset"
+            };
+            exit::say(format_args!(
+                "the group's committed offsets override {flag}. Change them with `trialog group reset`."
+            ));
         }
         self.assign(partitions)
     }

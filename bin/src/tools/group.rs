@@ -1,5 +1,7 @@
 //! `trialog group`: lists, describes, resets and deletes consumer groups.
 
+mod reset;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -7,8 +9,8 @@ use serde_json::json;
 use trialog_core::wire::{ErrorCode, Str};
 
 use super::options::{Options, name};
-use crate::client::groups::{self, Generation};
-use crate::client::offsets::{self, Isolation, LATEST, Position};
+use crate::client::groups;
+use crate::client::offsets::{self, LATEST};
 use crate::client::{Client, Offsets, TopicPartition};
 use crate::exit::Failure;
 use crate::output::{counted, joined, or_dash, plain, table};
@@ -26,36 +28,18 @@ pub struct Args {
 enum Command {
     /// List the groups, with their total lag.
     List,
-    /// Show a group's members, and its lag in each partition.
+    /// Show the members of groups, and their lag in each partition.
     Describe {
-        #[arg(value_parser = name)]
-        group: Str,
+        #[arg(required = true, value_name = "GROUP", value_parser = name)]
+        groups: Vec<Str>,
     },
-    /// Set the committed offsets of a group that has no members.
-    Reset(Reset),
-    /// Delete a group that has no members, and its offsets.
+    /// Set the committed offsets of groups that have no members.
+    Reset(reset::Args),
+    /// Delete groups that have no members, and their offsets.
     Delete {
-        #[arg(value_parser = name)]
-        group: Str,
+        #[arg(required = true, value_name = "GROUP", value_parser = name)]
+        groups: Vec<Str>,
     },
-}
-
-#[derive(clap::Args)]
-struct Reset {
-    #[arg(value_parser = name)]
-    group: Str,
-    /// The new position: start, end, an offset, +N (after the committed offset), -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and epoch milliseconds).
-    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
-    to: Position,
-    /// Reset these topics. Default: all partitions for which the group has an offset.
-    #[arg(short, long, value_delimiter = ',', value_parser = name)]
-    topic: Vec<Str>,
-    /// Reset only these partitions of the topics.
-    #[arg(short, long, value_delimiter = ',', requires = "topic")]
-    partition: Vec<i32>,
-    /// Show the new offsets without committing them.
-    #[arg(long)]
-    dry_run: bool,
 }
 
 #[derive(Serialize)]
@@ -93,14 +77,6 @@ struct Partition {
     member: Option<String>,
 }
 
-#[derive(Serialize)]
-struct Change {
-    topic: String,
-    partition: i32,
-    old_offset: Option<i64>,
-    new_offset: i64,
-}
-
 /// Runs a `group` subcommand.
 pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
     let client = &mut options.connect()?;
@@ -116,33 +92,36 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             });
             table(["group", "type", "state", "lag"], rows)
         }),
-        Command::Describe { group } => options.print(&describe(client, group)?, Description::text),
-        Command::Reset(args) => options.print(&reset(client, args)?, |changes| {
-            let rows = changes.iter().map(|row| {
-                [
-                    row.topic.clone(),
-                    row.partition.to_string(),
-                    or_dash(row.old_offset),
-                    row.new_offset.to_string(),
-                ]
-            });
-            let outcome = if args.dry_run {
-                "Dry run: nothing was changed."
-            } else {
-                "Committed the new offsets."
-            };
-            format!(
-                "{}\n\n{outcome}",
-                table(["topic", "partition", "old", "new"], rows)
-            )
+        Command::Describe { groups: ids } => options.print_each(ids, "\n\n", |group| {
+            let description = describe(client, group)?;
+            Ok((description.text(), description))
         }),
-        Command::Delete { group } => {
-            existing(client, group)?;
-            groups::delete(client, group)?;
-            options.print(&json!({"group": group.as_str(), "deleted": true}), |_| {
-                format!("Deleted group {}.", plain(group))
+        Command::Reset(args) => reset::run(client, args, options),
+        Command::Delete { groups: ids } => {
+            for group in ids {
+                let description = existing(client, group)?;
+                // For a single group, the coordinator's own check comes early enough.
+                if ids.len() > 1 {
+                    require_no_members(group, &description)?;
+                }
+            }
+            options.print_each(ids, "\n", |group| {
+                groups::delete(client, group)?;
+                let deletion = json!({"group": group.as_str(), "deleted": true});
+                Ok((format!("Deleted group {}.", plain(group)), deletion))
             })
         }
+    }
+}
+
+fn require_no_members(group: &Str, description: &groups::Description) -> Result<(), Failure> {
+    match description.members.len() {
+        0 => Ok(()),
+        members => Err(Failure::failed(format_args!(
+            "group {} has {}: stop its consumers first.",
+            plain(group),
+            counted(members, "member")
+        ))),
     }
 }
 
@@ -221,53 +200,6 @@ fn describe(client: &mut Client, id: &Str) -> Result<Description, Failure> {
         members: members.collect(),
         partitions: partitions.collect(),
     })
-}
-
-fn reset(client: &mut Client, args: &Reset) -> Result<Vec<Change>, Failure> {
-    let group = &args.group;
-    let members = groups::describe(client, group)?.map_or(0, |group| group.members.len());
-    if members > 0 && !args.dry_run {
-        return Err(Failure::failed(format_args!(
-            "group {} has {}: stop its consumers first.",
-            plain(group),
-            counted(members, "member")
-        )));
-    }
-    let old = groups::committed(client, group, false)?;
-    let partitions = match args.topic.is_empty() {
-        true => distinct(old.keys()),
-        false => client.partitions(&args.topic, &args.partition)?,
-    };
-    if partitions.is_empty() {
-        return Err(Failure::failed(format_args!(
-            "group {} has no committed offsets. To create some, pass --topic.",
-            plain(group)
-        )));
-    }
-    if let Position::Ahead(count) = args.to
-        && let Some(partition) = partitions.iter().find(|key| !old.contains_key(key))
-    {
-        return Err(Failure::failed(plain(&format!(
-            "+{count} counts from the committed offset, and group {group} has none for {partition}. Pass an absolute position, or select other partitions with --partition."
-        ))));
-    }
-    let new = offsets::resolve(
-        client,
-        &partitions,
-        args.to,
-        &old,
-        Isolation::ReadUncommitted,
-    )?;
-    if !args.dry_run {
-        groups::commit(client, &Generation::none(group), &new)?;
-    }
-    let changes = new.iter().map(|(key, offset)| Change {
-        topic: key.topic.to_string(),
-        partition: key.index,
-        old_offset: old.get(key).copied(),
-        new_offset: *offset,
-    });
-    Ok(changes.collect())
 }
 
 fn distinct<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Vec<TopicPartition> {

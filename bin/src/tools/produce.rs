@@ -1,5 +1,7 @@
 //! `trialog produce`: writes each line of stdin as a record.
 
+mod json;
+
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::sync::mpsc::{self, Receiver};
 use std::time::SystemTime;
@@ -47,6 +49,12 @@ pub struct Args {
     /// Send empty values as null, which deletes their keys from a compacted topic.
     #[arg(short = 'Z', long)]
     tombstones: bool,
+    /// Read each line as a record in the JSON of `trialog consume --json`, with its key, headers and timestamp.
+    #[arg(short = 'J', long, conflicts_with_all = ["key", "key_separator"])]
+    from_json: bool,
+    /// With --from-json: write each record to the partition that its line names.
+    #[arg(long, requires = "from_json", conflicts_with_all = ["partition", "key", "key_separator"])]
+    keep_partitions: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -103,29 +111,17 @@ fn produce(
             {
                 line_number += 1;
                 let line = chunk.slice_ref(line);
-                let (key, value) = match args
-                    .key_separator
-                    .as_ref()
-                    .map(|separator| split(&line, separator))
-                {
-                    None => (key.clone(), line),
-                    Some(Some((key, value))) => (Some(key), value),
-                    Some(None) => {
-                        return reject_input(
-                            producer,
-                            format!("line {line_number} has no key separator."),
-                        );
-                    }
-                };
-                let value = Some(value).filter(|value| !(args.tombstones && value.is_empty()));
-                let record = RecordToWrite {
-                    timestamp,
-                    key,
-                    value,
-                    headers: args.header.clone(),
-                };
-                buffered += size_estimate(&record);
-                producer.push(record);
+                if args.from_json && line.trim_ascii().is_empty() {
+                    continue;
+                }
+                if line_number == 1 {
+                    warn_about_json_flag(args, &line);
+                }
+                buffered += parse_line(args, key.as_ref(), line, timestamp)
+                    .and_then(|(record, partition)| push(args, producer, record, partition))
+                    .or_else(|why| {
+                        reject_input(producer, plain(&format!("line {line_number} {why}.")))
+                    })?;
                 if buffered >= BUFFER_BYTES {
                     producer.flush()?;
                     buffered = 0;
@@ -135,6 +131,69 @@ fn produce(
         producer.flush()?;
     }
     Ok(())
+}
+
+/// The record of a line, and the partition that the line names. The error continues the sentence "line 7 …".
+fn parse_line(
+    args: &Args,
+    key: Option<&Bytes>,
+    line: Bytes,
+    timestamp: i64,
+) -> Result<(RecordToWrite, Option<i32>), String> {
+    let (mut record, partition) = if args.from_json {
+        json::parse(&line, timestamp).map_err(|why| format!("is not a valid record: {why}"))?
+    } else {
+        let (key, value) = match &args.key_separator {
+            Some(separator) => {
+                let (key, value) = split(&line, separator).ok_or("has no key separator")?;
+                (Some(key), value)
+            }
+            None => (key.cloned(), line),
+        };
+        let record = RecordToWrite {
+            timestamp,
+            key,
+            value: Some(value),
+            headers: Vec::new(),
+        };
+        (record, None)
+    };
+    record
+        .value
+        .take_if(|value| args.tombstones && value.is_empty());
+    record.headers.extend_from_slice(&args.header);
+    Ok((record, partition))
+}
+
+/// Buffers a record, and returns its size. The error continues the sentence "line 7 …".
+fn push(
+    args: &Args,
+    producer: &mut Producer,
+    record: RecordToWrite,
+    partition: Option<i32>,
+) -> Result<usize, String> {
+    let size = size_estimate(&record);
+    if !args.keep_partitions {
+        producer.push(record);
+        return Ok(size);
+    }
+    let partition = partition.ok_or("names no partition, which --keep-partitions needs")?;
+    match producer.push_to(partition, record) {
+        true => Ok(size),
+        false => Err(format!(
+            "names partition {partition}, which topic {} does not have. Add partitions, or leave out --keep-partitions",
+            args.topic
+        )),
+    }
+}
+
+/// `consume --json | produce --json` looks like a copy, but stores each line as a value.
+fn warn_about_json_flag(args: &Args, line: &[u8]) {
+    if args.options.json && !args.from_json && matches!(json::parse(line, 0), Ok((_, Some(_)))) {
+        exit::say(
+            "--json only formats the summary, so each line becomes a value. To read the records of `consume --json`, pass --from-json.",
+        );
+    }
 }
 
 /// Fails after it has sent the records before the invalid input.
