@@ -7,9 +7,11 @@
 mod client;
 mod cluster;
 mod dev;
+mod dump;
 mod endpoint;
 mod exit;
 mod format;
+mod health;
 mod listeners;
 mod logging;
 mod output;
@@ -61,24 +63,34 @@ enum Command {
     ///
     /// Exit codes: 0 healthy, 1 problems found, 2 no broker responds.
     Status(status::Args),
+    /// Check that one node is ready, through its --metrics address. This is the container image's health check.
+    ///
+    /// Exit codes: 0 ready, 1 not ready or no response.
+    Health(health::Args),
     /// Recover a cluster that has lost its metadata quorum: make this stopped node the only voter.
     ///
     /// For a cluster in which a majority of the voters has lost its disks, or all voters have new addresses. Stop every node, compare
     /// the surviving copies with --dry-run, and recover from the newest. Then run `trialog recover --join` on the other nodes that kept
     /// their disks.
     Recover(recover::Args),
-    /// Grow and shrink a cluster: move replicas, and add or remove nodes. Works with Apache Kafka, too.
+    /// Print or verify the segments, metadata log and internal topics of a stopped node. Reads Apache Kafka's files, too.
+    ///
+    /// Exit codes: 0 intact, 1 faults found, 2 --verify found a running node.
+    Dump(dump::Args),
+    /// Operate a cluster: move replicas, elect leaders, add or remove nodes, and show disks and feature levels. Works with Apache Kafka, too.
     Cluster(cluster::Args),
-    /// Create, list, describe, alter and delete topics.
+    /// Create, list, describe, alter and delete topics, and delete their oldest records.
     Topic(tools::topic::Args),
     /// List, describe, reset and delete consumer groups.
     Group(tools::group::Args),
-    /// End a transaction that blocks readers. `trialog status` finds them.
+    /// List transactions, and end one that blocks readers.
     Transaction(tools::transaction::Args),
     /// List, set and delete the SCRAM credentials of users.
     User(tools::user::Args),
     /// List, add and remove ACLs.
     Acl(tools::acl::Args),
+    /// List, set and delete client quotas.
+    Quota(tools::quota::Args),
     /// Write each line of stdin to a topic.
     Produce(tools::produce::Args),
     /// Print the records of topics, alone or in a consumer group.
@@ -102,13 +114,16 @@ fn main() -> ExitCode {
         Command::RandomUuid => exit::print(format::random_id()),
         Command::Start(args) => start::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Health(args) => health::run(&args),
         Command::Recover(args) => recover::run(&args),
+        Command::Dump(args) => dump::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Topic(args) => tools::topic::run(&args),
         Command::Group(args) => tools::group::run(&args),
         Command::Transaction(args) => tools::transaction::run(&args),
         Command::User(args) => tools::user::run(&args),
         Command::Acl(args) => tools::acl::run(&args),
+        Command::Quota(args) => tools::quota::run(&args),
         Command::Produce(args) => tools::produce::run(&args),
         Command::Consume(args) => tools::consume::run(&args),
         Command::Completions { shell } => print_completions(shell),

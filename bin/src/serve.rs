@@ -212,6 +212,10 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         hooks: Hooks {
             witness,
             ready: Some(ready),
+            disk_usage: Some(
+                trialog_net::disk_usage::watch(&boot)
+                    .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?,
+            ),
             ..Hooks::default()
         },
     };

@@ -1,7 +1,5 @@
 //! `trialog topic`: creates, lists, describes, alters and deletes topics.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use trialog_core::wire::Str;
 use trialog_core::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -132,7 +130,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
                     return Err(already_exists(topic));
                 }
             }
-            for_each(&args.topics, options, "\n", |topic| {
+            options.print_each(&args.topics, "\n", |topic| {
                 let verb = match create(client, topic, args)? {
                     true => "Created",
                     false => "Kept the existing",
@@ -160,7 +158,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             all_configs,
         } => {
             client.partitions(topics, &[])?;
-            for_each(topics, options, "\n\n", |topic| {
+            options.print_each(topics, "\n\n", |topic| {
                 let description = describe(client, topic, *all_configs)?;
                 Ok((description.text(), description))
             })
@@ -175,7 +173,7 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
             for topic in topics {
                 is_deletable(client, topic, *if_exists)?;
             }
-            for_each(topics, options, "\n", |topic| {
+            options.print_each(topics, "\n", |topic| {
                 let deleted = is_deletable(client, topic, *if_exists)?;
                 let text = if deleted {
                     admin::delete_topic(client, topic)?;
@@ -189,33 +187,6 @@ pub fn run(Args { command, options }: &Args) -> Result<(), Failure> {
         }
         Command::DeleteRecords(args) => delete_records::run(client, args, options),
     }
-}
-
-/// Runs `action` once for each topic, up to the first failure, and prints the texts or values that it has returned.
-///
-/// The JSON is an object if the command names one topic, and otherwise an array.
-fn for_each<T: Serialize>(
-    topics: &[Str],
-    options: &Options,
-    separator: &str,
-    mut action: impl FnMut(&Str) -> Result<(String, T), Failure>,
-) -> Result<(), Failure> {
-    let (mut seen, mut texts, mut values) = (BTreeSet::new(), Vec::new(), Vec::new());
-    let outcome = topics
-        .iter()
-        .filter(|topic| seen.insert(*topic))
-        .try_for_each(|topic| {
-            let (text, value) = action(topic)?;
-            texts.push(text);
-            values.push(value);
-            Ok(())
-        });
-    match (topics, &values[..]) {
-        (_, []) => {}
-        ([_], [value]) => options.print(value, |_| texts.join(separator))?,
-        _ => options.print(&values, |_| texts.join(separator))?,
-    }
-    outcome
 }
 
 /// Returns false if the topic does not exist and `if_exists` allows that.
