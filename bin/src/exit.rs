@@ -83,7 +83,16 @@ pub fn at_panic(last: impl Fn() + Send + Sync + 'static) {
 }
 
 /// Prints what clap says: help is no failure.
-pub fn usage(error: &clap::Error) -> ExitCode {
+pub fn usage(mut error: clap::Error) -> ExitCode {
+    use clap::error::{ContextKind, ContextValue};
+    // The value of a client property may be a password.
+    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    if flag.is_some_and(|flag| flag.starts_with("--command-property")) {
+        error.insert(
+            ContextKind::InvalidValue,
+            ContextValue::String("[hidden]".to_owned()),
+        );
+    }
     // Without a terminal there is nobody to tell.
     let _ = error.print();
     ExitCode::from(if error.use_stderr() { 64 } else { 0 })

@@ -168,6 +168,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
         // A node with any formatted directory already belongs to a cluster.
         Some(_) if !is_new(&config) => InitialVoters::None,
+        Some(_)
+            if let Some(dir) = config
+                .log_dirs()
+                .iter()
+                .find(|dir| has_logs(Path::new(dir))) =>
+        {
+            return Err(Failure::failed(format_args!(
+                "{dir} has logs but no meta.properties, so --discover does not format it. Restore that file, or empty the directory."
+            )));
+        }
         Some(listen) => discovery::run(&config, &cluster_id, listen, &args.discover)?,
     };
     for outcome in format(
@@ -476,8 +486,12 @@ fn format(
 }
 
 fn has_partitions(dir: &Path) -> bool {
+    is_formatted(dir) && has_logs(dir)
+}
+
+fn has_logs(dir: &Path) -> bool {
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    is_formatted(dir) && entries.any(|entry| entry.path().join("partition.metadata").exists())
+    entries.any(|entry| entry.path().join("partition.metadata").exists())
 }
 
 /// Writes the files into `dir`, which is created if needed, and syncs them.

@@ -106,7 +106,7 @@ fn main() -> ExitCode {
     allocator::refuse_huge_pages();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(usage) => return exit::usage(&usage),
+        Err(usage) => return exit::usage(usage),
     };
     let ended = match cli.command {
         Command::Dev(args) => dev::run(args),

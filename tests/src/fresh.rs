@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn the_map_tells_the_import_order() {
         let way = import_order();
-        assert!(way.starts_with("`node -> api -> ") && way.ends_with(", config}`"));
+        assert!(way.starts_with("`node -> api -> ") && way.ends_with(", escape}`"));
         let stale = format!("# Map\n{}\nmore\n", way.replace("{log, peer} -> ", ""));
         assert_eq!(map(&stale), format!("# Map\n{way}\nmore\n"));
     }

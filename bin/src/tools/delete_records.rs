@@ -1,5 +1,7 @@
 //! `trialog topic delete-records`: raises the log start offsets of a topic's partitions.
 
+use std::time::SystemTime;
+
 use serde::Serialize;
 use trialog_core::wire::Str;
 
@@ -56,9 +58,7 @@ pub fn run(client: &mut Client, args: &Args, options: &Options) -> Result<(), Fa
     };
     let (previous, mut starts) = (resolve(Position::Start)?, resolve(args.before)?);
     let ends = resolve(Position::End)?;
-    if let Position::Offset(offset) = args.before {
-        check_offset(args, offset, &ends)?;
-    }
+    check_position(args, &previous, &ends)?;
     if !args.dry_run {
         starts = deletion::delete_records(client, &starts)?;
     }
@@ -76,14 +76,24 @@ pub fn run(client: &mut Client, args: &Args, options: &Options) -> Result<(), Fa
     options.print(&report, Report::text)
 }
 
-/// Other commands clamp an offset to the end of each partition. Here that would turn a mistake into the loss of all records.
-fn check_offset(args: &Args, offset: i64, ends: &Offsets) -> Result<(), Failure> {
-    if args.partition.is_empty() && ends.len() > 1 {
-        return Err(Failure::usage(
-            "each partition has its own offsets, so an offset needs --partition.",
-        ));
-    }
-    match ends.iter().find(|(_, end)| offset > **end) {
+/// Other commands clamp a position to the end of each partition. Here that would turn a mistake into the loss of all records.
+fn check_position(args: &Args, starts: &Offsets, ends: &Offsets) -> Result<(), Failure> {
+    let beyond_end = match args.before {
+        Position::Offset(_) if args.partition.is_empty() && ends.len() > 1 => {
+            return Err(Failure::usage(
+                "each partition has its own offsets, so an offset needs --partition.",
+            ));
+        }
+        Position::Time(ms) if ms > offsets::epoch_ms(SystemTime::now()) => {
+            return Err(Failure::usage(
+                "that time is in the future; one without a zone is UTC. To delete all records, pass --before end.",
+            ));
+        }
+        Position::Offset(offset) => ends.iter().find(|(_, end)| offset > **end),
+        Position::Ahead(count) => ends.iter().find(|(key, end)| count > **end - starts[*key]),
+        Position::Start | Position::End | Position::BeforeEnd(_) | Position::Time(_) => None,
+    };
+    match beyond_end {
         None => Ok(()),
         Some((partition, end)) => Err(Failure::failed(format_args!(
             "nothing was deleted: {} ends at offset {end}. To delete all its records, pass --before end.",

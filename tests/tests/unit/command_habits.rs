@@ -125,18 +125,17 @@ fn groups_are_reset_by_partition_and_by_a_shift() {
         let description = cli.json(&format!("group describe {group}"));
         column(&description["partitions"], "committed_offset")
     };
-    let changes = cli.json("group reset g h -t t --to 5");
-    assert_eq!(
-        column(&changes, "group"),
-        json!(["g", "g", "g", "h", "h", "h"])
-    );
+    cli.text("group reset g -t t --to 5");
+    cli.text("group reset h -t t --to 5");
     cli.text("group reset g -t t:0,2 --shift-by -2");
     cli.text("group reset g -t t -p 2 --shift-by 100");
     cli.text("group reset g --to end --dry-run");
     assert_eq!(committed("g"), json!([3, 5, 10]));
-    cli.text("group reset g h --shift-by -4");
+    cli.text("group reset g --shift-by -4");
+    cli.text("group reset h --shift-by -4");
     for (command, code, message) in [
-        ("reset g new -t t --shift-by -1", 1, "new has none for t-0"),
+        ("reset new -t t --shift-by -1", 1, "new has none for t-0"),
+        ("reset g --to start -t t h", 64, "unexpected argument"),
         ("reset g -t t:3 --to 0", 1, "has no partition 3"),
         ("reset g -t t:0,u:1 --to 0", 64, "Repeat --topic"),
         ("reset g -t t:0 -p 1 --to 0", 64, "either with --partition"),
@@ -153,7 +152,7 @@ fn groups_are_reset_by_partition_and_by_a_shift() {
         member.stderr().contains("override --from-beginning")
     });
     cli.spawn("group delete g h").fails(1, "h has 1 member");
-    cli.spawn("group reset g h --to end")
+    cli.spawn("group reset h --to end")
         .fails(1, "h has 1 member");
     member.stop();
     assert_eq!(committed("g"), json!([0, 1, 6]));
@@ -205,6 +204,7 @@ fn no_client_property_is_ignored_and_x_still_sets_topic_and_broker_properties() 
             "--command-property",
         ),
         ("topic -X client.id=a list", 64, "after the subcommand"),
+        ("topic list -X sasl.password:a", 64, "value '[hidden]'"),
         ("group list -X bootstrap.servers=", 64, "are both set"),
         ("consume t --from-beginning -o end", 64, "cannot be used"),
     ] {

@@ -67,6 +67,10 @@ fn records_are_deleted_up_to_a_position() {
         .fails(64, "needs --partition");
     cli.spawn("topic delete-records t --before 5 -p 0")
         .fails(1, "t-0 ends at offset 4");
+    cli.spawn("topic delete-records t --before +5")
+        .fails(1, "t-0 ends at offset 4");
+    cli.spawn("topic delete-records t --before @2262-01-01T00:00:00Z")
+        .fails(64, "in the future");
     let plan = cli.json("topic delete-records t --before end --dry-run");
     assert_eq!(column(&plan["partitions"], "start_offset"), json!([4, 4]));
     assert_eq!(starts(), json!([0, 0]));

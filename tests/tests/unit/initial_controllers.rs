@@ -57,3 +57,31 @@ fn a_majority_of_the_initial_controllers_starts_the_cluster() {
     );
     assert_eq!(partitions_in(broker.data()).len(), 2);
 }
+
+#[test]
+fn discovery_does_not_format_over_logs() {
+    let home = tempfile::tempdir().expect("a directory");
+    let node = setup(home.path(), 1);
+    node.format();
+    assert!(node.start().stop().0.success());
+    for dir in [node.data(), &home.path().join("1/metadata")] {
+        std::fs::remove_file(dir.join("meta.properties")).expect("a formatted directory");
+    }
+    let mut format = std::process::Command::new(trialog_tests::broker::binary());
+    format.args([
+        "format",
+        "-t",
+        "dHJpYWxvZy10ZXN0cy0xMQ",
+        "--discovery-listener",
+        "127.0.0.1:0",
+    ]);
+    format
+        .args(["--discover", &node.controllers(), "-c"])
+        .arg(home.path().join("1/server.properties"));
+    let (status, _, errors) =
+        trialog_tests::broker::finish(&mut format, trialog_tests::cluster::PATIENCE);
+    assert!(
+        status.code() == Some(1) && errors.contains("has logs but no meta.properties"),
+        "{errors}"
+    );
+}

@@ -7,7 +7,7 @@ image:
 
 # The number of pods. Each is a broker whose node id is the pod's ordinal. Drain brokers before you lower it.
 replicas: 3
-# The pods with the lowest ordinals are also voters of the metadata quorum.
+# The pods with the lowest ordinals are also voters of the metadata quorum. Never lower this, or `replicas` below it.
 controllers: 3
 # Default: derived from the namespace and the release's name. Never change it.
 clusterId: ""

@@ -1,6 +1,4 @@
-//! `trialog group reset`: sets the committed offsets of groups that have no members.
-
-use std::collections::BTreeSet;
+//! `trialog group reset`: sets the committed offsets of a group that has no members.
 
 use serde::Serialize;
 use trialog_core::wire::Str;
@@ -17,8 +15,9 @@ use crate::tools::options::{Options, name};
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("target").required(true))]
 pub struct Args {
-    #[arg(required = true, value_name = "GROUP", value_parser = name)]
-    groups: Vec<Str>,
+    // Only one: in `--topic a b`, the second topic would become a group.
+    #[arg(value_parser = name)]
+    group: Str,
     /// The new position: start, end, an offset, +N (after the committed offset), -N (before the end), or @TIME (@2026-01-01T12:00:00Z, @-15m, or @ and epoch milliseconds).
     #[arg(
         long,
@@ -54,50 +53,27 @@ struct Selection {
     partitions: Vec<i32>,
 }
 
-/// The offsets of one group before and after the reset.
-struct Plan<'a> {
-    group: &'a Str,
-    old: Offsets,
-    new: Offsets,
-}
-
 #[derive(Serialize)]
 struct Change {
-    /// Set if the command names several groups.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<String>,
     topic: String,
     partition: i32,
     old_offset: Option<i64>,
     new_offset: i64,
 }
 
-/// Checks all groups, and then commits their offsets up to the first failure.
+/// Commits the new offsets, and prints them.
 pub fn run(client: &mut Client, args: &Args, options: &Options) -> Result<(), Failure> {
-    let selected = selected_partitions(client, args)?;
-    let mut plans = Vec::new();
-    for group in BTreeSet::from_iter(&args.groups) {
-        plans.push(plan(client, args, group, &selected)?);
+    let (old, new) = plan(client, args)?;
+    if !args.dry_run {
+        groups::commit(client, &Generation::none(&args.group), &new)?;
     }
-    let has_several = args.groups.len() > 1;
-    let mut changes = Vec::new();
-    let outcome: Result<(), Failure> = plans.iter().try_for_each(|Plan { group, old, new }| {
-        if !args.dry_run {
-            groups::commit(client, &Generation::none(group), new)?;
-        }
-        changes.extend(new.iter().map(|(key, offset)| Change {
-            group: has_several.then(|| group.to_string()),
-            topic: key.topic.to_string(),
-            partition: key.index,
-            old_offset: old.get(key).copied(),
-            new_offset: *offset,
-        }));
-        Ok(())
-    });
-    if !changes.is_empty() {
-        options.print(&changes, |changes| text(changes, args))?;
-    }
-    outcome
+    let changes = Vec::from_iter(new.iter().map(|(key, offset)| Change {
+        topic: key.topic.to_string(),
+        partition: key.index,
+        old_offset: old.get(key).copied(),
+        new_offset: *offset,
+    }));
+    options.print(&changes, |changes| text(changes, args))
 }
 
 /// The partitions of `--topic` and `--partition`. Empty without them.
@@ -117,12 +93,9 @@ fn selected_partitions(client: &mut Client, args: &Args) -> Result<Vec<TopicPart
     Ok(distinct(selected.iter()))
 }
 
-fn plan<'a>(
-    client: &mut Client,
-    args: &Args,
-    group: &'a Str,
-    selected: &[TopicPartition],
-) -> Result<Plan<'a>, Failure> {
+/// The group's offsets before and after the reset.
+fn plan(client: &mut Client, args: &Args) -> Result<(Offsets, Offsets), Failure> {
+    let (group, selected) = (&args.group, selected_partitions(client, args)?);
     if let Some(description) = groups::describe(client, group)?
         && !args.dry_run
     {
@@ -131,7 +104,7 @@ fn plan<'a>(
     let old = groups::committed(client, group, false)?;
     let partitions = match args.topic.is_empty() {
         true => distinct(old.keys()),
-        false => selected.to_vec(),
+        false => selected,
     };
     if partitions.is_empty() {
         return Err(Failure::failed(format_args!(
@@ -155,26 +128,19 @@ fn plan<'a>(
         &old,
         Isolation::ReadUncommitted,
     )?;
-    Ok(Plan { group, old, new })
+    Ok((old, new))
 }
 
 fn text(changes: &[Change], args: &Args) -> String {
     let rows = changes.iter().map(|change| {
         [
-            or_dash(change.group.as_ref()),
             change.topic.clone(),
             change.partition.to_string(),
             or_dash(change.old_offset),
             change.new_offset.to_string(),
         ]
     });
-    let offsets = match args.groups.len() {
-        1 => table(
-            ["topic", "partition", "old", "new"],
-            rows.map(|[_, cells @ ..]| cells),
-        ),
-        _ => table(["group", "topic", "partition", "old", "new"], rows),
-    };
+    let offsets = table(["topic", "partition", "old", "new"], rows);
     match args.dry_run {
         true => format!("{offsets}\n\nDry run: nothing was changed."),
         false => format!("{offsets}\n\nCommitted the new offsets."),
