@@ -16,6 +16,12 @@ pub fn is_known_difference(kafka: &Outcome, ours: &Outcome) -> bool {
         }
         // Kafka's controller advertises this API, but has no handler for it.
         ApiKey::DescribeUserScramCredentials => ours.listener == Listener::Controller && has_failed,
+        // Kafka's controller stores a broker property unchecked. Trialog's checks it as a broker does.
+        ApiKey::IncrementalAlterConfigs => {
+            ours.listener == Listener::Controller
+                && ours.case == "type 4, invalid value"
+                && ours.response.replace("INVALID_REQUEST", "NONE") == kafka.response
+        }
         // Kafka allows another login only in a session that expires.
         ApiKey::SaslHandshake => {
             kafka.response.contains("ILLEGAL_SASL_STATE")
