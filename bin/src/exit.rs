@@ -6,12 +6,12 @@ use std::process::ExitCode;
 
 use trialog_core::escape;
 
-/// A command that did not do what was asked.
+/// The failure of a command.
 #[derive(Debug)]
 pub struct Failure {
     /// The process's exit code.
     pub code: u8,
-    /// What, why, and what to do next; empty if all is said.
+    /// The problem, its cause and the next step; empty if the command has already printed them.
     pub message: String,
 }
 
@@ -44,13 +44,13 @@ impl Failure {
 /// Writes a line of text or JSON to stdout, with invisible characters escaped. A closed pipe (`| head`) ends the command silently.
 ///
 /// # Errors
-/// What cannot be written is not lost in silence: exit code 1, or 141 as of a command that a closed pipe ended.
+/// A failed write is never ignored: it gives exit code 1, or 141 for a closed pipe, as SIGPIPE would.
 pub fn print(line: impl fmt::Display) -> Result<(), Failure> {
     writeln!(io::stdout().lock(), "{}", escape::output(&line.to_string()))
         .map_err(|error| unwritten(&error))
 }
 
-/// What becomes of a command whose result cannot be written.
+/// The failure of a command whose result cannot be written.
 pub fn unwritten(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure {
@@ -63,7 +63,7 @@ pub fn unwritten(error: &io::Error) -> Failure {
 
 /// Writes a message to stderr, with invisible characters escaped.
 pub fn say(line: impl fmt::Display) {
-    // Whoever read it may be gone, or its disk full: no reason to end differently.
+    // The reader may be gone, or the disk full. That must not change the exit code.
     let _ = writeln!(
         io::stderr(),
         "trialog: {}",
@@ -71,8 +71,7 @@ pub fn say(line: impl fmt::Display) {
     );
 }
 
-/// A panic anywhere is a broken invariant of ours: nothing may go on as if it held. After `last`, the process ends with exit
-/// code 70.
+/// A panic on any thread is a broken invariant, so the process must not continue. It runs `last`, then exits with code 70.
 pub fn at_panic(last: impl Fn() + Send + Sync + 'static) {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -93,7 +92,7 @@ pub fn usage(mut error: clap::Error) -> ExitCode {
             ContextValue::String("[hidden]".to_owned()),
         );
     }
-    // Without a terminal there is nobody to tell.
+    // If the output is closed, the error cannot be reported.
     let _ = error.print();
     ExitCode::from(if error.use_stderr() { 64 } else { 0 })
 }

@@ -31,7 +31,7 @@ pub const META_PROPERTIES: &str = "meta.properties";
 /// Where an operator gets the cluster id.
 const CLUSTER_ID_HELP: &str = "All nodes need the same cluster id, from -t or the CLUSTER_ID environment variable. For a new cluster, generate it once with `trialog random-uuid`. For an existing one, take it from `trialog status` or from meta.properties of another node";
 
-/// What `trialog format` takes.
+/// The arguments of `trialog format`.
 #[derive(clap::Args)]
 pub struct Args {
     /// The node's configuration file, in the format of Kafka's server.properties. Optional if KAFKA_* variables configure the node.
@@ -306,7 +306,7 @@ fn id_mismatch(stored: &str, requested: &str) -> String {
     )
 }
 
-/// Tells the operator of an unformatted node how to format it.
+/// Instructions for formatting an unformatted node.
 pub fn instructions(config: &Config, file: Option<&Path>, overrides: &[Override]) -> String {
     let command = command(config, file, overrides);
     match has_other_nodes(config) && stored_cluster_id(config).is_none() {
@@ -400,7 +400,7 @@ pub fn meta_property(dir: &Path, name: &str) -> Option<String> {
     value.filter(|value| !value.is_empty())
 }
 
-/// A word as a shell takes it whole.
+/// Quotes `word` so that a shell reads it as one argument.
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./=:,@%+".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -452,9 +452,9 @@ fn format(
         .map(|_| Uuid::random_from(rand::random()))
         .collect();
     if let InitialVoters::Listed(list) = voters
-        && let Some(own) = list.iter().find(|item| item.id.0 == config.node_id())
+        && let Some(local) = list.iter().find(|item| item.id.0 == config.node_id())
     {
-        directory_ids[config.metadata_log_dir()] = own.directory;
+        directory_ids[config.metadata_log_dir()] = local.directory;
     }
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -503,12 +503,12 @@ pub fn write_all(dir: &Path, files: &[FormatFile]) -> io::Result<()> {
             None => dir.to_owned(),
         };
         make_directory(&parent)?;
-        let place = parent.join(file.name.as_str());
+        let path = parent.join(file.name.as_str());
         let beside = parent.join(format!("{}.tmp", file.name));
         let mut writing = File::create(&beside)?;
         writing.write_all(&file.content)?;
         writing.sync_all()?;
-        fs::rename(&beside, &place)?;
+        fs::rename(&beside, &path)?;
         sync_directory(&parent)?;
     }
     Ok(())
@@ -581,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_formatted_once_and_whole() {
+    fn a_directory_is_formatted_once_and_completely() {
         let home = tempfile::tempdir().expect("a directory");
         let (one, two) = (home.path().join("deep/one"), home.path().join("two"));
         let (one, two) = (one.display().to_string(), two.display().to_string());

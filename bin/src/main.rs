@@ -36,7 +36,7 @@ use trialog_net::allocator::{self, Allocator};
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// What scripts may rely on.
+/// The exit codes that scripts may rely on.
 const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure or violation, 2 inconclusive or no broker responds, 64 usage error, 70 internal error, 78 configuration error";
 
 /// A Kafka-compatible event log with a deterministic chaos simulator.
@@ -103,7 +103,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    allocator::refuse_huge_pages();
+    allocator::disable_huge_pages();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(usage) => return exit::usage(usage),

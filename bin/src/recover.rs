@@ -192,12 +192,12 @@ fn confirm(args: &Args) -> Result<(), Failure> {
             "nothing was changed. Pass --yes to continue without a terminal.",
         ));
     }
-    let mut answer = String::new();
+    let mut reply = String::new();
     let prompted = io::stderr().write_all(b"\nContinue? [y/N] ");
     prompted
-        .and_then(|()| io::stdin().read_line(&mut answer))
+        .and_then(|()| io::stdin().read_line(&mut reply))
         .map_err(Failure::failed)?;
-    match answer.trim().to_lowercase().as_str() {
+    match reply.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::failed("nothing was changed.")),
     }

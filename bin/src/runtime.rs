@@ -96,7 +96,7 @@ pub fn start_threads(tuning: &Tuning, sasl: SaslThreads, tls: Tls) -> Result<Thr
     })
 }
 
-/// The runtime lives until the process ends: dropping it would wait for DNS lookups in flight.
+/// The runtime is never dropped: that would wait for DNS lookups in flight.
 fn network_runtime(threads: usize) -> io::Result<Handle> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(threads)

@@ -29,7 +29,7 @@ use crate::logging::LogFormat;
 use crate::runtime::{self, IoDriver};
 use crate::{format, listeners, security, signals};
 
-/// Frames that have begun to arrive may take so many bytes together, and more where the largest one asks for it.
+/// The minimum memory budget for incomplete frames. It is larger if the largest allowed frame needs more.
 const FRAME_MEMORY_MIN: u64 = 256 << 20;
 
 /// The end of the recording, if there is one.
@@ -101,13 +101,13 @@ impl Recording {
     }
 }
 
-/// What to run.
+/// The node to run, and its options.
 pub struct Serve {
     /// The node's configuration.
     pub config: Config,
-    /// What the operator should hear of it.
+    /// Notes on the configuration, to log at startup.
     pub notes: Vec<String>,
-    /// What to do about a log directory that does not exist or is not formatted.
+    /// The advice for a log directory that does not exist or is not formatted.
     pub unformatted: String,
     /// Whether listeners without a host bind to all interfaces.
     pub bind_all: bool,
@@ -236,7 +236,7 @@ async fn node(serve: Serve) -> Result<(), Failure> {
         ended = driver::run(node, world) => ended,
         never = announce => never,
     };
-    // Nobody waits for a device that does not answer: its threads, and the locks on the directories, end with the process.
+    // Do not wait for a stalled device: its threads, and the locks on the directories, end with the process.
     std::mem::forget(disk);
     match ended {
         Ended::Halted(Halt::Clean) => {
@@ -287,7 +287,7 @@ fn advertised(config: &Config, bound: &[ListenerBoot]) -> String {
     listeners.collect::<Vec<_>>().join(", ")
 }
 
-/// The recorder that was asked for.
+/// The recorder, if recording is enabled.
 fn record(
     recording: &Recording,
     config: &Config,

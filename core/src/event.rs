@@ -1,4 +1,4 @@
-//! What happened, as a closed enum: it feeds logs, traces, coverage marks, reports and metrics, and decides nothing.
+//! The node's events, as a closed enum. They feed logs, traces, coverage marks, reports and metrics, and affect no decision.
 
 mod cleaner;
 mod cluster;
@@ -32,11 +32,11 @@ pub enum Level {
     Info,
     /// Something was rejected or repaired.
     Warn,
-    /// Something is lost to service until someone acts.
+    /// Something is unavailable until an operator acts.
     Error,
 }
 
-/// One thing that happened in a step.
+/// One event of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A rare branch was reached.
@@ -122,7 +122,7 @@ pub enum Event {
         recovered: bool,
     },
     /// Recovery truncated incomplete writes that were never acknowledged as durable.
-    TailCut {
+    TailTruncated {
         /// `topic-partition`.
         log: String,
         /// Where the log ends now.
@@ -130,7 +130,7 @@ pub enum Event {
         /// Bytes removed.
         bytes: u64,
     },
-    /// A partition is offline: file, offset, reason and what to do, ready for people.
+    /// A partition is offline. The message gives the file, offset, reason and remedy.
     PartitionOffline {
         /// `topic-partition`.
         log: String,
@@ -172,7 +172,7 @@ pub enum Event {
 /// Why the core closes a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseWhy {
-    /// The request could not be decoded: what and where.
+    /// The request could not be decoded. The text gives the problem and its position.
     Malformed(String),
     /// An API key or version that is not served.
     Unsupported {
@@ -202,9 +202,9 @@ pub enum CloseWhy {
     AcksZeroFailed,
     /// There are too many connections: `max.connections.per.ip` and its overrides, or `max.connections`.
     TooManyConnections {
-        /// From this address; `None`: in all.
+        /// The address whose limit is reached; `None` for the limit on all connections.
         of: Option<String>,
-        /// How many there may be.
+        /// The maximum number of connections.
         limit: u32,
     },
     /// Connections arrive too fast.
@@ -216,8 +216,8 @@ pub enum CloseWhy {
     NewController,
     /// The listener is not in `early.start.listeners`, and the node has not loaded its ACLs yet.
     NotReady,
-    /// The metadata directory has stalled, so the client must turn to a broker with current metadata.
+    /// The metadata directory has stalled, so the client must use a broker with current metadata.
     DiskStalled,
-    /// This node opened the connection, and needs it no more.
+    /// This node opened the connection and no longer needs it.
     Done,
 }

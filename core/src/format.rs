@@ -1,8 +1,8 @@
-//! What a formatted log directory holds before its first start: `meta.properties` and `bootstrap.checkpoint`, and with a dynamic
-//! quorum the snapshot that names its first voters.
+//! The files of a newly formatted log directory: `meta.properties`, `bootstrap.checkpoint`, and for a dynamic quorum the snapshot with its
+//! initial voters.
 //!
-//! Pure: says which bytes go where. Whoever writes them syncs every file and every directory (an empty `bootstrap.checkpoint` after
-//! a power cut keeps a node from starting), in the order of the list: `meta.properties` comes last and makes a directory formatted.
+//! Does no I/O. The caller must write and sync every file and directory in list order, because an empty `bootstrap.checkpoint` after power loss
+//! keeps a node from starting. `meta.properties` comes last and marks the directory as formatted.
 
 pub mod recovery;
 
@@ -82,7 +82,7 @@ impl FromStr for InitialController {
     }
 }
 
-/// What to format a node with.
+/// The options for formatting a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format<'a> {
     /// The node's configuration.
@@ -91,7 +91,7 @@ pub struct Format<'a> {
     pub cluster_id: &'a str,
     /// The id of each log directory, in the order of `log.dirs`.
     pub directory_ids: &'a [Uuid],
-    /// Feature levels that are asked for; the others are Kafka's for a new cluster, as far as this release has them.
+    /// The requested feature levels. Other features get Kafka's levels for a new cluster, as far as this release supports them.
     pub features: &'a [(&'a str, i16)],
     /// With [`InitialVoters::Listed`], the metadata directory must have the id that the list gives this node.
     pub voters: InitialVoters<'a>,
@@ -119,7 +119,7 @@ impl<'a> Format<'a> {
     /// The files of each log directory, in the order of `log.dirs`, each list in the order in which it is written.
     ///
     /// # Errors
-    /// Something that is asked for cannot be: what, and what to do.
+    /// The options are invalid. The message gives the problem and the remedy.
     pub fn files(&self) -> Result<Vec<Vec<FormatFile>>, String> {
         self.check()?;
         let bootstrap = self.encode(&self.bootstrap()?);
@@ -170,7 +170,7 @@ impl<'a> Format<'a> {
         if let Some(at) = (1..ids.len()).find(|at| ids[..*at].contains(&ids[*at])) {
             return Err(format!("the directory id {} is given twice", ids[at]));
         }
-        // As it stands in a properties file: nothing that would have to be escaped or is cut off there.
+        // It is written to a properties file as is, so it must have no character that needs escaping or would be trimmed.
         let plain = |c: char| c.is_ascii_graphic() && c != '\\';
         if self.cluster_id.is_empty() || !self.cluster_id.chars().all(plain) {
             return Err("the cluster id must be one word of ASCII; `trialog format` makes one, or take `kafka-storage.sh random-uuid`".to_owned());
@@ -201,7 +201,7 @@ impl<'a> Format<'a> {
     }
 
     fn bootstrap(&self) -> Result<Checkpoint, String> {
-        let asked = |name: &str| {
+        let requested = |name: &str| {
             self.features
                 .iter()
                 .find(|(feature, _)| *feature == name)
@@ -227,12 +227,12 @@ impl<'a> Format<'a> {
                 });
             }
         }
-        let level = asked(features::METADATA_VERSION).unwrap_or(features::METADATA_VERSION_MAX);
-        for (name, own) in self.features {
-            let needed = features::needed_metadata_version(name, *own);
+        let level = requested(features::METADATA_VERSION).unwrap_or(features::METADATA_VERSION_MAX);
+        for (name, feature_level) in self.features {
+            let needed = features::needed_metadata_version(name, *feature_level);
             if *name != features::METADATA_VERSION && level < needed {
                 return Err(format!(
-                    "{name} could not be set to {own} because it depends on metadata.version level {needed}"
+                    "{name} could not be set to {feature_level} because it depends on metadata.version level {needed}"
                 ));
             }
         }
@@ -254,7 +254,7 @@ impl<'a> Format<'a> {
             .map(|name| {
                 (
                     name,
-                    asked(name).unwrap_or(features::default_level(name, level)),
+                    requested(name).unwrap_or(features::default_level(name, level)),
                 )
             })
             .filter(|(_, level)| *level > 0)
@@ -420,9 +420,9 @@ mod tests {
                 &[("metadata.version", 21), ("group.version", 1)],
             ),
         ];
-        for (asked, expected) in cases {
-            let files = format(&[], asked, false).expect("fine");
-            let checkpoint = Checkpoint::decode(&files[0][0].content).expect("whole");
+        for (requested, expected) in cases {
+            let files = format(&[], requested, false).expect("fine");
+            let checkpoint = Checkpoint::decode(&files[0][0].content).expect("valid");
             assert_eq!(finalized(&checkpoint), expected);
         }
     }
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_options_are_rejected() {
         type Levels<'a> = &'a [(&'a str, i16)];
         let cases: [(Levels, bool, &str); 6] = [
             (

@@ -1,40 +1,40 @@
-//! The whole boundary between the core and the world.
+//! The boundary between the core and its driver.
 //!
 //! # The contract
-//! A driver owns connections, files and clocks. It calls [`Node::step`](crate::node::Node::step) with one [`Input`]
-//! and carries out the [`Effect`]s in the order of the list. The core owns every decision; the driver owns none: it
-//! never retries, reorders a connection's bytes, interprets a frame, or drops an effect.
+//! A driver owns connections, files and clocks. It calls [`Node::step`](crate::node::Node::step) with one [`Input`] and carries out the
+//! [`Effect`]s in list order. The core makes every decision: the driver never retries, reorders a connection's bytes, interprets a frame, or
+//! drops an effect.
 //!
-//! **Connections.** The driver names each connection with a [`ConnId`] that it never uses again, listens on
-//! the listeners of [`Boot`], and cuts bytes into frames with [`wire::frame`](crate::wire::frame), up to the limit that the core
-//! set (it starts at [`FRAME_LIMIT_UNTRUSTED`]). After [`Effect::Pause`] it delivers no further frame of that connection until
-//! [`Effect::Resume`] (frames that it has cut already wait with it), unless the connection ends by itself: then they come right before
-//! its [`Input::Closed`]. [`Effect::Send`]s of a connection leave in order, whole;
-//! [`Input::Sent`] tells as the bytes reach the operating system. After [`Effect::Close`] the driver sends what it was given before, then
-//! closes, and answers with one [`Input::Closed`]; a connection that ends by itself yields one `Closed` too. No input of a
+//! **Connections.** The driver gives each connection a [`ConnId`] that it never reuses, listens on the listeners of [`Boot`], and splits bytes
+//! into frames with [`wire::frame`](crate::wire::frame), up to the limit that the core has set (initially [`FRAME_LIMIT_UNTRUSTED`]). After
+//! [`Effect::Pause`] it delivers no frame of that connection, not even one already decoded, until [`Effect::Resume`]. If a paused connection
+//! ends by itself, those frames are delivered right before its [`Input::Closed`]. A connection's [`Effect::Send`]s are written in order and
+//! completely; [`Input::Sent`] reports the bytes that have reached the operating system. After [`Effect::Close`] the driver writes the earlier
+//! sends, closes the connection, and delivers one [`Input::Closed`]. A connection that ends by itself also yields one `Closed`. No input of a
 //! connection follows its `Closed`.
 //!
-//! **Disk.** Files and directories are ids that the core chooses. Every [`DiskOp`] is answered by exactly one
-//! [`Input::Disk`] with its [`Token`], in any order; the core issues what depends on a completion only after it.
-//! Operations on the entries of one directory take effect in the order of issue. An id follows its file through renames.
-//! - [`DiskDone::Written`]: survives a killed process. Data of overlapping reads issued after it is seen by them.
-//! - [`DiskDone::Synced`]: survives power loss. A [`DiskOp::Sync`] covers the writes, truncates and sizes of its files that
-//!   *completed before it was issued*, says nothing of the files' directory entries, and blocks nothing else. It is not atomic.
-//! - [`DiskOp::SyncDir`] makes the directory's entries durable as they were when it was issued: creations, renames, removals.
-//! - Overwriting synced bytes leaves each 512-byte sector old or new at power loss.
-//! - A failed sync is never retried by anyone.
+//! **Disk.** The core chooses the ids of files and directories. Every [`DiskOp`] completes with exactly one [`Input::Disk`] that carries its
+//! [`Token`], in any order; the core issues a dependent operation only after that completion. Operations on the entries of one directory take
+//! effect in the order of issue. An id follows its file through renames.
+//! - [`DiskDone::Written`]: the data survives a process crash, and reads issued afterwards see it.
+//! - [`DiskDone::Synced`]: the data survives power loss.
+//! - [`DiskOp::Sync`] covers the writes, truncations and size changes of its files that *completed before it was issued*.
+//! - A `Sync` does not cover the files' directory entries, blocks no other operation, and is not atomic.
+//! - [`DiskOp::SyncDir`] makes the directory's entries durable as of its issue: creations, renames, removals.
+//! - Overwriting synced bytes leaves each 512-byte sector either old or new after power loss.
+//! - Neither side ever retries a failed sync.
 //! - Operations on a [background file](FileId::in_background) may yield to others, but they always make progress.
 //!
-//! **Work.** [`Effect::Work`] is a pure job over payload bytes; the driver calls [`work::run`](crate::work::run), inline or on another
-//! thread, and returns the facts with [`Input::Worked`], in any order.
+//! **Work.** [`Effect::Work`] is a pure job over payload bytes. The driver calls [`work::run`](crate::work::run), inline or on another thread,
+//! and returns the result with [`Input::Worked`], in any order.
 //!
-//! **Security.** The driver runs TLS, and reports a client's certificate with [`Input::Certified`] before the connection's first frame. It
-//! also holds the secrets and the randomness of SASL: each [`Effect::Sasl`] gets one [`Input::Sasl`], even after the connection's `Closed`.
+//! **Security.** The driver runs TLS, and reports a client's certificate with [`Input::Certified`] before the connection's first frame. It also
+//! holds the secrets and the randomness of SASL: each [`Effect::Sasl`] gets one [`Input::Sasl`], even after the connection's `Closed`.
 //!
-//! **Time.** Each step is given [`Now`]. After each step the driver asks
-//! [`Node::next_wakeup`](crate::node::Node::next_wakeup) and sends [`Input::Wakeup`] then or soon after, unless another input came first and moved it.
+//! **Time.** Each step receives [`Now`]. After each step the driver reads [`Node::next_wakeup`](crate::node::Node::next_wakeup) and sends
+//! [`Input::Wakeup`] at that time or soon after, unless an earlier input has changed it.
 //!
-//! **Shutdown.** [`Input::Shutdown`] asks for a graceful stop; the core ends with [`Effect::Halt`] and accepts no step after it.
+//! **Shutdown.** [`Input::Shutdown`] requests a graceful stop. The core ends with [`Effect::Halt`] and accepts no step after it.
 
 use std::fmt;
 use std::time::Duration;
@@ -51,40 +51,42 @@ use crate::ids::{ConnId, DirId, FileId, ListenerId};
 use crate::mutant::Mutants;
 use crate::rng::Rng;
 use crate::time::{Now, WallMs};
-use crate::work::{Facts, Job};
+use crate::work::{Job, JobResult};
 
 /// The frame limit of a connection that has not authenticated: 64 KiB.
 pub const FRAME_LIMIT_UNTRUSTED: u32 = 64 * 1024;
 
-/// Which room of the core waits for a completion.
+/// The component of the core that waits for a completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Room {
+pub enum Component {
     /// The log store.
     Log,
     /// The metadata quorum.
     Quorum,
-    /// Requests of clients.
+    /// The handlers of client requests.
     Api,
-    /// The coordinator of groups.
+    /// The group coordinator.
     Group,
-    /// This node's life as a broker.
+    /// The broker lifecycle: registration, heartbeats and shutdown.
     Broker,
-    /// Requests of clients that another node decides on.
+    /// Client requests that are forwarded to the active controller.
     Forward,
-    /// Copies of partitions that other brokers lead.
+    /// The replica fetchers.
     Follow,
     /// The transaction coordinator, and requests to other brokers for transactions.
     Transaction,
 }
 
-impl Room {
-    /// The kind of the connections that this module opens, and so their security settings.
+impl Component {
+    /// The kind of connections that this component opens, which selects their security settings.
     #[must_use]
     pub fn channel(self) -> Channel {
         match self {
-            Room::Follow | Room::Transaction => Channel::InterBroker,
-            Room::Quorum | Room::Broker | Room::Forward => Channel::Controller,
-            Room::Log | Room::Api | Room::Group => unreachable!("{self:?} opens no connections"),
+            Component::Follow | Component::Transaction => Channel::InterBroker,
+            Component::Quorum | Component::Broker | Component::Forward => Channel::Controller,
+            Component::Log | Component::Api | Component::Group => {
+                unreachable!("{self:?} opens no connections")
+            }
         }
     }
 }
@@ -98,23 +100,23 @@ pub enum SaslRole {
     Client(Channel),
 }
 
-/// Names one operation in flight. `slot` is reused, the pair (`slot`, `generation`) never.
+/// Identifies one operation in flight. `slot` is reused, but the pair (`slot`, `generation`) never is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token {
-    /// Who waits.
-    pub room: Room,
-    /// A place in the room's [`Pending`](crate::pending::Pending).
+    /// The component that receives the completion.
+    pub component: Component,
+    /// The index in the component's [`Pending`](crate::pending::Pending).
     pub slot: u32,
-    /// How often the place was used before.
+    /// How often the slot was used before.
     pub generation: u32,
 }
 
-/// What a node is given when it starts, besides its configuration and seed.
+/// The startup parameters of a node, besides its configuration and seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Boot {
-    /// The kernel's boot id: changes when the machine, and with it the page cache, was lost. All zero if unknown.
+    /// The kernel's boot id. It changes with every reboot, which loses the page cache. All zero if unknown.
     pub boot_id: [u8; 16],
-    /// The log directories, in the order of `log.dirs`. Each exists; its content is the core's to find out.
+    /// The log directories, in the order of `log.dirs`. Each exists; the core discovers its content.
     pub log_dirs: Vec<LogDirBoot>,
     /// The listeners that the driver has bound, in the order of `listeners`.
     pub listeners: Vec<ListenerBoot>,
@@ -144,16 +146,16 @@ pub struct ListenerBoot {
     pub port: u16,
 }
 
-/// What happened in the world.
+/// An event that the driver passes to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The node starts: the first input, once.
     Start,
     /// A peer opened a connection to `listener`.
     Opened {
-        /// Its name from now on.
+        /// The id of the new connection.
         conn: ConnId,
-        /// Where it came in.
+        /// The listener that accepted it.
         listener: ListenerId,
         /// The peer's address and port as text (`10.0.0.1:5000`, `[2001:db8::5]:5000`), for messages, quotas and ACLs.
         peer: String,
@@ -172,54 +174,54 @@ pub enum Input {
         /// The step's result.
         outcome: Outcome,
     },
-    /// The connection that [`Effect::Connect`] asked for is open.
+    /// An [`Effect::Connect`] has succeeded.
     Connected {
         /// The effect's token.
         token: Token,
-        /// Its name from now on.
+        /// The id of the new connection.
         conn: ConnId,
     },
-    /// The connection that [`Effect::Connect`] asked for could not be opened.
+    /// An [`Effect::Connect`] has failed.
     ConnectFailed {
         /// The effect's token.
         token: Token,
-        /// Why, for the log.
+        /// The cause, for logging.
         reason: ConnectError,
     },
-    /// A whole frame arrived, without its length.
+    /// A complete frame arrived. The length prefix is removed.
     Frame {
-        /// On which connection.
+        /// The connection.
         conn: ConnId,
         /// Header and body.
         frame: Bytes,
     },
     /// Bytes of earlier [`Effect::Send`]s reached the operating system.
     Sent {
-        /// On which connection.
+        /// The connection.
         conn: ConnId,
-        /// How many since the last such input.
+        /// The number of bytes since the previous `Sent`.
         bytes: u64,
     },
-    /// The connection has ended; its name is never heard again.
+    /// The connection has ended; its id never appears again.
     Closed {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// Why.
+        /// The cause.
         reason: CloseReason,
     },
     /// A disk operation completed.
     Disk {
         /// The effect's token.
         token: Token,
-        /// What came of it.
+        /// The operation's result.
         result: Result<DiskDone, DiskError>,
     },
     /// A job of [`Effect::Work`] is done.
     Worked {
         /// The effect's token.
         token: Token,
-        /// What it found.
-        facts: Facts,
+        /// The job's result.
+        result: JobResult,
     },
     /// The file system of a log directory has this much space. The node only reports it to clients, so a driver may send it rarely or never.
     DiskUsage {
@@ -230,20 +232,20 @@ pub enum Input {
         /// The free space that the node's user may fill.
         usable_bytes: u64,
     },
-    /// The time of [`Node::next_wakeup`](crate::node::Node::next_wakeup) has come.
+    /// The time of [`Node::next_wakeup`](crate::node::Node::next_wakeup) is reached.
     Wakeup,
-    /// The operator asks for a graceful stop.
+    /// The operator requests a graceful stop.
     Shutdown,
 }
 
 /// Why an outgoing connection failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectError {
-    /// Nobody listens there.
-    Refused,
-    /// No answer in time.
+    /// No process listens at that address.
+    ConnectionRefused,
+    /// The peer did not respond in time.
     TimedOut,
-    /// The name has no address.
+    /// The host name does not resolve.
     Unresolved,
     /// The TLS handshake failed.
     Tls,
@@ -260,67 +262,67 @@ pub enum CloseReason {
     Failed,
     /// A frame's length was negative or above the limit.
     FrameLimit,
-    /// The core asked for it.
-    Asked,
+    /// The core closed it with [`Effect::Close`].
+    CoreClosed,
 }
 
-/// What the driver must do.
+/// An action that the driver must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Open a connection to a peer, with the TLS settings of the token's [`Room::channel`]; answered by `Connected` or `ConnectFailed`.
+    /// Open a connection to a peer, with the TLS settings of the token's [`Component::channel`]. Completes with `Connected` or `ConnectFailed`.
     Connect {
-        /// For the answer.
+        /// Returned with the completion.
         token: Token,
-        /// Name or address.
+        /// The host name or IP address.
         host: String,
-        /// Port.
+        /// The TCP port.
         port: u16,
-        /// It has failed if nobody has answered within this time.
-        patience: Duration,
+        /// The attempt fails if it takes longer than this.
+        timeout: Duration,
     },
-    /// Send these bytes, after everything sent before on that connection. A whole frame, length included.
+    /// Send one complete frame, with its length prefix, after all earlier sends on that connection.
     Send {
-        /// Where to.
+        /// The connection.
         conn: ConnId,
-        /// What.
+        /// The frame's bytes.
         parts: Parts,
     },
-    /// Deliver no further frame of the connection until it ends; stop reading it.
+    /// Stop reading the connection and delivering its frames, until it is resumed or ends.
     Pause {
-        /// Which.
+        /// The connection.
         conn: ConnId,
     },
     /// Deliver frames again.
     Resume {
-        /// Which.
+        /// The connection.
         conn: ConnId,
     },
-    /// Send what was given before, then close.
+    /// Finish the earlier sends, then close the connection.
     Close {
-        /// Which.
+        /// The connection.
         conn: ConnId,
-        /// Why, for the log.
+        /// The reason, for logging.
         why: CloseWhy,
     },
-    /// Frames of the connection may be this long from now on, in bytes.
+    /// Set the connection's maximum frame size, in bytes.
     FrameLimit {
-        /// Which.
+        /// The connection.
         conn: ConnId,
         /// `socket.request.max.bytes` once the peer is trusted.
         limit: u32,
     },
-    /// A disk operation; answered by `Disk`.
+    /// Run a disk operation. Completes with [`Input::Disk`].
     Disk {
-        /// For the answer.
+        /// Returned with the completion.
         token: Token,
-        /// What.
+        /// The operation.
         op: DiskOp,
     },
-    /// A job over payload bytes; answered by `Worked`.
+    /// Run a job over payload bytes. Completes with [`Input::Worked`].
     Work {
-        /// For the answer.
+        /// Returned with the completion.
         token: Token,
-        /// What.
+        /// The job.
         job: Job,
     },
     /// Run one step of a SASL exchange; the result is [`Input::Sasl`]. A connection has at most one in flight.
@@ -334,7 +336,7 @@ pub enum Effect {
     },
     /// The node has ended; the driver closes everything and stops.
     Halt {
-        /// How.
+        /// Whether the stop is clean or fatal.
         halt: Halt,
     },
 }
@@ -344,7 +346,7 @@ pub enum Effect {
 pub enum Halt {
     /// After [`Input::Shutdown`]: everything is synced, the clean-shutdown markers are written.
     Clean,
-    /// The node cannot go on: what, why, and what to do next. Exit code 1.
+    /// The node cannot continue. The message gives the problem, its cause and the remedy. Exit code 1.
     Fatal(String),
 }
 
@@ -353,7 +355,7 @@ pub enum Halt {
 pub struct Name(String);
 
 impl Name {
-    /// Checks `name`; `None` if it is no single path component.
+    /// Validates `name`; `None` if it is not a single path component.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Option<Name> {
         let name = name.into();
@@ -380,147 +382,147 @@ impl fmt::Display for Name {
     }
 }
 
-/// One operation on a log directory. The comment of each says what completes it.
+/// One operation on a log directory. Each variant's comment names its completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Make `name` in `parent` and open it as `dir`. [`DiskDone::Done`], or [`DiskError::Exists`].
+    /// Create the directory `name` in `parent` and open it as `dir`. [`DiskDone::Done`], or [`DiskError::Exists`].
     MakeDir {
-        /// Where.
+        /// The parent directory.
         parent: DirId,
-        /// New entry.
+        /// The new directory's name.
         name: Name,
-        /// Its id from now on.
+        /// The id to give it.
         dir: DirId,
     },
     /// Open an existing directory as `dir`. [`DiskDone::Done`], or [`DiskError::NotFound`].
     OpenDir {
-        /// Where.
+        /// The parent directory.
         parent: DirId,
-        /// Entry.
+        /// The directory's name.
         name: Name,
-        /// Its id from now on.
+        /// The id to give it.
         dir: DirId,
     },
-    /// Forget the id of a directory. [`DiskDone::Done`].
+    /// Release the id of a directory. [`DiskDone::Done`].
     CloseDir {
-        /// Which.
+        /// The directory.
         dir: DirId,
     },
     /// Remove an empty directory; open ids of it stay valid for closing only. [`DiskDone::Done`].
     RemoveDir {
-        /// Where.
+        /// The parent directory.
         parent: DirId,
-        /// Entry.
+        /// The directory's name.
         name: Name,
     },
     /// One page of entries, in byte order of their names. [`DiskDone::Listed`].
     List {
-        /// Of which directory.
+        /// The directory.
         dir: DirId,
-        /// Start after this name; `None`: from the first.
+        /// Start after this name; `None` starts at the first entry.
         after: Option<Name>,
-        /// At most so many entries.
+        /// The maximum number of entries.
         limit: u32,
     },
     /// Create an empty file and open it as `file`. [`DiskDone::Done`], or [`DiskError::Exists`].
     Create {
-        /// Where.
+        /// The parent directory.
         dir: DirId,
-        /// New entry.
+        /// The new file's name.
         name: Name,
-        /// Its id from now on.
+        /// The id to give it.
         file: FileId,
     },
     /// Open an existing file as `file` for reading and writing. [`DiskDone::Opened`], or [`DiskError::NotFound`].
     Open {
-        /// Where.
+        /// The parent directory.
         dir: DirId,
-        /// Entry.
+        /// The file's name.
         name: Name,
-        /// Its id from now on.
+        /// The id to give it.
         file: FileId,
     },
-    /// Forget the id of a file. [`DiskDone::Done`]. Promises no durability.
+    /// Release the id of a file, without any guarantee of durability. [`DiskDone::Done`].
     Close {
-        /// Which.
+        /// The file.
         file: FileId,
     },
     /// Rename a file or directory within `dir`, replacing a file that has the new name. [`DiskDone::Done`].
     Rename {
-        /// Where.
+        /// The parent directory.
         dir: DirId,
-        /// Old entry.
+        /// The old name.
         from: Name,
-        /// New entry.
+        /// The new name.
         to: Name,
     },
     /// Remove a file's entry; open ids stay valid. [`DiskDone::Done`], or [`DiskError::NotFound`].
     Unlink {
-        /// Where.
+        /// The parent directory.
         dir: DirId,
-        /// Entry.
+        /// The file's name.
         name: Name,
     },
     /// Make the entries of `dir` durable. [`DiskDone::Synced`].
     SyncDir {
-        /// Which.
+        /// The directory.
         dir: DirId,
     },
     /// Write all of `data` at byte `at`, growing the file as needed. [`DiskDone::Written`].
     Write {
-        /// Which file.
+        /// The file.
         file: FileId,
         /// Byte position.
         at: u64,
-        /// What.
+        /// The bytes to write.
         data: Parts,
     },
     /// Read up to `len` bytes at `at`; short at the end of the file. [`DiskDone::Read`].
     Read {
-        /// Which file.
+        /// The file.
         file: FileId,
         /// Byte position.
         at: u64,
-        /// At most so many bytes.
+        /// The maximum number of bytes.
         len: u32,
     },
     /// Set the file's length; a longer one is filled with zeros. [`DiskDone::Done`].
     Truncate {
-        /// Which file.
+        /// The file.
         file: FileId,
         /// New length in bytes.
         len: u64,
     },
-    /// Reserve room for the first `len` bytes without changing the file's length. [`DiskDone::Done`], also where that cannot be done; or
-    /// [`DiskError::Full`].
+    /// Reserve disk space for the first `len` bytes without changing the file's length. [`DiskDone::Done`], even if the file system does not
+    /// support that, or [`DiskError::Full`].
     Allocate {
-        /// Which file.
+        /// The file.
         file: FileId,
-        /// Bytes.
+        /// The number of bytes to reserve.
         len: u64,
     },
     /// Set the file's modification time. [`DiskDone::Done`], also on a disk that keeps no times.
     SetModified {
-        /// Which file.
+        /// The file.
         file: FileId,
         /// The new time.
         time: WallMs,
     },
-    /// Make what completed before durable, of these files of one log directory. [`DiskDone::Synced`]. A driver may sync more.
+    /// Make the completed changes to these files of one log directory durable. [`DiskDone::Synced`]. A driver may sync more.
     Sync {
         /// The log directory that they are in: an id of [`Boot::log_dirs`].
         root: DirId,
-        /// Which; none twice.
+        /// The files, without duplicates.
         files: Vec<FileId>,
     },
 }
 
-/// What a disk operation brought.
+/// The result of a successful disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskDone {
     /// It took effect.
     Done,
-    /// The bytes are in the file: they survive a killed process.
+    /// The bytes are in the file, and survive a process crash.
     Written,
     /// Everything that it covers survives power loss.
     Synced,
@@ -529,13 +531,13 @@ pub enum DiskDone {
         /// Its length in bytes.
         len: u64,
     },
-    /// What was read.
+    /// The bytes that were read.
     Read(Bytes),
     /// A page of a directory.
     Listed {
         /// Entries, in byte order of their names.
         entries: Vec<Entry>,
-        /// There are further ones after the last.
+        /// More entries follow this page.
         more: bool,
     },
 }
@@ -543,7 +545,7 @@ pub enum DiskDone {
 /// One entry of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name. An entry whose name is no [`Name`] (not UTF-8) is left out by the driver.
+    /// Its name. The driver omits an entry whose name is not a valid [`Name`] (not UTF-8).
     pub name: Name,
     /// Is it a directory?
     pub dir: bool,
@@ -558,17 +560,17 @@ pub struct Entry {
 pub enum DiskError {
     /// No such entry.
     NotFound,
-    /// The entry is there already.
+    /// The entry already exists.
     Exists,
-    /// No room left.
+    /// No space is left.
     Full,
     /// The directory to remove has entries.
     NotEmpty,
-    /// The process or the machine has as many files open as it may: nothing was done, and nothing is in doubt.
+    /// The open file limit of the process or machine is reached. The operation had no effect.
     TooManyOpen,
-    /// The node's user may not do this there: nothing was done, and nothing is in doubt.
+    /// Permission is denied. The operation had no effect.
     Denied,
-    /// EIO and everything else: the content is in doubt.
+    /// EIO or any other error. The content on disk is unknown.
     Failed,
 }
 
@@ -587,7 +589,7 @@ impl fmt::Display for DiskError {
 }
 
 impl DiskError {
-    /// What an operator does about it.
+    /// The advice for the operator.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -601,12 +603,12 @@ impl DiskError {
     }
 }
 
-/// What one step asks for and tells; a driver reuses one and drains it after each step.
+/// The output of one step. A driver reuses one value and drains it after each step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// To be carried out, in this order.
     pub effects: Vec<Effect>,
-    /// What happened, for logs, metrics, traces and coverage; changes nothing.
+    /// Events for logs, metrics, traces and coverage. They require no action.
     pub events: Vec<Event>,
 }
 
@@ -621,39 +623,39 @@ impl Effects {
         self.effects.push(Effect::Disk { token, op });
     }
 
-    /// Tells an event.
+    /// Emits an event.
     pub fn event(&mut self, event: Event) {
         self.events.push(event);
     }
 
-    /// Tells that a rare branch was reached.
+    /// Records that a rare branch was reached.
     pub fn mark(&mut self, mark: crate::mark::Mark) {
         self.events.push(Event::Mark(mark));
     }
 }
 
-/// What [`Node::step`](crate::node::Node::step) hands down to a room that may issue effects: the moment, where effects go, the keyed
-/// randomness and the broken rule, if any. Borrowed for one call, never kept.
+/// The context that [`Node::step`](crate::node::Node::step) passes to a component: the time, the output, the keyed randomness and the active
+/// mutant, if any. Borrowed for one call, never stored.
 #[derive(Debug)]
 pub struct Cx<'a> {
     /// Both clocks at this step.
     pub now: Now,
-    /// Where effects and events go.
+    /// Collects effects and events.
     pub out: &'a mut Effects,
     /// The node's randomness.
     pub rng: &'a Rng,
-    /// The rule that is broken in this node: none, outside the simulator's mutant runs.
+    /// The active mutant; none outside the simulator's mutant runs.
     pub mutants: &'a mut Mutants,
 }
 
-/// Why a node wants to be woken.
+/// The reason for a wakeup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Wake {
-    /// Long work goes on in its next piece, now.
+    /// The next chunk of long-running work is due now.
     Continue,
-    /// A waiting fetch has waited long enough.
+    /// A delayed fetch expires.
     DelayedFetch,
-    /// A waiting produce has waited long enough.
+    /// A delayed produce expires.
     DelayedProduce,
     /// Appends wait for a sync round.
     SyncRound,
@@ -667,16 +669,16 @@ pub enum Wake {
     ProducerExpiry,
     /// Checkpoints are due.
     Checkpoint,
-    /// A request to the controller waits for commit until its timeout.
+    /// A controller request that waits for its commit times out.
     ControllerTimeout,
     /// A timer of a coordinator is due, such as a session, a rebalance or a transaction timeout.
     Groups,
-    /// Another voter of the metadata quorum is due: an election, a fetch, a look at the followers.
+    /// A timer of the metadata quorum is due: an election, a fetch, or the leader's check of its followers.
     Quorum,
-    /// A connection to another node, or an answer, is due.
+    /// A timer of a connection or request to another node is due.
     Peers,
-    /// The broker tells the controller that it is alive, or a broker was not heard of for too long.
+    /// A broker heartbeat is due, or a broker's session expires.
     Broker,
-    /// A copy of a partition is to be fetched, or a leader looks whether its followers keep up.
+    /// A replica fetch or an ISR check is due.
     Replicas,
 }

@@ -63,7 +63,7 @@ impl Keyring {
             let entries = jaas_entries(config, file, &name, mechanism)?;
             let client = Client::new(mechanism, &properties(config, &name, mechanism), &entries)
                 .map_err(|why| format!("connections to listener {name} of other nodes: {why}"));
-            // A single node connects to nobody.
+            // A single node opens no connections.
             if let (Err(why), false) = (&client, config.is_standalone()) {
                 return Err(why.clone());
             }
@@ -93,14 +93,15 @@ impl Keyring {
                 Some(server) => server.step(step, now.0, entropy, |id| issuer.keys(listener, id)),
                 None => Outcome::failed("the mechanism is not enabled"),
             },
-            SaslRole::Client(channel) => match self.clients.iter().find(|(own, _)| *own == channel)
-            {
-                Some((_, Ok(client))) => {
-                    client.step(step, entropy, |source| issuer.token(channel, source))
+            SaslRole::Client(channel) => {
+                match self.clients.iter().find(|(other, _)| *other == channel) {
+                    Some((_, Ok(client))) => {
+                        client.step(step, entropy, |source| issuer.token(channel, source))
+                    }
+                    Some((_, Err(why))) => Outcome::failed(why),
+                    None => Outcome::failed("the channel has no SASL"),
                 }
-                Some((_, Err(why))) => Outcome::failed(why),
-                None => Outcome::failed("the channel has no SASL"),
-            },
+            }
         }
     }
 }
@@ -122,8 +123,8 @@ pub fn jaas_entries(
             format!("listener.name.{listener}.{mechanism}.sasl.jaas.config: {why}")
         })?],
         None => {
-            let own = file.get(&format!("{listener}.KafkaServer"));
-            let section = own.or_else(|| file.get("KafkaServer"));
+            let of_listener = file.get(&format!("{listener}.KafkaServer"));
+            let section = of_listener.or_else(|| file.get("KafkaServer"));
             section.cloned().unwrap_or_default()
         }
     };

@@ -1,8 +1,7 @@
 //! The core of Trialog: a Kafka-compatible broker and controller as one deterministic state machine.
 //!
-//! The core does no input or output. A driver hands it [`io::Input`]s through [`node::Node::step`] and carries out
-//! the [`io::Effect`]s that come back; see [`io`] for the contract. It reads no clock, starts no thread, opens no
-//! file or socket, and draws no randomness but from the seed that it was given.
+//! The core does no I/O. A driver passes it [`io::Input`]s through [`node::Node::step`] and carries out the [`io::Effect`]s that it returns;
+//! see [`io`] for the contract. It reads no clock, starts no thread, opens no file or socket, and derives all randomness from its seed.
 #![forbid(unsafe_code)]
 
 pub mod acl;

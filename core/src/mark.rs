@@ -5,15 +5,15 @@
 /// A rare branch worth proving that some scenario reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mark {
-    /// Recovery cut a damaged tail that nothing had promised.
+    /// Recovery truncated a torn tail that was never acknowledged as durable.
     TornTailCut,
-    /// Recovery found damage below the durable frontier and took the partition offline.
+    /// Recovery found corruption below the durable frontier and took the partition offline.
     RotDetected,
     /// An index was missing or wrong and was rebuilt.
     IndexRebuilt,
-    /// A completion arrived for something that no longer waits.
+    /// A completion arrived for an operation that has no waiter any more.
     StaleCompletion,
-    /// A retried batch of an idempotent producer was answered with its first offset.
+    /// A retried batch of an idempotent producer was acknowledged with its original offset.
     DuplicateBatch,
     /// A batch came out of sequence.
     OutOfOrderSequence,
@@ -39,17 +39,17 @@ pub enum Mark {
     LogMoved,
     /// One sync round covered appends of several partitions.
     GroupCommit,
-    /// A fetch waited and was answered by an append.
+    /// An append completed a delayed fetch.
     FetchWokenByAppend,
-    /// A fetch waited until its time was over.
+    /// A delayed fetch expired.
     FetchTimedOut,
-    /// A fetch session answered with fewer partitions than it holds.
+    /// An incremental fetch response had fewer partitions than its session.
     IncrementalFetch,
     /// A directory failed and was fenced.
     DirectoryFenced,
     /// A connection was paused because a budget was spent.
     ConnectionPaused,
-    /// A frame was refused.
+    /// A frame was rejected.
     FrameRejected,
     /// The clean-shutdown marker was found.
     CleanStart,
@@ -61,33 +61,33 @@ pub enum Mark {
     FrontierRotated,
     /// A creation took more than one batch of the metadata log.
     LargeCreation,
-    /// A start aborted the metadata transaction that an earlier life left open.
+    /// A controller aborted the metadata transaction that a previous incarnation left open.
     TransactionAborted,
-    /// A controller asked for votes in a new epoch.
+    /// A controller requested votes in a new epoch.
     Candidate,
     /// A controller was elected by others.
     ControllerElected,
-    /// A leader of the metadata quorum gave up: a majority did not ask any more.
+    /// The quorum leader resigned, because a majority had stopped fetching.
     ControllerResigned,
     /// A controller found the leader.
     ControllerFollowed,
-    /// A controller heard nothing of its leader for too long.
+    /// A controller's fetch timeout expired without a response from its leader.
     LeaderLost,
-    /// A controller cut its metadata log where it differed from the leader's.
+    /// A controller truncated its metadata log where it diverged from the leader's.
     MetadataTruncated,
-    /// A controller that was far behind began anew from the leader's snapshot.
+    /// A controller that was far behind replaced its log with the leader's snapshot.
     SnapshotCopied,
-    /// A follower cut its copy of a partition where it differed from the leader's.
+    /// A follower truncated its replica where it diverged from the leader's.
     ReplicaTruncated,
-    /// A leader asked for a smaller in-sync set.
+    /// A leader proposed a smaller ISR.
     InSyncShrunk,
-    /// A leader asked for a larger in-sync set.
+    /// A leader proposed a larger ISR.
     InSyncGrown,
     /// After a crash a broker proved that it still has everything that it had synced.
     NothingLost,
-    /// A broker may have lost records, and told the controller so.
+    /// A broker reported to the controller that it may have lost records.
     MayHaveLost,
-    /// A broker without the controller role learnt from a voter who leads the quorum.
+    /// A broker without the controller role learned the quorum leader from a voter.
     ObserverFoundLeader,
 }
 
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_in_the_order_of_the_marks_and_whole() {
+    fn the_list_has_every_mark_in_order() {
         for (nth, mark) in Mark::ALL.into_iter().enumerate() {
             assert_eq!(mark as usize, nth, "{mark:?}");
         }

@@ -1,4 +1,4 @@
-//! Known bugs, put back on purpose, so that the simulator can be judged by whether it finds them.
+//! Known bugs that can be switched on, to measure whether the simulator finds them.
 //!
 //! A mutant replaces one rule by a faulty one, at exactly the line whose rule it breaks, through [`Mutants`].
 //! Only the simulator's constructor of a node can set one; the deployed constructor always passes [`Mutants::NONE`].
@@ -30,7 +30,7 @@ mod names;
 
 pub use names::Mutant;
 
-/// The mutant of this node, if any, and how often it mattered.
+/// The active mutant of this node, if any, and how often it changed a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Mutants {
     /// The discriminant of the mutant. With the enum itself here, a new variant would recompile all code that holds a `Mutants`.
@@ -45,20 +45,20 @@ const WORDS: usize = 5;
 const _: () = assert!(Mutant::ALL.len() <= WORDS * 64);
 
 impl Mutants {
-    /// Every rule holds: what every deployed node has.
+    /// No mutant is active, as in every deployed node.
     pub const NONE: Mutants = Mutants {
         broken: None,
         mattered: 0,
         reached: None,
     };
 
-    /// Every rule holds, and the node notes which mutants would matter. With any other mutant it would do exactly the same.
+    /// No mutant is active, but the node records which ones would change a decision. With any of the others, the run would be identical.
     pub const PROBE: Mutants = Mutants {
         reached: Some([0; WORDS]),
         ..Mutants::NONE
     };
 
-    /// One rule broken. For the simulator.
+    /// Activates one mutant. For the simulator.
     #[must_use]
     pub const fn only(mutant: Mutant) -> Mutants {
         Mutants {
@@ -67,7 +67,8 @@ impl Mutants {
         }
     }
 
-    /// Is `rule` broken here? Each yes counts as a time that it mattered, so a condition asks this last, where the answer decides.
+    /// Is the mutant `rule` active? Each true result counts in [`Mutants::mattered`], so a condition must call this last, where the result
+    /// decides it.
     #[inline]
     #[must_use]
     pub fn has(&mut self, rule: Mutant) -> bool {
@@ -81,7 +82,7 @@ impl Mutants {
         broken
     }
 
-    /// What `rule` gives: `right`, or `wrong` where it is broken. Counts as a time that it mattered if they differ.
+    /// Returns `right`, or `wrong` if the mutant `rule` is active. Counts in [`Mutants::mattered`] only if the two differ.
     #[inline]
     #[must_use]
     pub fn instead<T: PartialEq>(
@@ -101,7 +102,7 @@ impl Mutants {
         }
     }
 
-    /// Has a probe come to a place where `mutant` would have mattered?
+    /// Has a probe reached a decision that `mutant` would have changed?
     #[must_use]
     pub fn has_reached(&self, mutant: Mutant) -> bool {
         let at = mutant as usize;
@@ -109,7 +110,7 @@ impl Mutants {
             .is_some_and(|reached| reached[at / 64] >> (at % 64) & 1 == 1)
     }
 
-    /// How often it mattered so far that a rule is broken.
+    /// How often the active mutant has changed a decision.
     #[must_use]
     pub fn mattered(&self) -> u64 {
         self.mattered
@@ -140,7 +141,7 @@ mod tests {
         assert_eq!(probe.instead(Mutant::AckBeforeSync, 2, || 2), 2);
         let reached = Mutant::ALL
             .into_iter()
-            .filter(|own| probe.has_reached(*own));
+            .filter(|mutant| probe.has_reached(*mutant));
         assert!(reached.eq([Mutant::DeleteStray, Mutant::VoteTwice]));
     }
 }

@@ -77,7 +77,7 @@ use crate::controller::Controller;
 use crate::controller_client::{ControllerClient, StandbyRegistration};
 use crate::event::{Event, Level};
 use crate::ids::{ConnId, LogId, NodeId, Offset};
-use crate::io::{Boot, CloseWhy, Cx, DiskDone, Effect, Effects, Halt, Input, Room, Wake};
+use crate::io::{Boot, CloseWhy, Component, Cx, DiskDone, Effect, Effects, Halt, Input, Wake};
 use crate::log::{DiskUsage, LogEvent, LogStore, Sizes};
 use crate::metadata::{ChangeReporter, Image};
 use crate::mutant::{Mutant, Mutants};
@@ -192,7 +192,7 @@ impl Node {
             conns: Connections::new(&config),
             api: Handlers::new(&config),
             blocked_writes: VecDeque::new(),
-            forwarding: ControllerClient::new(&config, Room::Forward),
+            forwarding: ControllerClient::new(&config, Component::Forward),
             file: config.clone(),
             config,
         }
@@ -233,7 +233,7 @@ impl Node {
             self.resume_shutdown(&mut cx);
             self.more |= self.resume_requests(&mut cx);
             self.write_snapshot(&mut cx);
-            // A node that cannot write does not fetch, so it cannot tell whether the quorum has a leader.
+            // A node that cannot write does not fetch, so it cannot know whether the quorum has a leader.
             if !self.store.is_metadata_dir_stalled() {
                 self.outage.observe(&mut cx, &self.quorum);
             }
@@ -262,7 +262,7 @@ impl Node {
     fn may_be_produce_only(&mut self, input: &Input) -> bool {
         let is_stage = match input {
             Input::Frame { conn, .. } => self.outbound_owner(*conn).is_none(),
-            Input::Worked { token, .. } => token.room == Room::Api,
+            Input::Worked { token, .. } => token.component == Component::Api,
             Input::Disk { result, .. } => matches!(result, Ok(DiskDone::Written)),
             Input::Sent { .. } => true,
             Input::Start
@@ -316,39 +316,41 @@ impl Node {
                 None => self.on_disconnect(cx, conn),
             },
             Input::Connected { token, conn } => {
-                self.route_to_peers(cx, token.room, PeerInput::Connected(token, conn))
+                self.route_to_peers(cx, token.component, PeerInput::Connected(token, conn))
             }
             Input::ConnectFailed { token, reason } => {
-                self.route_to_peers(cx, token.room, PeerInput::ConnectFailed(token, reason))
+                self.route_to_peers(cx, token.component, PeerInput::ConnectFailed(token, reason))
             }
-            Input::Disk { token, result } => match token.room {
-                Room::Log => self.store.on_disk(cx, token, result),
-                Room::Quorum
-                | Room::Api
-                | Room::Group
-                | Room::Broker
-                | Room::Forward
-                | Room::Follow
-                | Room::Transaction => {}
+            Input::Disk { token, result } => match token.component {
+                Component::Log => self.store.on_disk(cx, token, result),
+                Component::Quorum
+                | Component::Api
+                | Component::Group
+                | Component::Broker
+                | Component::Forward
+                | Component::Follow
+                | Component::Transaction => {}
             },
-            Input::Worked { token, facts } => match token.room {
-                Room::Log => self.store.on_worked(cx, token, facts),
-                Room::Api => self.api.produce.on_validated(
+            Input::Worked { token, result } => match token.component {
+                Component::Log => self.store.on_worked(cx, token, result),
+                Component::Api => self.api.produce.on_validated(
                     cx,
                     &mut self.conns,
                     &mut logs!(self),
                     token,
-                    facts,
+                    result,
                 ),
-                Room::Group | Room::Transaction => self.coordinators.on_worked(cx, token, facts),
+                Component::Group | Component::Transaction => {
+                    self.coordinators.on_worked(cx, token, result)
+                }
                 // The logs accept no more appends. The replica fetches these records again after its restart.
-                Room::Follow if self.phase == Phase::Stopping => {}
-                Room::Follow => {
+                Component::Follow if self.phase == Phase::Stopping => {}
+                Component::Follow => {
                     let (store, partitions) = (&mut self.store, &mut self.partitions);
                     self.followers
-                        .on_worked(cx, store, partitions, token, facts);
+                        .on_worked(cx, store, partitions, token, result);
                 }
-                Room::Quorum | Room::Broker | Room::Forward => {}
+                Component::Quorum | Component::Broker | Component::Forward => {}
             },
             Input::DiskUsage {
                 dir,
@@ -377,30 +379,33 @@ impl Node {
     }
 
     /// The module that opened a connection; `None` for an inbound one.
-    fn outbound_owner(&mut self, conn: ConnId) -> Option<Room> {
+    fn outbound_owner(&mut self, conn: ConnId) -> Option<Component> {
         if self.quorum.peers().has(conn) {
-            Some(Room::Quorum)
+            Some(Component::Quorum)
         } else if self.followers.peers().has(conn) {
-            Some(Room::Follow)
+            Some(Component::Follow)
         } else if self.broker.client.peers.has(conn) {
-            Some(Room::Broker)
+            Some(Component::Broker)
         } else if self.outbound.channels.peers.has(conn) {
-            Some(Room::Transaction)
+            Some(Component::Transaction)
         } else {
-            self.forwarding.peers.has(conn).then_some(Room::Forward)
+            self.forwarding
+                .peers
+                .has(conn)
+                .then_some(Component::Forward)
         }
     }
 
-    fn route_to_peers(&mut self, cx: &mut Cx, owner: Room, input: PeerInput) {
+    fn route_to_peers(&mut self, cx: &mut Cx, owner: Component, input: PeerInput) {
         match owner {
-            Room::Quorum => self
+            Component::Quorum => self
                 .quorum
                 .on_peers(cx, &mut self.store, |peers, cx| peers.on_input(cx, input)),
-            Room::Follow => self.followers.peers().on_input(cx, input),
-            Room::Broker => self.broker.client.peers.on_input(cx, input),
-            Room::Forward => self.forwarding.peers.on_input(cx, input),
-            Room::Transaction => self.outbound.channels.peers.on_input(cx, input),
-            Room::Log | Room::Api | Room::Group => {}
+            Component::Follow => self.followers.peers().on_input(cx, input),
+            Component::Broker => self.broker.client.peers.on_input(cx, input),
+            Component::Forward => self.forwarding.peers.on_input(cx, input),
+            Component::Transaction => self.outbound.channels.peers.on_input(cx, input),
+            Component::Log | Component::Api | Component::Group => {}
         }
     }
 
@@ -531,19 +536,25 @@ impl Node {
                     message,
                 });
             }
-            LogEvent::ReadDone(read, outcome) => match read.room {
-                Room::Group | Room::Transaction => self.coordinators.on_read(cx, read, outcome),
-                Room::Api if self.api.metadata_fetch.awaits(read) => self
+            LogEvent::ReadDone(read, outcome) => match read.component {
+                Component::Group | Component::Transaction => {
+                    self.coordinators.on_read(cx, read, outcome)
+                }
+                Component::Api if self.api.metadata_fetch.awaits(read) => self
                     .api
                     .metadata_fetch
                     .on_read(cx, &mut self.conns, read, outcome),
-                Room::Api => {
+                Component::Api => {
                     self.api
                         .fetch
                         .on_read(cx, &mut self.conns, &mut logs!(self), read, outcome)
                 }
                 // The quorum has taken its reads above, and the log completes its own without an event.
-                Room::Quorum | Room::Log | Room::Broker | Room::Forward | Room::Follow => {}
+                Component::Quorum
+                | Component::Log
+                | Component::Broker
+                | Component::Forward
+                | Component::Follow => {}
             },
             LogEvent::LookupDone(read, outcome) => {
                 self.api
@@ -602,7 +613,7 @@ impl Node {
         let Some(partition) = self.partitions.of_mut(log) else {
             return;
         };
-        let released = partition.give_up();
+        let released = partition.release_all();
         self.broker.directories.review(log);
         self.coordinators.note();
         self.on_partition_changed(cx, log, released);
@@ -642,7 +653,7 @@ impl Node {
         let (store, partitions) = (&mut self.store, &mut self.partitions);
         let moved = self
             .followers
-            .go_on(cx, store, partitions, &self.config, &self.image);
+            .resume(cx, store, partitions, &self.config, &self.image);
         let mut progressed = !moved.is_empty();
         for log in moved {
             self.on_high_watermark(cx, log);

@@ -1,16 +1,16 @@
-//! What waits for a completion: the slab behind every [`Token`].
+//! The slab of operations in flight behind every [`Token`].
 //!
-//! A slot is reused, a (slot, generation) pair never: a completion whose generation is not the slot's present one
-//! finds nothing, and proves nothing. What waits is plain data of the room that issued the operation, with the
-//! epochs that it was issued under; the slab knows nothing of its meaning. Each room that issues operations owns one.
+//! A slot is reused, but a (slot, generation) pair never is, so a completion with an old generation finds no waiter. A waiter is plain data of
+//! the component that issued the operation, including the epochs under which it was issued; the slab does not interpret it. Each component that
+//! issues operations owns a slab.
 
-use crate::io::{Room, Token};
+use crate::io::{Component, Token};
 use crate::mutant::{Mutant, Mutants};
 
 /// A slab of waiters of type `W`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending<W> {
-    room: Room,
+    component: Component,
     slots: Vec<Slot<W>>,
     free: Vec<u32>,
 }
@@ -22,23 +22,23 @@ struct Slot<W> {
 }
 
 impl<W> Pending<W> {
-    /// An empty slab; `room` is where [`crate::node::Node::step`] takes the completions.
+    /// An empty slab. [`crate::node::Node::step`] routes its completions to `component`.
     #[must_use]
-    pub fn new(room: Room) -> Pending<W> {
+    pub fn new(component: Component) -> Pending<W> {
         Pending {
-            room,
+            component,
             slots: Vec::new(),
             free: Vec::new(),
         }
     }
 
-    /// Registers `waiter` and names it.
+    /// Registers `waiter` and returns its token.
     pub fn wait(&mut self, waiter: W) -> Token {
         if let Some(slot) = self.free.pop() {
             let entry = &mut self.slots[slot as usize];
             entry.waiter = Some(waiter);
             return Token {
-                room: self.room,
+                component: self.component,
                 slot,
                 generation: entry.generation,
             };
@@ -50,13 +50,13 @@ impl<W> Pending<W> {
             waiter: Some(waiter),
         });
         Token {
-            room: self.room,
+            component: self.component,
             slot,
             generation: 0,
         }
     }
 
-    /// Takes what waited for `token`; `None` if it is stale.
+    /// Removes and returns the waiter of `token`; `None` if the token is stale.
     pub fn complete(&mut self, token: Token, mutants: &mut Mutants) -> Option<W> {
         let entry = self.slots.get_mut(token.slot as usize)?;
         if entry.generation != token.generation && !mutants.has(Mutant::AcceptStaleToken) {
@@ -68,30 +68,30 @@ impl<W> Pending<W> {
         Some(waiter)
     }
 
-    /// Gives up waiting: a completion that comes later is stale.
+    /// Cancels the wait. A later completion is stale.
     pub fn cancel(&mut self, token: Token) -> Option<W> {
         self.complete(token, &mut Mutants::default())
     }
 
-    /// How many operations wait.
+    /// The number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// True if nothing waits.
+    /// True if there is no waiter.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Everything that waits, by slot.
+    /// All waiters, in slot order.
     pub fn iter(&self) -> impl Iterator<Item = (Token, &W)> {
         self.slots.iter().enumerate().filter_map(|(slot, entry)| {
             let waiter = entry.waiter.as_ref()?;
             Some((
                 Token {
-                    room: self.room,
+                    component: self.component,
                     slot: u32::try_from(slot).ok()?,
                     generation: entry.generation,
                 },
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_stale_token_finds_nothing() {
-        let mut pending = Pending::new(Room::Log);
+        let mut pending = Pending::new(Component::Log);
         let first = pending.wait("first");
         assert_eq!(pending.cancel(first), Some("first"));
         let second = pending.wait("second");

@@ -1,9 +1,9 @@
 //! Randomness as a keyed function: (seed, purpose, subject, nth) -> bits.
 //!
-//! No sequential stream, so that one draw more or less leaves every other choice as it was. The function is
-//! SipHash-2-4 in its 128-bit form over the four numbers: good mixing, no claim of secrecy.
+//! There is no sequential stream, so adding or removing a draw changes no other choice. The function is SipHash-2-4, widened to 128 bits, over
+//! the four values. It is used for its mixing, not for secrecy.
 
-/// What a random choice in the core is for. A new use gets a new purpose.
+/// The purpose of a random choice in the core. Each new use gets its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u64)]
 pub enum Purpose {
@@ -21,9 +21,9 @@ pub enum Purpose {
     DeletedDirectory = 8,
     /// Ids of members of groups.
     MemberId = 9,
-    /// When a voter stands for election.
+    /// Election timeouts and backoffs.
     Election = 10,
-    /// How long a node waits before it connects to another again.
+    /// The backoff before a node reconnects to another.
     PeerPause = 11,
     /// The key of the hash function with which a cleaning pass compares record keys.
     KeyHash = 12,
@@ -51,7 +51,7 @@ impl Rng {
         }
     }
 
-    /// 128 bits for the `nth` time that `purpose` asks about `subject`.
+    /// 128 bits for the `nth` draw with this `purpose` and `subject`.
     #[must_use]
     pub fn bits(&self, purpose: Purpose, subject: u64, nth: u64) -> [u8; 16] {
         let low = keyed(self.key[0], self.key[1], [purpose as u64, subject, nth]);
@@ -76,7 +76,7 @@ pub fn scale(word: u64, bound: u64) -> u64 {
     ((u128::from(word) * u128::from(bound)) >> 64) as u64
 }
 
-/// SipHash-2-4 (Aumasson and Bernstein, 2012) over whole words: the PRF under every keyed choice of the core and the simulator.
+/// SipHash-2-4 (Aumasson and Bernstein, 2012) over 64-bit words: the PRF under every keyed choice of the core and the simulator.
 #[must_use]
 pub fn keyed<const N: usize>(k0: u64, k1: u64, words: [u64; N]) -> u64 {
     let mut v = [

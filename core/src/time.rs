@@ -1,4 +1,4 @@
-//! Time as an argument: the core's own instants, which only a driver can make.
+//! Time as an argument: the core's instants, which always come from a driver.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
@@ -36,10 +36,10 @@ impl Sub<Instant> for Instant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WallMs(pub i64);
 
-/// What both clocks of a node show at one step. `mono` never goes back from one step to the next; `wall` may.
+/// A node's two clocks at one step. `mono` never goes back from one step to the next; `wall` may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
-    /// For timeouts, delays and everything that is awaited.
+    /// For timeouts and delays.
     pub mono: Instant,
     /// For timestamps in records and retention.
     pub wall: WallMs,

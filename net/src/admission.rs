@@ -24,7 +24,7 @@ pub struct ConnectionLimits {
     pub listeners: Vec<ListenerRole>,
 }
 
-/// What a connection is counted as.
+/// The category in which a connection is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Client,

@@ -19,9 +19,9 @@ const LARGE: usize = 2 << 20;
 /// See the file's header. A binary makes it its own with `#[global_allocator]`.
 pub struct Allocator;
 
-/// Keeps this process to small pages: the kernel clears a huge page whole when it is first touched, and the step that does so takes
-/// milliseconds. Where the kernel refuses, nothing but that is lost.
-pub fn refuse_huge_pages() {
+/// Keeps this process to small pages: the kernel clears an entire huge page when it is first touched, which stalls that step for milliseconds.
+/// A failure only loses this optimization.
+pub fn disable_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
@@ -29,11 +29,11 @@ fn is_large(layout: Layout) -> bool {
     layout.size() >= LARGE
 }
 
-// SAFETY: a block goes back to the allocator that made it, with the layout that it was made with, for the size in the layout alone tells
-// which one that is; a block that crosses the line is made anew. All else is as both allocators promise.
+// SAFETY: a block returns to the allocator that made it, with its original layout, because the layout's size alone selects the allocator. A
+// block that crosses the threshold is allocated again. Both allocators meet the other requirements of `GlobalAlloc`.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise, handed on.
+        // SAFETY: the caller meets the same contract.
         unsafe {
             if is_large(layout) {
                 System.alloc(layout)
@@ -44,7 +44,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise, handed on.
+        // SAFETY: the caller meets the same contract.
         unsafe {
             if is_large(layout) {
                 System.alloc_zeroed(layout)
@@ -55,7 +55,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise, handed on; this layout made the block.
+        // SAFETY: the caller meets the same contract; the block was allocated with this layout.
         unsafe {
             if is_large(layout) {
                 System.dealloc(block, layout);
@@ -67,15 +67,15 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller promises a layout of this size and alignment.
-        let wanted = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        // SAFETY: the caller's promise, handed on where one allocator has both blocks. Elsewhere the new block is another one, and as much
-        // is copied as both have.
+        let new_layout = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+        // SAFETY: the caller meets the same contract where one allocator owns both blocks. Otherwise the blocks do not overlap, and the copy
+        // has the size of the smaller one.
         unsafe {
-            match (is_large(layout), is_large(wanted)) {
+            match (is_large(layout), is_large(new_layout)) {
                 (true, true) => System.realloc(block, layout, size),
                 (false, false) => CachedMiMalloc.realloc(block, layout, size),
                 _ => {
-                    let new = self.alloc(wanted);
+                    let new = self.alloc(new_layout);
                     if !new.is_null() {
                         std::ptr::copy_nonoverlapping(block, new, size.min(layout.size()));
                         self.dealloc(block, layout);

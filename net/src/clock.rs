@@ -20,7 +20,7 @@ impl Clock {
         }
     }
 
-    /// What both clocks show.
+    /// Reads both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
         let mono = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);

@@ -107,7 +107,7 @@ async fn connect_tcp(
     };
     let reason = match error.kind() {
         // Routine while a node restarts.
-        io::ErrorKind::ConnectionRefused => return Err(ConnectError::Refused),
+        io::ErrorKind::ConnectionRefused => return Err(ConnectError::ConnectionRefused),
         io::ErrorKind::TimedOut => ConnectError::TimedOut,
         _ => ConnectError::Other,
     };
@@ -176,23 +176,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_and_refusing_addresses_do_not_hide_a_working_one() {
+    async fn silent_and_closed_addresses_do_not_hide_a_working_one() {
         // A listener with a full backlog drops SYNs.
         let (silent, socket) = bound();
         let _listener = socket.listen(0).unwrap();
         let _queued = TcpStream::connect(silent).await.unwrap();
-        let (refusing, _socket) = bound();
+        let (closed, _socket) = bound();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let working = listener.local_addr().unwrap();
 
-        let addresses = [silent, refusing, working];
+        let addresses = [silent, closed, working];
         let raced = timeout(Duration::from_secs(20), race(&addresses)).await;
         let stream = raced.unwrap().unwrap();
         assert_eq!(stream.peer_addr().unwrap(), working);
         enable_keepalive(&stream).unwrap();
         assert_eq!(rustix::net::sockopt::socket_keepalive(&stream), Ok(true));
 
-        let error = race(&[refusing]).await.unwrap_err();
+        let error = race(&[closed]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -11,13 +11,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Bytes of a frame that need no reservation: of the requests of most clients all. Every connection may hold so many.
+/// The bytes of a frame that need no reservation; most requests fit. Every connection may buffer this many.
 pub const FREE: usize = 16 * 1024;
-/// Good speed: so fast that a whole frame takes at most this long.
+/// Defines the expected transfer rate: a frame arrives completely within this time.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(10);
-/// While others wait, a frame may be behind good speed by so much; less if they wait for more than all that there is.
+/// While others wait, a frame may lag behind the expected rate by this much; less if the demand exceeds the budget.
 const GRACE_MAX: Duration = Duration::from_millis(500);
-/// Not less than it takes to send a lost packet again.
+/// At least the time to retransmit a lost packet.
 const GRACE_MIN: Duration = Duration::from_millis(200);
 
 /// Shared by all connections.
@@ -32,13 +32,13 @@ struct Ledger {
     free: usize,
     /// In the order of arrival.
     waiting: BTreeMap<u64, Waiter>,
-    /// The same, in the order of their need.
+    /// The same waiters, ordered by size.
     by_need: BTreeSet<(usize, u64)>,
-    /// What they need together.
-    wanted: usize,
+    /// The sum of the waiters' sizes.
+    demand: usize,
     enqueued: u64,
-    /// The next reservation is for the one that needs least, not for the one that has waited longest.
-    least_is_next: bool,
+    /// The next reservation goes to the smallest waiter, not to the oldest.
+    smallest_is_next: bool,
 }
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ struct Grant {
 pub struct Reservation {
     grant: Grant,
     frame_bytes: usize,
-    /// When good speed would have brought what has come; never in the future.
+    /// When the received bytes would have arrived at the expected rate; never in the future.
     paid_until: Instant,
 }
 
@@ -100,9 +100,9 @@ impl FrameMemory {
             free: bytes_max,
             waiting: BTreeMap::new(),
             by_need: BTreeSet::new(),
-            wanted: 0,
+            demand: 0,
             enqueued: 0,
-            least_is_next: false,
+            smallest_is_next: false,
         };
         FrameMemory {
             ledger: Arc::new(Mutex::new(ledger)),
@@ -117,7 +117,7 @@ impl FrameMemory {
         Reservation::new(grant, bytes)
     }
 
-    /// Reserves `bytes` at once, if nobody waits and half of the budget stays free.
+    /// Reserves `bytes` at once, if there is no waiter and half of the budget stays free.
     pub(crate) fn reserve_if_plentiful(&self, bytes: usize) -> Option<Reservation> {
         let mut ledger = self.lock();
         if !ledger.waiting.is_empty() || ledger.free < bytes + ledger.bytes_max / 2 {
@@ -134,7 +134,7 @@ impl FrameMemory {
         #[cfg(madsim)]
         let bytes = planted::unbounded(bytes);
         let bytes = bytes.min(ledger.bytes_max);
-        ledger.wanted += bytes;
+        ledger.demand += bytes;
         ledger.enqueued += 1;
         let nth = ledger.enqueued;
         ledger.by_need.insert((bytes, nth));
@@ -144,18 +144,18 @@ impl FrameMemory {
         (QueueEntry { memory: self, nth }, given)
     }
 
-    /// Gives memory to those whose turn it is, as long as there is some.
+    /// Grants memory to the next waiters until it runs out.
     fn serve(&self) {
         while let Some(waiter) = self.next() {
             let (memory, bytes) = (self.clone(), waiter.bytes);
-            // Nobody is there: then it comes back by itself.
+            // If the waiter is gone, dropping the grant returns the memory.
             let _ = waiter.give.send(Grant { memory, bytes });
         }
     }
 
     fn next(&self) -> Option<Waiter> {
         let mut ledger = self.lock();
-        let nth = if ledger.least_is_next {
+        let nth = if ledger.smallest_is_next {
             ledger.by_need.first()?.1
         } else {
             *ledger.waiting.first_key_value()?.0
@@ -165,20 +165,20 @@ impl FrameMemory {
         }
         let waiter = ledger.take(nth)?;
         ledger.free -= waiter.bytes;
-        ledger.least_is_next = !ledger.least_is_next;
+        ledger.smallest_is_next = !ledger.smallest_is_next;
         Some(waiter)
     }
 
-    /// Does anybody wait for memory?
+    /// Whether any connection waits for memory.
     #[must_use]
     pub fn is_short(&self) -> bool {
         !self.lock().waiting.is_empty()
     }
 
-    /// How far a frame may be behind good speed.
+    /// How far a frame may lag behind the expected rate.
     fn grace_period(&self) -> Duration {
         let ledger = self.lock();
-        let rounds = 1 + ledger.wanted / ledger.bytes_max.max(1);
+        let rounds = 1 + ledger.demand / ledger.bytes_max.max(1);
         (GRACE_MAX / u32::try_from(rounds).unwrap_or(u32::MAX)).max(GRACE_MIN)
     }
 
@@ -188,11 +188,11 @@ impl FrameMemory {
 }
 
 impl Ledger {
-    /// It waits no more.
+    /// Removes a waiter.
     fn take(&mut self, nth: u64) -> Option<Waiter> {
         let waiter = self.waiting.remove(&nth)?;
         self.by_need.remove(&(waiter.bytes, nth));
-        self.wanted -= waiter.bytes;
+        self.demand -= waiter.bytes;
         Some(waiter)
     }
 }
@@ -220,7 +220,7 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
-/// What unfinished frames hold at any time, for a simulation to check.
+/// Tracks the memory of incomplete frames, for a simulation to check.
 #[cfg(madsim)]
 pub mod observed {
     use std::cell::Cell;
@@ -230,7 +230,7 @@ pub mod observed {
         static HELD_MOST: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// What the unfinished frame of one connection holds, once that is more than is free.
+    /// The bytes of one connection's incomplete frame, once they exceed `FREE`.
     #[derive(Debug, Default)]
     pub struct Unfinished(usize);
 
@@ -281,7 +281,7 @@ mod tests {
     use std::pin::pin;
 
     #[test]
-    fn turns_go_to_who_waits_longest_and_to_who_needs_least() {
+    fn grants_alternate_between_the_oldest_and_the_smallest_waiter() {
         let memory = FrameMemory::new(100);
         let first = memory.reserve(100).now_or_never().expect("memory is free");
         let mut large = pin!(memory.reserve(90));
@@ -290,7 +290,7 @@ mod tests {
         for waiting in [&mut large, &mut larger, &mut small] {
             assert!(waiting.now_or_never().is_none());
         }
-        // The first reservation was a turn of who waits longest.
+        // The first reservation went to the oldest waiter.
         drop(first);
         let small = small.now_or_never().expect("it needs least");
         let large = large.now_or_never().expect("it waited longest");
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_up_leaves_no_trace() {
+    fn a_cancelled_waiter_holds_no_memory() {
         let memory = FrameMemory::new(100);
         let first = memory.reserve(60).now_or_never().expect("memory is free");
         {

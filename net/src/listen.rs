@@ -6,12 +6,12 @@ use std::io;
 use tokio::net::TcpListener;
 use trialog_core::io::ListenerBoot;
 
-/// A listener as it was asked for.
+/// A listener as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen {
     /// `PLAINTEXT`, `CONTROLLER`, …
     pub name: String,
-    /// Name or address to bind; empty means that nobody said, and loopback is bound.
+    /// The name or address to bind. If it is empty, loopback is bound.
     pub host: String,
     /// Port; 0 takes a free one.
     pub port: u16,
@@ -55,7 +55,7 @@ impl fmt::Display for ListenError {
 }
 impl std::error::Error for ListenError {}
 
-/// Binds every listener, in order, and says so where nobody chose the address or where anybody may reach it.
+/// Binds every listener in order. Logs a message for one without a configured address, or that is open to everyone.
 pub async fn bind(
     listeners: &[Listen],
 ) -> Result<(Vec<TcpListener>, Vec<ListenerBoot>), ListenError> {

@@ -109,7 +109,7 @@ fn raise_open_files() -> usize {
     usize::try_from(files).unwrap_or(usize::MAX)
 }
 
-/// Was this process told to outlive its terminal, as `nohup` tells it? Then SIGHUP asks it for nothing.
+/// Whether this process was started to outlive its terminal, as by `nohup`. SIGHUP then does nothing.
 #[must_use]
 pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

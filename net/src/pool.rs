@@ -1,4 +1,4 @@
-//! A FIFO task queue with its own threads. Tasks are handed over in batches, and threads start on demand.
+//! A FIFO task queue with its own threads. Tasks are submitted in batches, and threads start on demand.
 
 use std::collections::VecDeque;
 use std::io;

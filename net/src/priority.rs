@@ -59,12 +59,12 @@ mod tests {
         };
         let on_thread =
             |priority: Priority| std::thread::spawn(priority.apply(observe)).join().unwrap();
-        let own = observe();
+        let inherited = observe();
         assert_eq!(
             on_thread(Priority::Low),
-            (libc::SCHED_OTHER, own.1.max(NICE))
+            (libc::SCHED_OTHER, inherited.1.max(NICE))
         );
         assert_eq!(on_thread(Priority::Idle).0, libc::SCHED_IDLE);
-        assert_eq!(on_thread(Priority::Normal), own);
+        assert_eq!(on_thread(Priority::Normal), inherited);
     }
 }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_core::io::Token;
 use trialog_core::wire::batch::{BatchHeader, Compression};
-use trialog_core::work::{self, Facts, Job};
+use trialog_core::work::{self, Job, JobResult};
 
 use crate::pool::{Pool, Queue, Worker};
 use crate::priority::Priority;
@@ -25,7 +25,7 @@ const INLINE_COST_MAX: usize = 4 << 20;
 const INLINE_UNPACKED_BYTES: u64 = 1024 * 1024;
 
 /// A finished job.
-pub type JobResult = (Token, Facts);
+pub type JobCompletion = (Token, JobResult);
 type Chunk = Vec<(Token, Job)>;
 
 /// Runs jobs. The default has no threads and runs every job inline.
@@ -35,12 +35,12 @@ pub struct Work(Option<Workers>);
 struct Workers {
     inline_budget: usize,
     /// Dropped before the pools, so that the workers skip their remaining jobs.
-    results: UnboundedReceiver<Vec<JobResult>>,
+    results: UnboundedReceiver<Vec<JobCompletion>>,
     /// For the log's jobs, for clients' batches, and for compaction.
     pools: [Pool<Chunk>; 3],
 }
 
-struct JobWorker(UnboundedSender<Vec<JobResult>>);
+struct JobWorker(UnboundedSender<Vec<JobCompletion>>);
 
 impl Work {
     /// Uses up to `threads` threads for each of the three kinds of jobs.
@@ -66,7 +66,7 @@ impl Work {
     }
 
     /// Takes all of `jobs`. Appends the results of inline jobs to `done`; [`Work::poll`] returns the others.
-    pub(crate) fn submit(&mut self, jobs: &mut Chunk, done: &mut Vec<JobResult>) {
+    pub(crate) fn submit(&mut self, jobs: &mut Chunk, done: &mut Vec<JobCompletion>) {
         let Some(workers) = &self.0 else {
             return done.extend(jobs.drain(..).map(run));
         };
@@ -77,8 +77,8 @@ impl Work {
             if cost <= budget {
                 budget -= cost;
                 match work::run_within(job, INLINE_UNPACKED_BYTES) {
-                    Ok(facts) => {
-                        done.push((token, facts));
+                    Ok(result) => {
+                        done.push((token, result));
                         continue;
                     }
                     Err(large) => (job, cost) = (large, HANDOFF_COST),
@@ -107,7 +107,7 @@ impl Work {
     }
 
     /// Appends the results of the workers to `done`, or wakes `cx` when there are some.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<JobResult>) -> Poll<()> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<JobCompletion>) -> Poll<()> {
         let Some(workers) = &mut self.0 else {
             return Poll::Pending;
         };
@@ -132,7 +132,7 @@ impl Worker<Chunk> for JobWorker {
     }
 }
 
-fn run((token, job): (Token, Job)) -> JobResult {
+fn run((token, job): (Token, Job)) -> JobCompletion {
     (token, work::run(job))
 }
 
@@ -186,7 +186,7 @@ mod tests {
     /// Returns the indexes of the jobs that ran inline.
     fn submit(work: &mut Work, jobs: Vec<Job>) -> Vec<u32> {
         let token = |slot| Token {
-            room: trialog_core::io::Room::Log,
+            component: trialog_core::io::Component::Log,
             slot,
             generation: 0,
         };
@@ -195,7 +195,7 @@ mod tests {
         done.iter().map(|(token, _)| token.slot).collect()
     }
 
-    fn receive(work: &mut Work) -> Vec<JobResult> {
+    fn receive(work: &mut Work) -> Vec<JobCompletion> {
         work.0.as_mut().unwrap().results.blocking_recv().unwrap()
     }
 
@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(submit(&mut work, vec![zeros(100_000), bomb]), [0]);
         assert!(matches!(
             receive(&mut work)[..],
-            [(_, Facts::Validated(Ok(_)))]
+            [(_, JobResult::Validated(Ok(_)))]
         ));
     }
 

@@ -15,7 +15,7 @@ pub struct Incarnation {
     pub config: Config,
     /// The seed of its random choices.
     pub seed: [u8; 32],
-    /// What the machine gave it at the start.
+    /// The log directories, listeners and boot id that it started with.
     pub boot: Boot,
     /// The sizes of its caches and batches.
     pub sizes: Sizes,

@@ -46,7 +46,7 @@ impl Draws {
         low + self.below(high - low + 1)
     }
 
-    /// A whole number of milliseconds in `low..=high`, in nanoseconds.
+    /// A multiple of a millisecond in `low..=high` ms, in nanoseconds.
     pub fn millis(&mut self, low: u64, high: u64) -> u64 {
         self.between(low, high) * 1_000_000
     }
@@ -81,18 +81,18 @@ pub enum Subsystem {
     DiskLatency = 4,
     /// Whether a disk operation fails.
     DiskFault,
-    /// What a killed process leaves of operations in flight.
+    /// The effect of a process crash on operations in flight.
     CrashLoss,
-    /// What a power cut leaves of unsynced bytes and entries.
+    /// The effect of a power loss on unsynced bytes and directory entries.
     PowerLoss,
     /// How long bytes travel.
     NetLatency,
-    /// How a send is cut into deliveries.
+    /// How a send is split into chunks.
     NetChunk,
     /// How long a job of work takes.
     WorkLatency,
 
-    /// What a client does next.
+    /// A client's next action.
     Client = 12,
     /// The seed that the node is given.
     NodeSeed = 14,
@@ -113,7 +113,7 @@ impl Choices {
         Choices::of_machine(seed, 0)
     }
 
-    /// What a machine chooses for itself in the run of `seed`.
+    /// The choices of one machine in the run of `seed`.
     #[must_use]
     pub fn of_machine(seed: u64, machine: usize) -> Choices {
         Choices {
@@ -122,7 +122,7 @@ impl Choices {
         }
     }
 
-    /// 64 uniform bits for the next time that `subsystem` asks about `subject`.
+    /// The next 64 uniform bits in the stream of `subsystem` and `subject`.
     pub fn word(&mut self, subsystem: Subsystem, subject: u64) -> u64 {
         let nth = self.counts[subsystem as usize].entry(subject).or_default();
         *nth += 1;
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn choices_about_one_thing_leave_the_others_as_they_were() {
+    fn draws_for_one_subject_do_not_affect_the_others() {
         let mut quiet = Choices::new(7);
         let mut busy = Choices::new(7);
         for _ in 0..10 {

@@ -1,16 +1,16 @@
 //! The clocks of one machine: how far its monotonic and wall time are from the time of the simulation.
 //!
-//! Owns skew, drift and jumps; never the simulation's own time. The monotonic clock starts anew at each boot of the
-//! machine and never goes back; the wall clock may jump either way, as when somebody sets it.
+//! Owns skew, drift and jumps, but not the simulation's time. The monotonic clock restarts at each boot and never goes back. The wall clock may
+//! jump either way, as when an operator sets it.
 
 use trialog_core::time::{Instant, Now, WallMs};
 
-/// One machine's view of time. All arithmetic is in whole nanoseconds, so that no machine rounds differently.
+/// One machine's view of time. All arithmetic is in integer nanoseconds, so that no platform rounds differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clock {
     /// Simulated time at which the monotonic clock showed `origin`.
     booted: u64,
-    /// What the monotonic clock showed then.
+    /// The monotonic clock's value at boot.
     origin: u64,
     /// How much faster than simulated time this machine runs, in parts per million; negative is slower.
     drift_ppm: i64,
@@ -33,13 +33,13 @@ impl Clock {
         }
     }
 
-    /// The machine boots at simulated time `at`: its monotonic clock starts anew.
+    /// The machine boots at simulated time `at`, and its monotonic clock restarts.
     pub fn boot(&mut self, at: u64) {
         self.booted = at;
     }
 
-    /// Somebody sets the wall clock, so far from true time: were it from what it shows, jumps would add up to hours, and a broker
-    /// that is an hour behind its clients refuses what they send.
+    /// Sets the wall clock to `off_ms` from true time. Relative jumps would add up to hours, and a broker that is an hour behind its clients
+    /// rejects their records.
     pub fn set(&mut self, off_ms: i64) {
         self.wall_base_ms = EPOCH_MS + off_ms;
     }
@@ -49,7 +49,7 @@ impl Clock {
         u64::try_from(u128::from(span) * rate / 1_000_000).unwrap_or(u64::MAX)
     }
 
-    /// What both clocks show at simulated time `at`.
+    /// Both clocks at simulated time `at`.
     #[must_use]
     pub fn now(&self, at: u64) -> Now {
         let elapsed_ms = i64::try_from(self.scaled(at) / 1_000_000).unwrap_or(i64::MAX);

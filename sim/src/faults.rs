@@ -44,7 +44,7 @@ impl Family {
     }
 }
 
-/// What a plan names as the target of a kind.
+/// The target that a plan specifies for a kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// A node.
@@ -61,7 +61,7 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
     name: &'static str,
-    /// What the fault does.
+    /// A description of the fault's effect.
     pub effect: &'static str,
     /// Its family.
     pub family: Family,

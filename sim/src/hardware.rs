@@ -70,7 +70,7 @@ pub(crate) fn draw_link(mut draws: Draws) -> Link {
     Link {
         latency: 30_000 << draws.below(9),
         per_kib: draws.between(100, 20_000),
-        cut_per_million: draws.pick(&[0, 10_000, 100_000, 500_000]),
+        split_per_million: draws.pick(&[0, 10_000, 100_000, 500_000]),
         buffer: draws.pick(&[4 << 10, 64 << 10, 1 << 20]),
     }
 }

@@ -1,7 +1,6 @@
-//! The rolling hash over everything that happens in a run: two runs with one hash did the same.
+//! The rolling hash of a run: two runs with the same hash had the same inputs and effects.
 //!
-//! Owns the mixing and the canonical walk over inputs and effects; never decides anything. The walk is over plain
-//! numbers and bytes, so that it is the same in debug and release and on every machine.
+//! It hashes plain numbers and bytes in a fixed order, so that the result is the same in debug and release builds and on every machine.
 
 use std::fmt::{self, Write as _};
 
@@ -10,28 +9,28 @@ use trialog_core::io::{
     Token,
 };
 use trialog_core::wire::batch::{BatchHeader, HEADER_LEN};
-use trialog_core::work::Facts;
+use trialog_core::work::JobResult;
 
 use crate::net::MachineId;
 
 /// A hash that grows with every word given to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roll(u64);
+pub struct RollingHash(u64);
 
-impl Default for Roll {
-    fn default() -> Roll {
-        Roll::new()
+impl Default for RollingHash {
+    fn default() -> RollingHash {
+        RollingHash::new()
     }
 }
 
-impl Roll {
-    /// Nothing has happened yet.
+impl RollingHash {
+    /// The hash of no input.
     #[must_use]
-    pub const fn new() -> Roll {
-        Roll(0x243f_6a88_85a3_08d3)
+    pub const fn new() -> RollingHash {
+        RollingHash(0x243f_6a88_85a3_08d3)
     }
 
-    /// The hash of all that was given so far.
+    /// The hash of everything added so far.
     #[must_use]
     pub fn value(self) -> u64 {
         let mut last = self;
@@ -46,7 +45,7 @@ impl Roll {
         self.0 = (product as u64) ^ ((product >> 64) as u64).rotate_left(23) ^ word.rotate_left(41);
     }
 
-    /// Adds bytes and how many they are.
+    /// Adds the length and the bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let mut chunks = bytes.chunks_exact(8);
@@ -68,10 +67,10 @@ impl Roll {
         self.bytes(text.as_bytes());
     }
 
-    /// Adds what `value` prints for programmers: for small closed values without payload bytes.
+    /// Adds the `Debug` text of a small value without payload bytes. Renaming a type, field or variant in that text changes the hash.
     pub fn shown(&mut self, value: &impl fmt::Debug) {
         let mut sink = Sink { roll: self };
-        // A sink never fails; a Debug that does has said what it could.
+        // The sink never fails. If a `Debug` implementation does, its partial output still counts.
         let _ = write!(sink, "{value:?}");
     }
 
@@ -84,20 +83,20 @@ impl Roll {
 
     fn token(&mut self, token: Token) {
         self.word(
-            ((token.room as u64) << 56)
+            ((token.component as u64) << 56)
                 ^ (u64::from(token.slot) << 24)
                 ^ u64::from(token.generation),
         );
     }
 
-    /// Adds which machine it is about. The first one is meant where none is told: worlds of one machine have no other.
+    /// Adds a machine's id. Machine 0 adds nothing: it is the default, and the only one in a single-node run.
     pub fn machine(&mut self, machine: MachineId) {
         if machine > 0 {
             self.word(machine as u64);
         }
     }
 
-    /// Adds what the node was given.
+    /// Adds an input of the node.
     pub fn input(&mut self, input: &Input) {
         match input {
             Input::Start => self.word(1),
@@ -120,7 +119,7 @@ impl Roll {
                 self.word(4);
                 self.token(*token);
                 self.word(match reason {
-                    ConnectError::Refused => 0,
+                    ConnectError::ConnectionRefused => 0,
                     ConnectError::TimedOut => 1,
                     ConnectError::Unresolved => 2,
                     ConnectError::Other => 3,
@@ -144,7 +143,7 @@ impl Roll {
                     CloseReason::PeerClosed => 0,
                     CloseReason::Failed => 1,
                     CloseReason::FrameLimit => 2,
-                    CloseReason::Asked => 3,
+                    CloseReason::CoreClosed => 3,
                 });
             }
             Input::Disk { token, result } => {
@@ -152,10 +151,10 @@ impl Roll {
                 self.token(*token);
                 self.disk_result(result);
             }
-            Input::Worked { token, facts } => {
+            Input::Worked { token, result } => {
                 self.word(9);
                 self.token(*token);
-                self.facts(facts);
+                self.result(result);
             }
             Input::Certified { conn, principal } => {
                 self.word(12);
@@ -173,20 +172,20 @@ impl Roll {
         }
     }
 
-    fn facts(&mut self, facts: &Facts) {
-        match facts {
-            Facts::Validated(Ok(batch)) => {
+    fn result(&mut self, result: &JobResult) {
+        match result {
+            JobResult::Validated(Ok(batch)) => {
                 self.word(0);
                 self.header(&batch.header);
                 self.bytes(&batch.body);
                 self.word(batch.log_append_time.cast_unsigned());
                 self.shown(&batch.marker);
             }
-            Facts::Validated(Err(fault)) => {
+            JobResult::Validated(Err(fault)) => {
                 self.word(1);
                 self.shown(fault);
             }
-            Facts::Scanned(scanned) => {
+            JobResult::Scanned(scanned) => {
                 self.word(2);
                 for batch in &scanned.batches {
                     self.word(u64::from(batch.at) << 1 | u64::from(batch.crc_holds));
@@ -195,30 +194,34 @@ impl Roll {
                 }
                 self.shown(&scanned.rest);
             }
-            Facts::Found(found) => {
+            JobResult::Found(found) => {
                 self.word(3);
                 self.shown(found);
             }
-            Facts::Unpacked(Ok(batches)) => {
+            JobResult::Unpacked(Ok(batches)) => {
                 self.word(4);
                 for batch in batches {
                     self.shown(&(batch.last, batch.producer, &batch.marker));
-                    for field in batch.records.iter().flat_map(|own| [&own.key, &own.value]) {
+                    for field in batch
+                        .records
+                        .iter()
+                        .flat_map(|record| [&record.key, &record.value])
+                    {
                         self.word(u64::from(field.is_some()));
                         self.bytes(field.as_deref().unwrap_or_default());
                     }
                 }
             }
-            Facts::Unpacked(Err(fault)) => {
+            JobResult::Unpacked(Err(fault)) => {
                 self.word(5);
                 self.shown(fault);
             }
-            Facts::Mapped(mapped) => {
+            JobResult::Mapped(mapped) => {
                 self.word(6);
                 self.shown(mapped);
             }
             // The hash sees the rewritten batches when they are written.
-            Facts::Cleaned(cleaned) => {
+            JobResult::Cleaned(cleaned) => {
                 self.word(7);
                 self.shown(&cleaned.as_ref().map(|cleaned| cleaned.data.len()));
             }
@@ -264,14 +267,14 @@ impl Roll {
         }
     }
 
-    /// Adds what the node asked for.
+    /// Adds an effect of the node.
     pub fn effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Connect {
                 token,
                 host,
                 port,
-                patience: _,
+                timeout: _,
             } => {
                 self.word(33);
                 self.token(*token);
@@ -404,24 +407,24 @@ impl Roll {
         }
     }
 
-    fn entry(&mut self, kind: u64, place: u64, name: &str, more: u64) {
+    fn entry(&mut self, kind: u64, id: u64, name: &str, more: u64) {
         self.word(kind);
-        self.word(place);
+        self.word(id);
         self.text(name);
         self.word(more);
     }
 }
 
-/// The hash of one text: the subject of a choice that is about a name.
+/// The hash of a name, for use as the subject of a random choice.
 #[must_use]
 pub fn subject(text: &str) -> u64 {
-    let mut roll = Roll::new();
+    let mut roll = RollingHash::new();
     roll.text(text);
     roll.value()
 }
 
 struct Sink<'a> {
-    roll: &'a mut Roll,
+    roll: &'a mut RollingHash,
 }
 
 impl fmt::Write for Sink<'_> {
@@ -439,7 +442,7 @@ mod tests {
     #[test]
     fn order_and_content_matter() {
         let hash = |inputs: &[Input]| {
-            let mut roll = Roll::new();
+            let mut roll = RollingHash::new();
             inputs.iter().for_each(|input| roll.input(input));
             roll.value()
         };
@@ -461,14 +464,14 @@ mod tests {
 
     #[test]
     fn the_value_is_the_same_everywhere() {
-        let mut roll = Roll::new();
+        let mut roll = RollingHash::new();
         roll.word(1);
         roll.bytes(b"nine byte");
         let here = roll.value();
-        let mut again = Roll::new();
+        let mut again = RollingHash::new();
         again.word(1);
         again.bytes(b"nine byte");
         assert_eq!(here, again.value());
-        assert_ne!(here, Roll::new().value());
+        assert_ne!(here, RollingHash::new().value());
     }
 }

@@ -26,7 +26,7 @@ mod text;
 pub mod trace;
 mod world;
 
-pub use check::{About, Invariant, Violation};
+pub use check::{Invariant, Subject, Violation};
 pub use plan::{NODES_MAX, Plan, Template};
 pub use report::{Report, Verdict};
 pub use text::Nanos;
@@ -39,11 +39,11 @@ use trace::{Rank, Trace, Tracer};
 /// How to run a seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Simulated milliseconds in which faults strike; the liveness phase follows.
+    /// Simulated milliseconds during which faults are injected. The liveness phase follows.
     pub duration_ms: u64,
     /// How many nodes there are, up to [`NODES_MAX`]. Of 1 or 3 each is broker and controller; otherwise the seed draws the roles.
     pub nodes: usize,
-    /// A rule of the node that is broken.
+    /// The known bug to enable in the nodes.
     pub mutant: Option<Mutant>,
     /// Run healthy nodes, and report which mutants would have changed the run.
     pub probes: bool,

@@ -1,19 +1,19 @@
-//! Properties that make something due, as small as a run needs it to be met: what ends, expires, is checked, kept or held in memory.
+//! Small values for the properties that set timeouts, intervals and size limits, so that a short run reaches those limits.
 //!
-//! They come from Kafka's own table, by the unit in their names. Owns which are left out, and why.
+//! The properties come from Kafka's table, selected by the unit in their names. `LEFT_OUT` lists the exceptions and their reasons.
 
 use trialog_core::config::effective::is_effective;
 use trialog_core::config::table::{self, Kind, Property};
 
-/// What the names of properties begin with that are not drawn here.
+/// The prefixes of properties that are not drawn here.
 const LEFT_OUT: [&str; 35] = [
     // The workload sets it for each topic.
     "internal.segment.bytes",
-    // They weaken what acks=all promises, so only one topic draws them.
+    // They weaken the guarantee of acks=all, so only one topic draws them.
     "flush.",
     "log.flush.interval.",
     "log.flush.scheduler.",
-    // The checker knows these where a topic was created with them.
+    // The checker knows these only if they were set at a topic's creation.
     "log.retention.bytes",
     "log.retention.ms",
     "max.message.bytes",
@@ -24,31 +24,31 @@ const LEFT_OUT: [&str; 35] = [
     "log.cleaner.",
     "max.compaction.lag.ms",
     "min.compaction.lag.ms",
-    // The clocks of clients and node are further apart.
+    // The clocks of clients and nodes differ by more than these values.
     "log.message.timestamp.",
     "message.timestamp.",
-    // They are drawn with the groups, whose judge goes by them.
+    // They are drawn with the groups, whose checker depends on them.
     "group.",
     "offset.metadata.max.bytes",
     "offsets.commit.timeout.ms",
     "offsets.retention.",
-    // No topic has segments as small as these may be: theirs could not be created.
+    // These accept values below the minimum segment size of a topic, so the internal topic could not be created.
     "offsets.topic.segment.bytes",
     "share.coordinator.state.topic.segment.bytes",
     // They are drawn to suit the transactional clients.
     "add.partitions.to.txn.",
     "transaction",
-    // It is drawn with the producers, whose duplicates are found no longer than it lasts.
+    // It is drawn with the producers, because duplicates are detected only until it expires.
     "producer.id.expiration.ms",
-    // Nodes must have time to hear of each other.
+    // Nodes need enough time for heartbeats and elections.
     "broker.",
     "controller.",
-    // Each write with acks=all would wait half a second for the next one: no client gets done in time.
+    // Each acks=all write would wait half a second for the next one, and no client would finish in time.
     "replica.fetch.min.bytes",
-    // The one may not be less than the other.
+    // The socket timeout must not be less than the fetch wait.
     "replica.fetch.wait.max.ms",
     "replica.socket.timeout.ms",
-    // What clients send must fit in.
+    // The requests of clients must fit.
     "queued.max.request.bytes",
     "socket.request.max.bytes",
     // Only the production driver reads these.
@@ -67,13 +67,13 @@ pub struct Limit {
     pub values: Vec<&'static str>,
 }
 
-/// Those of the node.
+/// The limits among the broker properties.
 #[must_use]
 pub fn of_node() -> Vec<Limit> {
     limits(&table::BROKER)
 }
 
-/// Those of a topic.
+/// The limits among the topic properties.
 #[must_use]
 pub fn of_topic() -> Vec<Limit> {
     limits(&table::TOPIC)
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_makes_something_due_is_drawn_and_what_the_judge_does_not_know_is_not() {
+    fn limits_are_drawn_unless_they_are_left_out() {
         let values = |limits: &[Limit], name: &str| {
             let limit = limits.iter().find(|limit| limit.name == name);
             limit.map(|limit| limit.values.clone())

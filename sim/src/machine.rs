@@ -1,7 +1,6 @@
 //! One machine: its disk, its clocks, and the process of the node on it, if there is one.
 //!
-//! Owns incarnations: each start of the process is a new one, and what was meant for an earlier one is dropped. Nothing here
-//! decides when something fails.
+//! Each start of the process is a new incarnation, and events for an earlier one are dropped. This module never decides when a fault occurs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,15 +41,15 @@ const STATIC_VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The listeners of a node, in the order of their ports.
 const LISTENERS: [&str; 2] = ["PLAINTEXT", CONTROLLER_LISTENER];
-/// What the paths of its log directories begin with; their number follows.
+/// The path prefix of the log directories. Their index follows it.
 const DATA: &str = "/data/";
-/// A chunk of long work, as [`Target`] has it.
+/// The [`Target`] that selects a chunk of long work.
 pub const CHUNK: &str = "piece";
 
-/// Operations that something is meant for.
+/// Selects the operations that a fault applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Their kind, as [`Subject`](crate::disk::Subject) has it, or the file that they make: its directory, `/`, its name.
+    /// Their kind, as in [`OpSubject`](crate::disk::OpSubject), or the file that they create, as `<directory>/<name>`.
     pub what: String,
     /// The log directory that they are in; `None`: any.
     pub root: Option<usize>,
@@ -65,18 +64,17 @@ impl fmt::Display for Target {
     }
 }
 
-/// One of these operations will fail.
+/// A pending failure of one disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failing {
-    /// Which.
+    /// The operations that can fail.
     pub target: Target,
-    /// So many of them pass before.
+    /// How many of them succeed first.
     pub passes: u64,
-    /// With this.
+    /// The error to return.
     pub error: DiskError,
 }
 
-/// The path of a log directory.
 /// The path of a log directory.
 #[must_use]
 pub fn path(root: usize) -> String {
@@ -115,7 +113,7 @@ pub fn controller_host(config: &Config) -> &str {
 /// A machine and its process.
 #[derive(Debug)]
 pub struct Machine {
-    /// What is chosen about it alone.
+    /// Its own random choices.
     pub choices: Choices,
     /// How fast it is.
     pub pace: Pace,
@@ -125,7 +123,7 @@ pub struct Machine {
     pub fingerprint: u64,
     /// Its clocks.
     pub clock: Clock,
-    /// Counts the incarnations of the process: what belongs to an earlier one is void.
+    /// The number of the current incarnation. Events for an earlier one are dropped.
     pub incarnation: u64,
     /// Nothing reaches the process before this simulated time.
     pub paused_until: u64,
@@ -135,27 +133,27 @@ pub struct Machine {
     pub stall: Option<Stall>,
     /// In this incarnation, a disk operation has blocked, or has taken about as long as the node waits before it reports a stall.
     pub has_stalled: bool,
-    /// Jobs of work are slow, and the chunks of long work far between, until this simulated time.
+    /// Until this simulated time, jobs are slow and the gaps between chunks of long work are long.
     pub starved_until: u64,
-    /// What passes between it and others is late until this simulated time, or does not arrive before.
+    /// Until this simulated time, its network traffic is delayed or stalled.
     pub unreachable_until: u64,
     /// When the process that runs began to serve; 0 before that.
     pub ready_at: u64,
-    /// The process has served, and has just ended its work as it was asked.
+    /// The process was serving, and has just completed a requested shutdown.
     pub halted: bool,
-    /// What will fail.
+    /// The pending failure of a disk operation.
     pub failing: Option<Failing>,
-    /// The next of these operations takes a second; only in scripts. [`CHUNK`] is no operation of the disk.
+    /// The next of these operations takes a second. Only scenarios set it. It may be [`CHUNK`], which is not a disk operation.
     pub held: Option<Target>,
     /// The disk failed or was full in this incarnation: the node may have fenced it.
     pub has_disk_failure: bool,
-    /// The process was asked to stop.
+    /// A shutdown was requested.
     pub stopping: bool,
     /// How long the node stays down after a clean shutdown, in nanoseconds.
     pub restart_delay: u64,
     /// When the node's wakeup is scheduled.
     pub wakeup: Option<u64>,
-    /// When the node goes on with long work that it does in chunks.
+    /// When the node runs its next chunk of long work.
     pub chunk: Option<u64>,
     /// Its incarnations so far, if the run captures them.
     pub captured: Option<Vec<Incarnation>>,
@@ -168,7 +166,7 @@ pub struct Machine {
     config: Config,
     /// Steps since its node was last checked.
     unchecked: u32,
-    /// `fetch.max.bytes` of it: each answer is held against that.
+    /// The node's `fetch.max.bytes`. Each fetch response is checked against it.
     pub fetch_max_bytes: i64,
     sizes: Sizes,
     mutants: Mutants,
@@ -183,7 +181,7 @@ pub struct Machine {
 /// Feature levels that differ from those of a new cluster.
 pub type Features = &'static [(&'static str, i16)];
 
-/// Where a machine is in the network, and with whom it votes.
+/// A machine's address, roles and quorum.
 #[derive(Clone, Debug)]
 pub struct Identity<'a> {
     /// Its index among the machines.
@@ -199,10 +197,10 @@ pub struct Identity<'a> {
 }
 
 impl Identity<'_> {
-    /// The configuration of its node, with `properties` besides what makes it this one.
+    /// The configuration of its node: the properties that follow from its identity, plus `properties`.
     ///
     /// # Errors
-    /// What the node says against it.
+    /// The configuration is invalid.
     pub fn config(
         &self,
         properties: &BTreeMap<String, String>,
@@ -230,7 +228,7 @@ impl Identity<'_> {
             (false, _) => ("controller", controllers.clone()),
         };
         let advertised = if self.is_broker { clients } else { controllers };
-        let own = [
+        let base = [
             ("process.roles", roles.to_owned()),
             ("node.id", (self.index + 1).to_string()),
             quorum,
@@ -239,7 +237,7 @@ impl Identity<'_> {
             ("advertised.listeners", advertised),
             ("log.dirs", dirs.join(",")),
         ];
-        let mut all: BTreeMap<String, String> = own
+        let mut all: BTreeMap<String, String> = base
             .map(|(name, value)| (name.to_owned(), value))
             .into_iter()
             .collect();
@@ -295,7 +293,7 @@ impl Identity<'_> {
     }
 }
 
-/// How many steps of a node are checked at once.
+/// The node's invariants are checked once in this many steps.
 const CHECK_EVERY: u32 = 4;
 
 /// The id of a machine's log directory after its disks were replaced so many times.
@@ -348,7 +346,7 @@ impl Machine {
     /// The formatted machine of this identity; its process has not started.
     ///
     /// # Panics
-    /// If the properties are no configuration: the caller's mistake.
+    /// If the properties are not a valid configuration.
     #[must_use]
     pub fn new(
         identity: &Identity<'_>,
@@ -486,12 +484,12 @@ impl Machine {
         self.node.is_some()
     }
 
-    /// From the next start on so many bytes of recent batches stay in memory.
+    /// Sets how many bytes of recent batches stay in memory, from the next start on.
     pub fn set_hot_bytes(&mut self, bytes: u64) {
         self.sizes.hot_bytes = bytes;
     }
 
-    /// From the next start on a batch of metadata that a request brings holds at most so many records.
+    /// Limits the records in the metadata batch of one request, from the next start on.
     pub fn set_metadata_records(&mut self, records: usize) {
         self.sizes.metadata_records = records;
     }
@@ -554,7 +552,7 @@ impl Machine {
         self.restart_delay = 0;
         self.ready_at = 0;
         self.halted = false;
-        self.has_disk_failure = self.disk.is_spoiled();
+        self.has_disk_failure = self.disk.needs_repair();
         self.has_stalled = false;
         self.wakeup = None;
         self.chunk = None;
@@ -573,10 +571,10 @@ impl Machine {
         let mut boot_id = [0; 16];
         boot_id[..8].copy_from_slice(&self.boots.to_be_bytes());
         boot_id[8..].copy_from_slice(&(self.index as u64).to_be_bytes());
-        let listeners = self.config.listeners().iter().map(|own| ListenerBoot {
-            name: own.name.clone(),
-            host: own.host.clone(),
-            port: own.port,
+        let listeners = self.config.listeners().iter().map(|listener| ListenerBoot {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
         });
         let boot = Boot {
             boot_id,
@@ -601,7 +599,7 @@ impl Machine {
         self.node = Some(node.with_sizes(self.sizes));
     }
 
-    /// The process is gone, however that came.
+    /// The process has ended, for any reason.
     pub fn end_process(&mut self, power_cut: bool) {
         self.mutants = self.mutants();
         self.node = None;
@@ -615,7 +613,7 @@ impl Machine {
     /// Gives the node one input.
     ///
     /// # Errors
-    /// What the node said when it panicked.
+    /// The node panicked. Holds the panic message.
     pub fn step(&mut self, now: u64, input: Input, out: &mut Effects) -> Result<(), String> {
         let now = self.clock.now(now);
         let Some(node) = &mut self.node else {
@@ -626,7 +624,7 @@ impl Machine {
         }
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             node.step(now, input, out);
-            // It costs a quarter of a step, and finds some steps later, too, what one has left behind.
+            // A check costs a quarter of a step, and still finds a broken invariant a few steps later.
             self.unchecked += 1;
             if self.unchecked >= CHECK_EVERY {
                 self.unchecked = 0;
@@ -634,11 +632,12 @@ impl Machine {
             }
         }));
         stepped.map_err(|panic| {
-            let said = panic
-                .downcast_ref::<String>()
-                .cloned()
-                .or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-            said.unwrap_or_else(|| "a panic without a message".to_owned())
+            let message = panic.downcast_ref::<String>().cloned().or_else(|| {
+                panic
+                    .downcast_ref::<&str>()
+                    .map(|message| (*message).to_owned())
+            });
+            message.unwrap_or_else(|| "a panic without a message".to_owned())
         })
     }
 
@@ -649,7 +648,7 @@ impl Machine {
 
     /// When and why the node wants to be woken, in simulated time.
     #[must_use]
-    pub fn wants(&self) -> Option<(u64, Wake)> {
+    pub fn next_wakeup(&self) -> Option<(u64, Wake)> {
         let (at, why): (Instant, Wake) = self.node.as_ref()?.next_wakeup()?;
         Some((self.clock.simulated(at), why))
     }

@@ -1,8 +1,9 @@
-//! The network: connections that carry bytes as TCP does, from clients to nodes and from node to node.
+//! The network: TCP-like connections from clients to nodes and between nodes.
 //!
-//! Owns what is under way and when it arrives: order within a direction, odd cuts, latency, bandwidth, a full send buffer,
-//! clogged and slow directions, resets, half-open peers, refused and hanging connects. Cuts frames on the side of a node as a driver
-//! must; never looks into one. What a machine does to its connections (a process that ends, a power cut) it is told.
+//! Owns the bytes in flight and their arrival times. It models ordering within a direction, sends that arrive in chunks, latency, bandwidth,
+//! full send buffers, stalled and slow directions, resets, half-open connections, and connects that are rejected or hang. It splits a node's
+//! incoming bytes into frames, as a driver must, and never looks inside one. The world notifies it when a process ends or a machine loses
+//! power.
 
 mod arrival;
 mod connecting;
@@ -19,17 +20,17 @@ use crate::choice::{Choices, Subsystem};
 use connecting::SlowLookups;
 use connection::{Connection, End, Item};
 
-/// A client, by its place in the workload.
+/// A client's index in the workload.
 pub type ClientId = usize;
-/// A machine, by its place in the world.
+/// A machine's index in the world.
 pub type MachineId = usize;
 
 /// The ports on which every node listens, in the order of its listeners: for clients, and for controllers.
 pub const PORTS: [u16; 2] = [9092, 9093];
 
-/// Who is at an end of a connection.
+/// The client or node at one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Party {
+pub enum Endpoint {
     /// A client.
     Client(ClientId),
     /// The node of a machine.
@@ -41,7 +42,7 @@ pub enum Party {
 pub enum Side {
     /// The node that was connected to.
     Listener,
-    /// Whoever opened the connection.
+    /// The client or node that opened the connection.
     Opener,
 }
 
@@ -56,31 +57,31 @@ impl Side {
 
 /// One direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Way {
-    /// Who sends.
-    pub from: Party,
-    /// Who receives.
-    pub to: Party,
+pub struct LinkDirection {
+    /// The sender.
+    pub from: Endpoint,
+    /// The receiver.
+    pub to: Endpoint,
 }
 
-/// Something of the network is due. A connection is named as its listener names it.
+/// A scheduled network event. It identifies a connection by the listener's id for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetEvent {
-    /// A connect arrives at its machine.
+    /// A SYN arrives at the target machine.
     Syn(ConnId),
-    /// The answer to a connect arrives.
-    Answered(ConnId),
-    /// A node has waited long enough for the answer to its connect.
-    Unanswered(ConnId),
+    /// The result of a connect arrives at the opener.
+    ConnectResult(ConnId),
+    /// A node's connect timeout expires.
+    ConnectTimeout(ConnId),
     /// Bytes towards this side are due.
     Deliver(ConnId, Side),
-    /// The node of this side hears how much the operating system took.
+    /// This side's node learns how many bytes the operating system has accepted.
     Sent(ConnId, Side),
-    /// The node of this side has closed, and its peer took its time to do so, too.
+    /// This side's node has closed the connection, and its wait for the peer to close has expired.
     Lingered(ConnId, Side),
 }
 
-/// What reaches a node.
+/// A network input for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToNode {
     /// A connection was opened to a listener by this peer.
@@ -89,15 +90,15 @@ pub enum ToNode {
     Connected(Token, ConnId),
     /// Its own connect failed.
     ConnectFailed(Token, ConnectError),
-    /// A frame is whole.
+    /// A complete frame arrived.
     Frame(ConnId, Bytes),
-    /// So many bytes left.
+    /// The operating system accepted this many more bytes.
     Sent(ConnId, u64),
     /// The connection ended.
     Closed(ConnId, CloseReason),
 }
 
-/// What reaches a client.
+/// A network input for a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToClient {
     /// Its connect succeeded.
@@ -110,11 +111,11 @@ pub enum ToClient {
     Closed,
 }
 
-/// What becomes due at which simulated time, and what arrives now.
+/// The output of a network call: events to schedule, and inputs to deliver now.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// To be scheduled: time, who takes part, and event.
-    pub later: Vec<(u64, Party, NetEvent)>,
+    /// The events to schedule, each with its time and the endpoint that handles it.
+    pub later: Vec<(u64, Endpoint, NetEvent)>,
     /// For nodes, in this order.
     pub nodes: Vec<(MachineId, ToNode)>,
     /// For clients, in this order, and on which connection.
@@ -128,8 +129,8 @@ pub struct Link {
     pub latency: u64,
     /// Nanoseconds a kibibyte.
     pub per_kib: u64,
-    /// How often, in a million, a send arrives in odd pieces.
-    pub cut_per_million: u32,
+    /// How many sends in a million arrive in several chunks.
+    pub split_per_million: u32,
     /// Bytes that a node's operating system takes before the other side has read.
     pub buffer: u64,
 }
@@ -139,34 +140,34 @@ pub struct Link {
 pub enum Host {
     /// A process listens.
     Listening,
-    /// The machine is up, nobody listens: connects are refused.
+    /// The machine is up and no process listens, so connects fail at once.
     Closed,
-    /// The machine is off: nothing answers.
+    /// The machine is off and sends no packets.
     Off,
 }
 
-/// What a node does on a connection that it names so.
+/// A node's role on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Talk {
-    /// It answers a client.
-    AnswersClient,
-    /// It answers another node.
-    AnswersNode,
-    /// It asks another node.
-    Asks,
+pub enum ConnRole {
+    /// It serves a client.
+    ServesClient,
+    /// It serves another node.
+    ServesNode,
+    /// It sends requests to another node.
+    Outbound,
 }
 
-/// What a connection is for, by the name that a node has for it.
+/// The role of the node that knows a connection by this id.
 #[must_use]
-pub fn talk(conn: ConnId) -> Talk {
+pub fn conn_role(conn: ConnId) -> ConnRole {
     match (conn.0 & BETWEEN_NODES != 0, find(conn).1) {
-        (false, _) => Talk::AnswersClient,
-        (true, Side::Listener) => Talk::AnswersNode,
-        (true, Side::Opener) => Talk::Asks,
+        (false, _) => ConnRole::ServesClient,
+        (true, Side::Listener) => ConnRole::ServesNode,
+        (true, Side::Opener) => ConnRole::Outbound,
     }
 }
 
-/// The name of a connection among all of them, and the side whose node names it so.
+/// Maps a node's id for a connection to the connection's key in [`Net`] and that node's side.
 fn find(conn: ConnId) -> (ConnId, Side) {
     match conn.0 & OPENER {
         0 => (conn, Side::Listener),
@@ -183,37 +184,37 @@ pub struct Net {
     /// Links between machines, keyed with the lower id first.
     nodes: BTreeMap<(MachineId, MachineId), Link>,
     next: u64,
-    clogs: BTreeMap<Way, u64>,
-    /// Until when a way typically takes so many nanoseconds longer.
-    slow: BTreeMap<Way, (u64, u64)>,
+    clogs: BTreeMap<LinkDirection, u64>,
+    /// For each slow direction: when the fault ends, and the typical extra latency in nanoseconds.
+    slow: BTreeMap<LinkDirection, (u64, u64)>,
     lost: Vec<ConnId>,
     lookups: SlowLookups,
 }
 
-/// How often, in a million, a pause is heard of late.
-const READS_ON: u32 = 300_000;
-/// Tells the choices of late readers from those of cut sends.
-const LATE_READER: u64 = 1 << 32;
-/// Tells connections between nodes, and choices about their links, from those of clients.
+/// How many pauses in a million take effect only after one more read.
+const LATE_PAUSE_PER_MILLION: u32 = 300_000;
+/// This bit separates the random choices of late pauses from those of split sends.
+const LATE_PAUSE: u64 = 1 << 32;
+/// This bit marks the ids of connections between nodes, and the random choices for their links.
 const BETWEEN_NODES: u64 = 1 << 33;
-/// Tells the name that its opener has for a connection between nodes from that of its listener.
+/// This bit distinguishes the opener's id for a connection between nodes from the listener's.
 const OPENER: u64 = 1 << 34;
-/// Nanoseconds from a send to word of it.
+/// Nanoseconds from a send until the node learns of its progress.
 const SENT_DELAY: u64 = 15_000;
-/// Nanoseconds after which a connect that nobody answers fails.
+/// Nanoseconds after which a connect without a response fails.
 const CONNECT_TIMEOUT: u64 = 10_000_000_000;
-/// Nanoseconds that a node which closes gives its peer to do so, too.
+/// Nanoseconds that a closing node waits for its peer to close too.
 const LINGER: u64 = 250_000_000;
-/// Within a machine, and between those that no link was given for.
+/// The link within a machine, and the default between machines.
 const LOCAL: Link = Link {
     latency: 20_000,
     per_kib: 100,
-    cut_per_million: 10_000,
+    split_per_million: 10_000,
     buffer: 64 << 10,
 };
 
 impl Net {
-    /// A network of machines with these names, which are off, and these links, one a client.
+    /// A network of machines with these host names, all off, and one link for each client.
     #[must_use]
     pub fn new(names: Vec<String>, clients: Vec<Link>) -> Net {
         Net {
@@ -228,31 +229,31 @@ impl Net {
         self.nodes.insert((a.min(b), a.max(b)), link);
     }
 
-    fn link(&self, way: Way) -> Link {
-        match (way.from, way.to) {
-            (Party::Client(client), _) | (_, Party::Client(client)) => self.clients[client],
-            (Party::Node(from), Party::Node(to)) => {
+    fn link(&self, direction: LinkDirection) -> Link {
+        match (direction.from, direction.to) {
+            (Endpoint::Client(client), _) | (_, Endpoint::Client(client)) => self.clients[client],
+            (Endpoint::Node(from), Endpoint::Node(to)) => {
                 let link = self.nodes.get(&(from.min(to), from.max(to)));
                 link.copied().unwrap_or(LOCAL)
             }
         }
     }
 
-    fn delay(&self, now: u64, way: Way, choices: &mut Choices) -> u64 {
-        let longer = match self.slow.get(&way) {
+    fn delay(&self, now: u64, direction: LinkDirection, choices: &mut Choices) -> u64 {
+        let longer = match self.slow.get(&direction) {
             Some((until, longer)) if *until > now => *longer,
             Some(_) | None => 0,
         };
-        let typical = self.link(way).latency + longer;
-        choices.delay(typical, Subsystem::NetLatency, way.subject())
+        let typical = self.link(direction).latency + longer;
+        choices.delay(typical, Subsystem::NetLatency, direction.subject())
     }
 
-    /// Nothing that goes this way arrives before this time.
-    pub fn clogged_until(&self, way: Way) -> u64 {
-        self.clogs.get(&way).copied().unwrap_or(0)
+    /// No bytes arrive in this direction before the returned time.
+    pub fn clogged_until(&self, direction: LinkDirection) -> u64 {
+        self.clogs.get(&direction).copied().unwrap_or(0)
     }
 
-    /// A client opens a connection to the clients' port of a machine; its name is returned at once.
+    /// A client connects to a machine's client port. Returns the connection's id at once.
     pub fn connect(
         &mut self,
         now: u64,
@@ -266,14 +267,14 @@ impl Net {
         let connection = Connection {
             opener: End {
                 open: true,
-                ..End::new(Party::Client(client), conn)
+                ..End::new(Endpoint::Client(client), conn)
             },
-            listener: End::new(Party::Node(to), conn),
+            listener: End::new(Endpoint::Node(to), conn),
             port: PORTS[0],
-            asked: None,
-            refused: None,
+            connect_token: None,
+            connect_error: None,
         };
-        self.sets_out(now, connection, choices, out);
+        self.start_connect(now, connection, choices, out);
         conn
     }
 
@@ -289,7 +290,7 @@ impl Net {
         now: u64,
         from: MachineId,
         token: Token,
-        (host, port, patience): (&str, u16, Duration),
+        (host, port, timeout): (&str, u16, Duration),
         choices: &mut Choices,
         out: &mut Outcome,
     ) {
@@ -305,32 +306,37 @@ impl Net {
         let connection = Connection {
             opener: End {
                 open: true,
-                ..End::new(Party::Node(from), ConnId(OPENER | conn.0))
+                ..End::new(Endpoint::Node(from), ConnId(OPENER | conn.0))
             },
-            // A name that nobody has is asked for on the spot.
-            listener: End::new(Party::Node(to.unwrap_or(from)), conn),
+            // An unknown host name fails locally, on the opener's machine.
+            listener: End::new(Endpoint::Node(to.unwrap_or(from)), conn),
             port,
-            asked: Some(token),
-            refused: to.is_none().then_some(ConnectError::Unresolved),
+            connect_token: Some(token),
+            connect_error: to.is_none().then_some(ConnectError::Unresolved),
         };
-        self.sets_out(now, connection, choices, out);
-        let at = now + u64::try_from(patience.as_nanos()).unwrap_or(CONNECT_TIMEOUT);
-        let event = NetEvent::Unanswered(conn);
-        out.later.push((at, Party::Node(from), event));
+        self.start_connect(now, connection, choices, out);
+        let at = now + u64::try_from(timeout.as_nanos()).unwrap_or(CONNECT_TIMEOUT);
+        let event = NetEvent::ConnectTimeout(conn);
+        out.later.push((at, Endpoint::Node(from), event));
     }
 
-    fn sets_out(
+    fn start_connect(
         &mut self,
         now: u64,
         connection: Connection,
         choices: &mut Choices,
         out: &mut Outcome,
     ) {
-        let (conn, way) = (connection.listener.conn, connection.way(Side::Listener));
+        let (conn, direction) = (
+            connection.listener.conn,
+            connection.direction(Side::Listener),
+        );
         self.conns.insert(conn, connection);
-        let earliest = self.next_syn(now, conn).unwrap_or(self.clogged_until(way));
-        let at = (now + self.delay(now, way, choices)).max(earliest);
-        out.later.push((at, way.to, NetEvent::Syn(conn)));
+        let earliest = self
+            .next_syn(now, conn)
+            .unwrap_or(self.clogged_until(direction));
+        let at = (now + self.delay(now, direction, choices)).max(earliest);
+        out.later.push((at, direction.to, NetEvent::Syn(conn)));
     }
 
     /// A client sends bytes.
@@ -345,7 +351,7 @@ impl Net {
         self.sends(now, (conn, Side::Opener), bytes, choices, out);
     }
 
-    /// A client closes its connection, or vanishes without a word.
+    /// A client closes its connection. `silently`: it sends no FIN.
     pub fn client_closes(
         &mut self,
         now: u64,
@@ -382,12 +388,12 @@ impl Net {
         if !end.open || end.closing {
             return;
         }
-        end.given += parts.len() as u64;
+        end.sent += parts.len() as u64;
         self.sends(now, (conn, side), &parts.to_bytes(), choices, out);
-        self.tell_sent(now, (conn, side), out);
+        self.schedule_sent(now, (conn, side), out);
     }
 
-    /// A node stops reading a connection. Now and then what is there already has been read by then, an end included.
+    /// A node stops reading a connection. Sometimes it still reads the bytes or the close that have already arrived.
     pub fn node_pauses(
         &mut self,
         now: u64,
@@ -397,13 +403,13 @@ impl Net {
     ) {
         let (conn, side) = find(conn);
         if let Some(connection) = self.conns.get_mut(&conn) {
-            let key = connection.way(side).subject() | LATE_READER;
+            let key = connection.direction(side).subject() | LATE_PAUSE;
             let (end, _) = connection.ends(side);
             end.paused = true;
-            if choices.happens(READS_ON, Subsystem::NetChunk, key) {
-                end.reads_on = true;
+            if choices.happens(LATE_PAUSE_PER_MILLION, Subsystem::NetChunk, key) {
+                end.is_pause_late = true;
                 out.later
-                    .push((now, end.party, NetEvent::Deliver(conn, side)));
+                    .push((now, end.endpoint, NetEvent::Deliver(conn, side)));
             }
         }
     }
@@ -414,9 +420,9 @@ impl Net {
         if let Some(connection) = self.conns.get_mut(&conn) {
             let (end, _) = connection.ends(side);
             if std::mem::take(&mut end.paused) {
-                end.reads_on = false;
+                end.is_pause_late = false;
                 out.later
-                    .push((now, end.party, NetEvent::Deliver(conn, side)));
+                    .push((now, end.endpoint, NetEvent::Deliver(conn, side)));
             }
         }
     }
@@ -429,7 +435,7 @@ impl Net {
         }
     }
 
-    /// A node closes a connection after what it sent.
+    /// A node closes a connection. The bytes that it has sent are delivered first.
     pub fn node_closes(
         &mut self,
         now: u64,
@@ -449,7 +455,7 @@ impl Net {
         end.closing = true;
         if joins_nodes {
             out.later
-                .push((now + LINGER, end.party, NetEvent::Lingered(conn, side)));
+                .push((now + LINGER, end.endpoint, NetEvent::Lingered(conn, side)));
         }
         self.push(now, (conn, side.other()), Item::Fin, choices, out);
     }
@@ -459,7 +465,7 @@ impl Net {
         self.hosts[machine].1 = Host::Listening;
     }
 
-    /// The process of a node ended; its machine closes every connection (a power cut does not even that).
+    /// A node's process has ended. Its machine resets every connection, unless it has lost power.
     pub fn process_ended(
         &mut self,
         now: u64,
@@ -480,19 +486,19 @@ impl Net {
                 };
                 let joins_nodes = connection.joins_nodes();
                 let (end, other) = connection.ends(side);
-                if end.party != Party::Node(machine) {
+                if end.endpoint != Endpoint::Node(machine) {
                     continue;
                 }
-                // A connect of a node that is under way finds out when it arrives; an end that was told is told.
+                // A node's connect in flight gets its result when it arrives, and an end that is already closed needs no reset.
                 if joins_nodes && !end.open && side == Side::Listener {
                     continue;
                 }
                 end.open = false;
                 end.forgotten = true;
-                end.coming.queue.clear();
+                end.incoming.queue.clear();
                 end.held.clear();
                 if power_cut {
-                    other.coming.queue.clear();
+                    other.incoming.queue.clear();
                 }
                 if !other.open && (power_cut || joins_nodes) {
                     self.conns.remove(&conn);
@@ -503,22 +509,22 @@ impl Net {
         }
     }
 
-    /// A middlebox resets a connection: both sides learn of it, what was under way is gone.
+    /// A middlebox resets a connection: both sides receive the reset, and the bytes in flight are lost.
     pub fn reset(&mut self, now: u64, conn: ConnId, choices: &mut Choices, out: &mut Outcome) {
         if let Some(connection) = self.conns.get_mut(&conn) {
-            connection.listener.coming.queue.clear();
-            connection.opener.coming.queue.clear();
+            connection.listener.incoming.queue.clear();
+            connection.opener.incoming.queue.clear();
             self.push(now, (conn, Side::Listener), Item::Reset, choices, out);
             self.push(now, (conn, Side::Opener), Item::Reset, choices, out);
         }
     }
 
-    /// Nothing of a connection arrives before `until`, and nobody says so: a middlebox has forgotten it.
+    /// A middlebox silently drops a connection's state: nothing arrives on it before `until`.
     pub fn lose(&mut self, conn: ConnId, until: u64) {
         if let Some(connection) = self.conns.get_mut(&conn) {
             self.lost.push(conn);
-            connection.listener.coming.clogged_until = until;
-            connection.opener.coming.clogged_until = until;
+            connection.listener.incoming.clogged_until = until;
+            connection.opener.incoming.clogged_until = until;
         }
     }
 
@@ -526,34 +532,34 @@ impl Net {
     pub fn delay_incoming(&mut self, conn: ConnId, until: u64) {
         let (conn, side) = find(conn);
         if let Some(connection) = self.conns.get_mut(&conn) {
-            let pipe = &mut connection.ends(side).0.coming;
+            let pipe = &mut connection.ends(side).0.incoming;
             pipe.clogged_until = pipe.clogged_until.max(until);
         }
     }
 
-    /// The connections that a middlebox has forgotten so far: it does not remember them when it is well again.
+    /// Takes the connections that a middlebox has dropped. They do not recover when the fault ends.
     pub fn take_lost(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.lost)
     }
 
-    /// Nothing that goes this way arrives before `until`.
-    pub fn clog(&mut self, way: Way, until: u64) {
-        self.clogs.insert(way, until);
+    /// Stalls this direction until `until`.
+    pub fn clog(&mut self, direction: LinkDirection, until: u64) {
+        self.clogs.insert(direction, until);
         for connection in self.conns.values_mut() {
             for side in [Side::Listener, Side::Opener] {
-                if connection.way(side) == way {
-                    connection.ends(side).0.coming.clogged_until = until;
+                if connection.direction(side) == direction {
+                    connection.ends(side).0.incoming.clogged_until = until;
                 }
             }
         }
     }
 
-    /// What sets out this way before `until` typically takes so many nanoseconds longer, and now and then many times that.
-    pub fn slow(&mut self, way: Way, until: u64, longer: u64) {
-        self.slow.insert(way, (until, longer));
+    /// Adds typically `longer` nanoseconds, and sometimes many times that, to sends in this direction before `until`.
+    pub fn slow(&mut self, direction: LinkDirection, until: u64, longer: u64) {
+        self.slow.insert(direction, (until, longer));
     }
 
-    /// Every clog ends now, and no way is slow any more.
+    /// Ends all stalls and slowdowns.
     pub fn unclog(&mut self, now: u64, out: &mut Outcome) {
         self.clogs.clear();
         self.slow.clear();
@@ -561,17 +567,17 @@ impl Net {
         for (conn, connection) in &mut self.conns {
             for side in [Side::Listener, Side::Opener] {
                 let (end, _) = connection.ends(side);
-                end.coming.clogged_until = 0;
+                end.incoming.clogged_until = 0;
                 out.later
-                    .push((now, end.party, NetEvent::Deliver(*conn, side)));
+                    .push((now, end.endpoint, NetEvent::Deliver(*conn, side)));
             }
         }
     }
 
-    /// Who opened one of the [`Net::open`] connections.
+    /// The opener of one of the [`Net::open`] connections.
     #[must_use]
-    pub fn opener(&self, conn: ConnId) -> Party {
-        self.conns[&conn].opener.party
+    pub fn opener(&self, conn: ConnId) -> Endpoint {
+        self.conns[&conn].opener.endpoint
     }
 
     /// Open connections, for faults to choose from: all of them, or those between nodes.
@@ -583,7 +589,7 @@ impl Net {
             .map(|(conn, _)| *conn)
     }
 
-    /// Bytes set out from this side.
+    /// Sends bytes from this side.
     fn sends(
         &mut self,
         now: u64,
@@ -597,39 +603,39 @@ impl Net {
         };
         let other = connection.end(from.other());
         if other.forgotten {
-            // The machine that came back knows no such connection and says so; one that is off says nothing.
-            if let Party::Node(machine) = other.party
+            // A restarted machine does not know the connection and resets it. A machine that is off sends nothing.
+            if let Endpoint::Node(machine) = other.endpoint
                 && self.hosts[machine].1 != Host::Off
             {
                 self.push(now, (conn, from), Item::Reset, choices, out);
             }
             return;
         }
-        let way = connection.way(from.other());
-        let key = way.subject() << 1 | u64::from(from == Side::Opener);
-        let mut cuts = vec![0, bytes.len()];
-        let cut_per_million = self.link(way).cut_per_million;
-        if bytes.len() > 1 && choices.happens(cut_per_million, Subsystem::NetChunk, key) {
-            let pieces = choices.between(1, 3, Subsystem::NetChunk, key);
-            for _ in 0..pieces {
-                // Half of the cuts fall into the length of the frame and the header behind it.
+        let direction = connection.direction(from.other());
+        let key = direction.subject() << 1 | u64::from(from == Side::Opener);
+        let mut splits = vec![0, bytes.len()];
+        let split_per_million = self.link(direction).split_per_million;
+        if bytes.len() > 1 && choices.happens(split_per_million, Subsystem::NetChunk, key) {
+            let split_count = choices.between(1, 3, Subsystem::NetChunk, key);
+            for _ in 0..split_count {
+                // Half of the splits fall within the frame's length prefix and header.
                 let within = match choices.below(2, Subsystem::NetChunk, key) {
                     0 => bytes.len().min(12),
                     _ => bytes.len(),
                 };
                 let at = choices.below(within as u64, Subsystem::NetChunk, key);
-                cuts.push(usize::try_from(at).unwrap_or(0));
+                splits.push(usize::try_from(at).unwrap_or(0));
             }
-            cuts.sort_unstable();
-            cuts.dedup();
+            splits.sort_unstable();
+            splits.dedup();
         }
-        for pair in cuts.windows(2) {
-            let piece = bytes.slice(pair[0]..pair[1]);
-            self.push(now, (conn, from.other()), Item::Data(piece), choices, out);
+        for pair in splits.windows(2) {
+            let chunk = bytes.slice(pair[0]..pair[1]);
+            self.push(now, (conn, from.other()), Item::Data(chunk), choices, out);
         }
     }
 
-    /// Something sets out towards this side.
+    /// Queues an item for delivery to this side.
     fn push(
         &mut self,
         now: u64,
@@ -638,62 +644,70 @@ impl Net {
         choices: &mut Choices,
         out: &mut Outcome,
     ) {
-        let Some(way) = self.conns.get(&conn).map(|connection| connection.way(to)) else {
+        let Some(direction) = self
+            .conns
+            .get(&conn)
+            .map(|connection| connection.direction(to))
+        else {
             return;
         };
         let bytes = match &item {
             Item::Data(bytes) => bytes.len() as u64,
             Item::Fin | Item::Reset => 0,
         };
-        let travel = self.delay(now, way, choices) + bytes * self.link(way).per_kib / 1024;
+        let travel =
+            self.delay(now, direction, choices) + bytes * self.link(direction).per_kib / 1024;
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
-        let pipe = &mut connection.ends(to).0.coming;
+        let pipe = &mut connection.ends(to).0.incoming;
         let at = (now + travel).max(pipe.last);
         pipe.last = at;
         pipe.queue.push_back((at, item));
-        out.later.push((at, way.to, NetEvent::Deliver(conn, to)));
+        out.later
+            .push((at, direction.to, NetEvent::Deliver(conn, to)));
     }
 
     /// Bytes of this side that its operating system has taken.
     fn taken(&self, conn: ConnId, side: Side) -> u64 {
         self.conns.get(&conn).map_or(0, |connection| {
-            let buffer = self.link(connection.way(side.other())).buffer;
+            let buffer = self.link(connection.direction(side.other())).buffer;
             let end = connection.end(side);
-            end.given.min(end.arrived + buffer)
+            end.sent.min(end.arrived + buffer)
         })
     }
 
-    fn tell_sent(&mut self, now: u64, (conn, side): (ConnId, Side), out: &mut Outcome) {
+    fn schedule_sent(&mut self, now: u64, (conn, side): (ConnId, Side), out: &mut Outcome) {
         let taken = self.taken(conn, side);
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
         let (end, _) = connection.ends(side);
-        if taken > end.told && !end.sent_due {
+        if taken > end.reported && !end.sent_due {
             end.sent_due = true;
             out.later
-                .push((now + SENT_DELAY, end.party, NetEvent::Sent(conn, side)));
+                .push((now + SENT_DELAY, end.endpoint, NetEvent::Sent(conn, side)));
         }
     }
 }
 
-impl Way {
-    /// The way back.
+impl LinkDirection {
+    /// The opposite direction.
     #[must_use]
-    pub fn turned(self) -> Way {
-        Way {
+    pub fn reversed(self) -> LinkDirection {
+        LinkDirection {
             from: self.to,
             to: self.from,
         }
     }
 
-    /// What choices about it are keyed by.
+    /// The key of this direction's random choices.
     fn subject(self) -> u64 {
         match (self.from, self.to) {
-            (Party::Client(client), _) | (_, Party::Client(client)) => client as u64,
-            (Party::Node(from), Party::Node(to)) => BETWEEN_NODES | (from as u64) << 8 | to as u64,
+            (Endpoint::Client(client), _) | (_, Endpoint::Client(client)) => client as u64,
+            (Endpoint::Node(from), Endpoint::Node(to)) => {
+                BETWEEN_NODES | (from as u64) << 8 | to as u64
+            }
         }
     }
 }

@@ -53,11 +53,11 @@ pub struct Report {
     pub coverage: Coverage,
     /// How often the mutant changed what a node did.
     pub mattered: u64,
-    /// The mutants that would have changed the run, if [`Options::probes`](crate::Options::probes) asked for them.
+    /// The mutants that would have changed the run, if [`Options::probes`](crate::Options::probes) is set.
     pub reached: Vec<Mutant>,
     /// Did the liveness phase come to its end?
     pub live: bool,
-    /// What the run had to do to count.
+    /// The minimum activity for the run to count.
     pub minimum: Minimum,
     /// The losses, outages and redeliveries that violate no invariant.
     pub risk: Risk,
@@ -68,7 +68,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// What the run would have needed to count, in words; nothing if it did enough.
+    /// Describes each minimum that the run missed; empty if it did enough.
     #[must_use]
     pub fn lacking(&self) -> Vec<String> {
         let kinds = self.faults.len();

@@ -347,8 +347,8 @@ fn gaps(plan: &Plan, round: usize) -> Vec<Edit> {
         .filter(|fault| fault.time().is_some())
         .map(|fault| Some(fault.id))
         .chain([None]);
-    let cuts = ends.flat_map(|id| [85, 50].map(|percent| (id, percent - round as u64 % 10)));
-    let edits = cuts.map(|(id, percent)| {
+    let reductions = ends.flat_map(|id| [85, 50].map(|percent| (id, percent - round as u64 % 10)));
+    let edits = reductions.map(|(id, percent)| {
         edit(move |plan| {
             let fault = plan.faults.iter().find(|fault| Some(fault.id) == id);
             let end = fault
@@ -369,7 +369,7 @@ fn gaps(plan: &Plan, round: usize) -> Vec<Edit> {
     edits.collect()
 }
 
-/// Removes whole kinds of client, which makes every later run cheaper.
+/// Removes all clients of a kind at once, which makes every later run cheaper.
 fn client_kinds(plan: &Plan) -> Vec<Edit> {
     let kinds = plan.clients.ids_by_kind();
     let all_but_producers = kinds[..kinds.len() - 1].concat();

@@ -1,4 +1,4 @@
-//! The simulated disk: the suite that every disk passes, and what only a simulated one can show.
+//! The simulated disk: the conformance suite, and the behaviour that only a simulation can show.
 
 #![allow(clippy::disallowed_macros)] // a failure names its case and seed
 
@@ -9,9 +9,9 @@ use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Name, Parts};
 use trialog_sim::choice::Choices;
 use trialog_sim::disk::conformance::{
-    BoundedDevice, CASES, Device, POWER_CASES, PoweredDevice, ROOM_CASES,
+    BoundedDevice, CASES, Device, FULL_DISK_CASES, POWER_CASES, PoweredDevice,
 };
-use trialog_sim::disk::{Cut, Disk, Place};
+use trialog_sim::disk::{Disk, FilePosition, PowerLoss};
 
 struct Simulated {
     disk: Disk,
@@ -36,7 +36,7 @@ impl Device for Simulated {
 
 impl PoweredDevice for Simulated {
     fn power_cut(&mut self) -> DirId {
-        self.disk.power_cut(&mut self.choices, Cut::Drawn);
+        self.disk.power_cut(&mut self.choices, PowerLoss::Drawn);
         self.disk.open_roots()[0]
     }
 }
@@ -51,14 +51,14 @@ fn the_simulated_disk_conforms() {
 }
 
 impl BoundedDevice for Simulated {
-    fn set_room(&mut self, bytes: Option<u64>) {
-        self.disk.set_room(bytes);
+    fn set_free_bytes(&mut self, bytes: Option<u64>) {
+        self.disk.set_free_bytes(bytes);
     }
 }
 
 #[test]
 fn the_simulated_disk_conforms_when_it_is_full() {
-    for (name, case) in ROOM_CASES {
+    for (name, case) in FULL_DISK_CASES {
         println!("{name}");
         let (mut device, root) = Simulated::new(1);
         case(&mut device, root);
@@ -125,8 +125,8 @@ fn unsynced_bytes_are_lost_kept_torn_and_reordered() {
         };
         seen.insert((2..6).map(sector).collect::<String>());
     }
-    for wanted in ["----", "2233", "22--", "0033", "2000", "0203"] {
-        assert!(seen.contains(wanted), "never {wanted}: {seen:?}");
+    for expected in ["----", "2233", "22--", "0033", "2000", "0203"] {
+        assert!(seen.contains(expected), "never {expected}: {seen:?}");
     }
 }
 
@@ -202,7 +202,7 @@ fn a_sync_of_a_directory_covers_what_took_effect_before_it_was_issued() {
 }
 
 #[test]
-fn a_durable_entry_that_is_renamed_has_one_name_after_a_cut() {
+fn a_renamed_durable_entry_has_one_name_after_a_power_cut() {
     let mut names = BTreeSet::new();
     for seed in 0..200 {
         let (mut device, root) = Simulated::new(seed);
@@ -263,7 +263,7 @@ fn a_killed_process_leaves_the_page_cache() {
 }
 
 #[test]
-fn a_full_disk_refuses_growth_only() {
+fn a_full_disk_rejects_only_growth() {
     let (mut device, root) = Simulated::new(1);
     with_synced_file(&mut device, root, 10);
     device.disk.set_full(true);
@@ -287,20 +287,20 @@ fn a_full_disk_refuses_growth_only() {
 }
 
 #[test]
-fn decay_strikes_its_sectors_only_and_outlives_the_process() {
+fn corruption_affects_only_its_sectors_and_outlives_the_process() {
     let (mut device, _) = Simulated::new(1);
     let (disk, dir) = (&mut device.disk, name("d"));
     for (file, byte) in [("a", 1), ("b", 2)] {
         disk.install(0, Some(&dir), &name(file), &[byte; 1600]);
     }
-    disk.spoil(0, &["d"], "a", 600);
-    let place = |name, at| Place {
+    disk.make_unreadable(0, &["d"], "a", 600);
+    let position = |name, at| FilePosition {
         root: 0,
         dir: "d",
         name,
         at,
     };
-    disk.misdirect(&place("b", 1599), &place("a", 1100));
+    disk.misdirect(&position("b", 1599), &position("a", 1100));
     device.power_cut();
     device.power_cut();
     let content = |file| device.disk.content(0, &["d"], file).expect("there");

@@ -1,7 +1,7 @@
 //! Makes the fixtures of tests/golden: data directories as Apache Kafka 4.4.0 leaves them, after a clean stop and after kill -9.
 //!
-//! `cargo run -p trialog-tests --example make_golden`. What they hold is `trialog_tests::fill`'s; the text beside each archive is
-//! what the broker served.
+//! `cargo run -p trialog-tests --example make_golden`. `trialog_tests::fill` defines their contents; the text beside each archive is the data
+//! that the broker served.
 
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::{fill, golden};

@@ -48,13 +48,13 @@ pub enum Listener {
 pub struct Outcome {
     /// The API.
     pub api: ApiKey,
-    /// What the request contains.
+    /// Describes the contents of the request.
     pub case: String,
     /// Where it was sent.
     pub listener: Listener,
     /// Its version.
     pub version: i16,
-    /// Who sent it.
+    /// The sender.
     pub principal: &'static str,
     /// The response without the values that differ between any two nodes.
     pub response: String,
@@ -146,7 +146,7 @@ impl Case {
     /// The versions of the case that the listener serves.
     fn served(&self, listener: Listener) -> Vec<i16> {
         let applies = |version: &i16| {
-            self.listener.is_none_or(|own| own == listener)
+            self.listener.is_none_or(|required| required == listener)
                 && self.versions.contains(version)
                 && is_served(listener == Listener::Controller, self.api, *version)
         };
@@ -159,10 +159,10 @@ pub fn uncovered() -> Vec<(Listener, ApiKey, i16)> {
     let (cases, mut missing) = (Cases::all(), Vec::new());
     for (listener, is_controller) in [(Listener::Broker, false), (Listener::Controller, true)] {
         for api in apis(is_controller) {
-            let own = cases
+            let matching = cases
                 .iter()
                 .filter(|case| case.api == api && !case.needs_rights);
-            let sent: Vec<i16> = own.flat_map(|case| case.served(listener)).collect();
+            let sent: Vec<i16> = matching.flat_map(|case| case.served(listener)).collect();
             let versions = api.versions().filter(|version| {
                 is_served(is_controller, api, *version) && !sent.contains(version)
             });

@@ -92,15 +92,15 @@ fn class_path() -> String {
 }
 
 /// Runs a command to its end with its output; panics with the output if it fails or takes longer than `patience`.
-pub fn run(command: &mut Command, patience: Duration) -> String {
+pub fn run(command: &mut Command, timeout: Duration) -> String {
     let shown = format!("{command:?}");
-    let (status, out, err) = finish(command, patience);
+    let (status, out, err) = finish(command, timeout);
     assert!(status.success(), "{status}: {shown}\n{out}\n{err}");
     out
 }
 
 /// Runs a command to its end: status, standard output, standard error. Panics if it takes longer than `patience`.
-pub fn finish(command: &mut Command, patience: Duration) -> (ExitStatus, String, String) {
+pub fn finish(command: &mut Command, timeout: Duration) -> (ExitStatus, String, String) {
     let shown = format!("{command:?}");
     let out = tempfile::NamedTempFile::new().expect("a file for the output");
     let err = tempfile::NamedTempFile::new().expect("a file for the output");
@@ -113,13 +113,13 @@ pub fn finish(command: &mut Command, patience: Duration) -> (ExitStatus, String,
     let read = |file: &tempfile::NamedTempFile| {
         String::from_utf8_lossy(&fs::read(file.path()).expect("the output")).into_owned()
     };
-    match wait(&mut child, patience) {
+    match wait(&mut child, timeout) {
         Some(status) => (status, read(&out), read(&err)),
         None => {
             let _ = child.kill();
             let _ = child.wait();
             panic!(
-                "{shown} did not end in {patience:?}\n{}\n{}",
+                "{shown} did not end in {timeout:?}\n{}\n{}",
                 read(&out),
                 read(&err)
             );
@@ -127,8 +127,8 @@ pub fn finish(command: &mut Command, patience: Duration) -> (ExitStatus, String,
     }
 }
 
-fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let until = Instant::now() + patience;
+fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
+    let until = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait().expect("the child is ours") {
             return Some(status);
@@ -140,7 +140,7 @@ fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
     }
 }
 
-/// A port that nobody listens on, and that nobody is given: neither a test beside this one, nor, by the system, a client.
+/// A free port that neither a concurrent test nor, through the kernel, a client will be given.
 pub fn free_port() -> u16 {
     const FIRST: u32 = 20_000;
     const COUNT: u32 = 12_000;
@@ -155,7 +155,7 @@ pub fn free_port() -> u16 {
     }
 }
 
-/// What a broker is started with; kept over its restarts.
+/// The startup settings of a broker; kept across its restarts.
 #[derive(Clone, Debug)]
 pub struct Setup {
     kind: Kind,
@@ -232,7 +232,7 @@ impl Setup {
         }
     }
 
-    /// Formats and starts one node in a fresh directory, which lives as long as the first of the pair.
+    /// Formats and starts one node in a fresh directory, which is removed when the first of the pair is dropped.
     pub fn serve(kind: Kind) -> (tempfile::TempDir, Broker) {
         Setup::serve_with(kind, &[])
     }
@@ -415,7 +415,7 @@ impl Setup {
         };
         command.arg("format");
         if self.kind == Kind::Kafka && !self.default_features {
-            // What a node of ours does not claim would keep it from opening the directory.
+            // A Trialog node would not open a directory with a feature that it does not support.
             for feature in ["share.version", "streams.version"] {
                 command.args(["--feature", &format!("{feature}=0")]);
             }
@@ -478,7 +478,7 @@ impl Setup {
     }
 
     /// Starts it and waits up to `patience` until it serves; the error holds the end of its log.
-    pub fn try_start(&self, patience: Duration) -> Result<Broker, String> {
+    pub fn try_start(&self, timeout: Duration) -> Result<Broker, String> {
         let log = self.home.join("broker.log");
         fs::create_dir_all(&self.home).expect("a home");
         let out = File::options()
@@ -514,7 +514,7 @@ impl Setup {
                     broker.log_tail()
                 ));
             }
-            // Apache Kafka serves before its logs are open; ours has an answer for every partition by then, if only that it is offline.
+            // Apache Kafka serves before its logs are open. Trialog by then responds for every partition, if only that it is offline.
             let all_open = self.kind == Kind::Kafka;
             let serves = match self.properties["process.roles"].as_str() {
                 "controller" => Client::connect(&self.controllers()).is_ok(),
@@ -525,9 +525,9 @@ impl Setup {
                 broker.started_in = began.elapsed();
                 return Ok(broker);
             }
-            if began.elapsed() > patience {
+            if began.elapsed() > timeout {
                 return Err(format!(
-                    "{:?} did not serve in {patience:?}\n{}",
+                    "{:?} did not serve in {timeout:?}\n{}",
                     self.kind,
                     broker.log_tail()
                 ));
@@ -561,7 +561,7 @@ impl Broker {
         Client::connect(&self.bootstrap()).expect("the broker accepts connections")
     }
 
-    /// From the start of the process to the first answer.
+    /// From the start of the process to the first response.
     pub fn started_in(&self) -> Duration {
         self.started_in
     }

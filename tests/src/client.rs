@@ -1,6 +1,6 @@
 //! A client of the raw protocol on one blocking connection, over the public codec: independent of the codec under test.
 //!
-//! It hides no error: what was answered is returned, what was not is an `io::Error`.
+//! It hides no error: a response is returned as it is, and a missing one is an `io::Error`.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -62,8 +62,8 @@ impl Client {
     }
 
     /// Connects as soon as someone listens, for up to `patience`.
-    pub fn connect_within(bootstrap: &str, patience: Duration) -> io::Result<Client> {
-        let until = Instant::now() + patience;
+    pub fn connect_within(bootstrap: &str, timeout: Duration) -> io::Result<Client> {
+        let until = Instant::now() + timeout;
         loop {
             match Client::connect(bootstrap) {
                 Err(_) if Instant::now() < until => std::thread::sleep(Duration::from_millis(10)),
@@ -73,9 +73,9 @@ impl Client {
     }
 
     /// How long a read waits.
-    pub fn patience(&mut self, patience: Duration) {
+    pub fn timeout(&mut self, timeout: Duration) {
         self.stream()
-            .set_read_timeout(Some(patience))
+            .set_read_timeout(Some(timeout))
             .expect("a positive time");
     }
 
@@ -118,7 +118,7 @@ impl Client {
         Ok(frame.into())
     }
 
-    /// The answer to the request that was sent with this correlation id and version.
+    /// Receives the response to the request that was sent with this correlation id and version.
     pub fn receive<R: Request>(
         &mut self,
         version: i16,
@@ -133,14 +133,14 @@ impl Client {
                 header.correlation_id
             )));
         }
-        let answer = R::Response::decode(&mut frame, version).map_err(malformed)?;
+        let response = R::Response::decode(&mut frame, version).map_err(malformed)?;
         if !frame.is_empty() {
             return Err(malformed(format!("{} bytes after the answer", frame.len())));
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// One request and its answer.
+    /// Sends a request, and receives its response.
     pub fn call<R: Request>(&mut self, version: i16, body: &R) -> io::Result<R::Response> {
         let correlation = self.send(version, body)?;
         self.receive::<R>(version, correlation)
@@ -151,22 +151,25 @@ impl Client {
         self.call(12, &MetadataRequest::default().with_topics(None))
     }
 
-    /// Does it know itself as a broker, and if asked for, answer for every partition that no other broker leads?
+    /// Whether the node lists itself as a broker and, with `all_open`, serves every partition that no other broker leads.
     pub fn serves(&mut self, all_open: bool) -> bool {
-        self.patience(Duration::from_secs(2));
+        self.timeout(Duration::from_secs(2));
         let Ok(metadata) = self.metadata() else {
             return false;
         };
-        let port = self.stream().peer_addr().map_or(0, |own| own.port());
+        let port = self
+            .stream()
+            .peer_addr()
+            .map_or(0, |address| address.port());
         let mut brokers = metadata.brokers.iter();
-        let Some(own) = brokers.find(|broker| broker.port == i32::from(port)) else {
+        let Some(this_broker) = brokers.find(|broker| broker.port == i32::from(port)) else {
             return false;
         };
         let due = metadata.topics.iter().flat_map(|topic| {
             let due = topic.partitions.iter();
             let due = due.filter(|partition| {
                 let leader = partition.leader_id;
-                leader == own.node_id || leader.0 < 0
+                leader == this_broker.node_id || leader.0 < 0
             });
             due.map(|partition| (topic.name.clone(), partition.partition_index))
         });
@@ -198,13 +201,13 @@ impl Client {
             .with_num_partitions(partitions)
             .with_replication_factor(1)
             .with_configs(configs);
-        let answer = self.call(
+        let response = self.call(
             7,
             &CreateTopicsRequest::default()
                 .with_topics(vec![topic])
                 .with_timeout_ms(30_000),
         )?;
-        match answer.topics.first().map(|topic| topic.error_code) {
+        match response.topics.first().map(|topic| topic.error_code) {
             Some(0) => {}
             other => {
                 return Err(malformed(format!(
@@ -225,7 +228,7 @@ impl Client {
                     .filter(|p| p.error_code == 0 && p.leader_id.0 >= 0)
                     .count()
             });
-            // A broker may tell of a leader a moment before it has opened the log.
+            // A broker may report a leader a moment before it has opened the log.
             if led == partitions as usize && self.all_open(name, partitions)? {
                 return Ok(());
             }
@@ -247,16 +250,16 @@ impl Client {
         Ok(true)
     }
 
-    /// A new idempotent producer: id and epoch. A broker that still fetches its block of ids (error 14) is asked again.
+    /// A new idempotent producer: id and epoch. Retries while the broker still fetches its block of ids (error 14).
     pub fn init_producer_id(&mut self) -> io::Result<(i64, i16)> {
         let body = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(60_000);
         let until = Instant::now() + Duration::from_secs(10);
         loop {
-            let answer = self.call(4, &body)?;
-            match answer.error_code {
-                0 => return Ok((answer.producer_id.0, answer.producer_epoch)),
+            let response = self.call(4, &body)?;
+            match response.error_code {
+                0 => return Ok((response.producer_id.0, response.producer_epoch)),
                 14 if Instant::now() < until => std::thread::sleep(Duration::from_millis(20)),
                 error => {
                     return Err(malformed(format!(
@@ -298,10 +301,10 @@ impl Client {
         Ok(())
     }
 
-    /// The answer to a [`produce_request`] of one partition.
+    /// Receives the response to a [`produce_request`] of one partition.
     pub fn produced(&mut self, correlation: i32) -> io::Result<(i16, i64)> {
-        let answer = self.receive::<ProduceRequest>(PRODUCE, correlation)?;
-        let partition = answer
+        let response = self.receive::<ProduceRequest>(PRODUCE, correlation)?;
+        let partition = response
             .responses
             .first()
             .and_then(|topic| topic.partition_responses.first());
@@ -325,8 +328,8 @@ impl Client {
                     .with_topic(TopicName(text(topic)))
                     .with_partitions(vec![part]),
             ]);
-        let answer = self.call(FETCH, &body)?;
-        answer
+        let response = self.call(FETCH, &body)?;
+        response
             .responses
             .into_iter()
             .next()
@@ -347,13 +350,13 @@ impl Client {
         let topic = ListOffsetsTopic::default()
             .with_name(TopicName(text(topic)))
             .with_partitions(vec![part]);
-        let answer = self.call(
+        let response = self.call(
             8,
             &ListOffsetsRequest::default()
                 .with_replica_id((-1).into())
                 .with_topics(vec![topic]),
         )?;
-        let partition = answer
+        let partition = response
             .topics
             .first()
             .and_then(|topic| topic.partitions.first());
@@ -399,7 +402,7 @@ impl Client {
     }
 }
 
-/// The records in a fetch answer, without an incomplete batch at its end.
+/// The records in a fetch response, without an incomplete batch at its end.
 pub fn records_of(mut batches: Bytes) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
     while batches.len() >= 12 {
@@ -432,7 +435,7 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, batches: Bytes) -
         .with_topic_data(vec![topic])
 }
 
-/// Who writes a batch: producer id, epoch, and the sequence number of its first record.
+/// The producer of a batch: its id and epoch, and the sequence number of the first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     /// -1: not idempotent.

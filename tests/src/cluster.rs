@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::links::Links;
 
 /// The slowest machine does anything within it.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// All clusters here have so many brokers.
 pub const NODES: usize = 3;
 
@@ -69,7 +69,7 @@ impl Cluster {
         Cluster::of(setups, &voters, home)
     }
 
-    /// The same as [`Cluster::start`] with their data on `disk`, and with links between them that can be cut.
+    /// The same as [`Cluster::start`] with their data on `disk`, and with links that can isolate a node.
     pub fn start_apart(disk: &Path, links: &mut Links, properties: &[(&str, &str)]) -> Cluster {
         let home = tempfile::tempdir().expect("a home");
         let setups = setups(broker::target(), home.path(), disk, properties);
@@ -118,13 +118,13 @@ impl Cluster {
         cluster
     }
 
-    /// Starts them together: one alone elects no controller, and serves nobody.
+    /// Starts them together: one alone cannot elect a controller or serve clients.
     pub fn start_all(&mut self) {
         let started = thread::scope(|scope| {
             let starts = self
                 .setups
                 .iter()
-                .map(|setup| scope.spawn(|| setup.try_start(PATIENCE)));
+                .map(|setup| scope.spawn(|| setup.try_start(TIMEOUT)));
             let starts: Vec<_> = starts.collect();
             let started = starts.into_iter().map(|start| start.join());
             let started = started.map(|started| started.expect("no panic"));
@@ -173,7 +173,7 @@ impl Cluster {
 
     /// Starts a node that was killed or stopped, while other brokers may stay down.
     pub fn start_node(&mut self, at: usize) {
-        let started = self.setups[at].try_start(PATIENCE);
+        let started = self.setups[at].try_start(TIMEOUT);
         self.brokers[at] = Some(started.unwrap_or_else(|why| panic!("{why}")));
     }
 
@@ -195,12 +195,15 @@ impl Cluster {
         metadata.map_or(0, |metadata| metadata.brokers.len())
     }
 
-    /// The leaders of the partitions of each topic, as a node tells them.
+    /// The leaders of the partitions of each topic, as a node reports them.
     pub fn topics(&self, at: usize) -> BTreeMap<String, Vec<i32>> {
         let metadata = Client::connect(&self.setups[at].bootstrap()).and_then(|mut c| c.metadata());
         let topics = metadata.map(|metadata| metadata.topics).unwrap_or_default();
         let topics = topics.into_iter().filter_map(|topic| {
-            let leaders = topic.partitions.iter().map(|own| own.leader_id.0);
+            let leaders = topic
+                .partitions
+                .iter()
+                .map(|partition| partition.leader_id.0);
             Some((topic.name?.0.to_string(), leaders.collect()))
         });
         topics.collect()
@@ -217,7 +220,7 @@ impl Cluster {
         let files = fs::read_dir(log).expect("a metadata log");
         let files = files.map(|file| file.expect("a file").path());
         let mut files: Vec<PathBuf> = files
-            .filter(|path| path.extension().is_some_and(|own| own == extension))
+            .filter(|path| path.extension().is_some_and(|found| found == extension))
             .collect();
         files.sort();
         files
@@ -237,13 +240,13 @@ fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: 
     properties.iter().fold(setup.with("node.id", &id), with)
 }
 
-/// Waits until it `holds`; panics after [`PATIENCE`].
+/// Waits until it `holds`; panics after [`TIMEOUT`].
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(
             Instant::now() < end,
-            "timed out after {PATIENCE:?} waiting until {what}"
+            "timed out after {TIMEOUT:?} waiting until {what}"
         );
         thread::sleep(Duration::from_millis(20));
     }

@@ -1,4 +1,4 @@
-//! What the compaction tests and the benchmark share: changing a topic's policy, and following the cleaner in a log directory.
+//! Shared by the compaction tests and the benchmark: changing a topic's policy, and following the cleaner in a log directory.
 //!
 //! Everything here works on Trialog and on Apache Kafka, and refers to partition 0 of a topic.
 

@@ -1,8 +1,8 @@
-//! The same requests to two brokers, and where their answers differ.
+//! Sends the same requests to two brokers, and reports where their responses differ.
 //!
-//! Owns the pair of connections and the comparison, field by field over the public codec; one file below holds the cases of a request
-//! family, and the excuses of a family stand beside their reasons. What must differ between any two brokers
-//! (ids, ports, times, throttling, the words of a message) is left out by name. It never decides which of the two is right.
+//! Owns the pair of connections and the comparison, field by field over the public codec. Each file below holds the cases of one request
+//! family, with its accepted differences and their reasons. Fields that differ between any two brokers (ids, ports, times, throttling, message
+//! texts) are excluded by name. It never decides which of the two is right.
 
 pub mod cluster;
 pub mod configs;
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 
-/// Fields that any two brokers may answer differently.
+/// Fields that may differ between any two brokers.
 const FREE: &[&str] = &[
     "throttle_time_ms",
     "cluster_id",
@@ -94,7 +94,7 @@ impl Side {
         Ok(())
     }
 
-    fn ask<R: Request>(
+    fn call_comparable<R: Request>(
         &mut self,
         version: i16,
         body: &R,
@@ -104,9 +104,9 @@ impl Side {
         R::Response: Debug,
     {
         match self.client.call(version, body) {
-            Ok(mut answer) => {
-                fix(&mut answer);
-                comparable(&format!("{answer:#?}"))
+            Ok(mut response) => {
+                fix(&mut response);
+                comparable(&format!("{response:#?}"))
             }
             Err(error) => {
                 self.reconnect();
@@ -121,7 +121,7 @@ impl Side {
     }
 }
 
-/// The pretty text of an answer without what is free to differ.
+/// The pretty-printed response, without the fields that may differ.
 fn comparable(text: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut skipping: Option<usize> = None;
@@ -155,7 +155,7 @@ pub struct Pair {
     pub advertised: BTreeMap<i16, VersionRange>,
     /// Requests compared.
     pub compared: usize,
-    /// Where the answers differed, in words.
+    /// Descriptions of the differences.
     pub differences: Vec<String>,
 }
 
@@ -163,8 +163,8 @@ impl Pair {
     /// Connects to both.
     pub fn new(kafka: &Broker, ours: &Broker) -> io::Result<Pair> {
         let mut ours = Side::new(ours);
-        let answer = ours.client.call(3, &named())?;
-        let advertised = answer
+        let response = ours.client.call(3, &named())?;
+        let advertised = response
             .api_keys
             .iter()
             .map(|api| {
@@ -186,7 +186,7 @@ impl Pair {
         })
     }
 
-    /// What follows is asked at the listeners of the controllers.
+    /// Sends the following requests to the controller listeners.
     pub fn at_controllers(&mut self) {
         for side in [&mut self.kafka, &mut self.ours] {
             side.bootstrap.clone_from(&side.controllers);
@@ -211,7 +211,7 @@ impl Pair {
         self.every_version_fixed(case, body, |_| {});
     }
 
-    /// The same, with a correction of each answer before the comparison, for what has no order.
+    /// The same, but normalizes each response before the comparison, for unordered fields.
     pub fn every_version_fixed<R: Request>(
         &mut self,
         case: &str,
@@ -239,43 +239,47 @@ impl Pair {
     ) where
         R::Response: Debug,
     {
-        // The same difference in a run of versions is told once.
+        // The same difference in consecutive versions is reported once.
         let mut last: Option<(i16, i16, String)> = None;
         for version in range.min..=range.max {
             self.compared += 1;
-            let wanted = self.kafka.ask(version, &body(&self.kafka, version), &fix);
-            let found = self.ours.ask(version, &body(&self.ours, version), &fix);
-            let difference = if wanted == found {
+            let expected = self
+                .kafka
+                .call_comparable(version, &body(&self.kafka, version), &fix);
+            let found = self
+                .ours
+                .call_comparable(version, &body(&self.ours, version), &fix);
+            let difference = if expected == found {
                 String::new()
             } else {
-                first_differences(&wanted, &found)
+                first_differences(&expected, &found)
             };
             last = match last.take() {
-                Some((from, to, told)) if told == difference && to + 1 == version => {
-                    Some((from, version, told))
+                Some((from, to, text)) if text == difference && to + 1 == version => {
+                    Some((from, version, text))
                 }
                 before => {
-                    self.tell(case, before);
+                    self.report(case, before);
                     Some((version, version, difference))
                 }
             };
         }
-        self.tell(case, last);
+        self.report(case, last);
     }
 
-    /// Compares what a case found otherwise than by whole answers.
-    pub fn note<T: PartialEq + Debug>(&mut self, case: &str, wanted: &T, found: &T) {
+    /// Compares values other than complete responses.
+    pub fn note<T: PartialEq + Debug>(&mut self, case: &str, expected: &T, found: &T) {
         self.compared += 1;
-        if wanted != found {
+        if expected != found {
             self.differences
-                .push(format!("{case}: Kafka {wanted:?}, ours {found:?}"));
+                .push(format!("{case}: Kafka {expected:?}, ours {found:?}"));
         }
     }
 
-    fn tell(&mut self, case: &str, difference: Option<(i16, i16, String)>) {
-        if let Some((from, to, told)) = difference.filter(|(.., told)| !told.is_empty()) {
+    fn report(&mut self, case: &str, difference: Option<(i16, i16, String)>) {
+        if let Some((from, to, text)) = difference.filter(|(.., text)| !text.is_empty()) {
             self.differences
-                .push(format!("{case}, version {from} to {to}:{told}"));
+                .push(format!("{case}, version {from} to {to}:{text}"));
         }
     }
 }
@@ -332,17 +336,18 @@ fn four_batches() -> Vec<Bytes> {
         .collect()
 }
 
-/// An ApiVersions request with a name, as version 3 and later ask for.
+/// An ApiVersions request with a client name, which version 3 and later require.
 pub fn named() -> ApiVersionsRequest {
     ApiVersionsRequest::default()
         .with_client_software_name(text("tests"))
         .with_client_software_version(text("1"))
 }
 
-/// Up to four lines in which the answers differ, Kafka's first.
-fn first_differences(wanted: &[String], found: &[String]) -> String {
+/// Up to four lines in which the responses differ, Kafka's first.
+fn first_differences(expected: &[String], found: &[String]) -> String {
     let mut out = String::new();
-    let differing = (0..wanted.len().max(found.len())).filter(|n| wanted.get(*n) != found.get(*n));
+    let differing =
+        (0..expected.len().max(found.len())).filter(|n| expected.get(*n) != found.get(*n));
     for n in differing.take(4) {
         let shown = |lines: &[String]| {
             lines.get(n).map_or("nothing".to_owned(), |line| {
@@ -351,7 +356,7 @@ fn first_differences(wanted: &[String], found: &[String]) -> String {
         };
         out += &format!(
             "\n      Kafka {}\n      ours  {}",
-            shown(wanted),
+            shown(expected),
             shown(found)
         );
     }

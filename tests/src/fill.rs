@@ -52,7 +52,7 @@ pub fn fill(broker: &Broker) {
     client.create_topic("empty", 2, &[]).expect("a topic");
     client.create_topic("deleted", 1, &[]).expect("a topic");
     let doomed = DeleteTopicState::default().with_name(Some(TopicName(text("deleted"))));
-    let answer = client
+    let response = client
         .call(
             6,
             &DeleteTopicsRequest::default()
@@ -60,7 +60,7 @@ pub fn fill(broker: &Broker) {
                 .with_timeout_ms(10_000),
         )
         .expect("an answer");
-    assert_eq!(answer.responses[0].error_code, 0);
+    assert_eq!(response.responses[0].error_code, 0);
 }
 
 /// Java's producer, whose snappy and lz4 framings differ from librdkafka's.
@@ -257,7 +257,7 @@ fn moved_start(client: &mut Client) {
     let topic = DeleteRecordsTopic::default()
         .with_name(TopicName(text("moved-start")))
         .with_partitions(vec![part]);
-    let answer = client
+    let response = client
         .call(
             2,
             &DeleteRecordsRequest::default()
@@ -265,5 +265,5 @@ fn moved_start(client: &mut Client) {
                 .with_timeout_ms(10_000),
         )
         .expect("an answer");
-    assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }

@@ -121,13 +121,13 @@ fn offset_at(
     let topic = ListOffsetsTopic::default()
         .with_name(TopicName(text(topic)))
         .with_partitions(vec![part]);
-    let answer = client.call(
+    let response = client.call(
         8,
         &ListOffsetsRequest::default()
             .with_replica_id((-1).into())
             .with_topics(vec![topic]),
     )?;
-    Ok(answer
+    Ok(response
         .topics
         .first()
         .and_then(|t| t.partitions.first())
@@ -167,7 +167,7 @@ fn digest(bytes: &[u8]) -> u64 {
     })
 }
 
-/// What Kafka's `DumpLogSegments` says of the files of a data directory, and the number of files that it read.
+/// The output of Kafka's `DumpLogSegments` for a data directory, and the number of files that it read.
 pub struct Dump {
     /// Files read.
     pub files: usize,
@@ -187,7 +187,7 @@ pub fn dump_log_segments(data: &Path) -> Dump {
     let mut logs: Vec<PathBuf> = std::fs::read_dir(data)
         .expect("the data directory")
         .map(|entry| entry.expect("an entry").path())
-        // What a deleted topic leaves until it is swept away is not closed like the rest.
+        // A deleted topic's directories are not closed like the others before they are removed.
         .filter(|path| path.is_dir() && !path.display().to_string().ends_with("-delete"))
         .collect();
     logs.sort();

@@ -1,4 +1,4 @@
-//! What the tests of Trialog share: the tidy rules, what committed texts must say, brokers and clients as processes, and the crash file system.
+//! Shared by Trialog's tests: the tidy rules, checks of committed texts, brokers and clients as processes, and the crash file system.
 //!
 //! Nothing here is deployed. Under `--cfg madsim` only the pure modules exist.
 

@@ -1,8 +1,8 @@
-//! The links between the nodes of a cluster on this machine, which a test can cut.
+//! The links between the nodes of a cluster on this machine, with which a test can isolate a node.
 //!
-//! Each listener that other nodes connect to stands behind a relay on 127.0.0.1. A relay reads in the first request of a connection which node
-//! it comes from: brokers and controllers write their id into the client id, Apache Kafka's too. While a node is cut off, what others send to
-//! it and what it sends to others waits, as packets do that are sent again and again. Nothing is lost, reordered or changed.
+//! Each listener that other nodes connect to is behind a relay on 127.0.0.1. A relay identifies the source node from the first request of a
+//! connection: brokers and controllers, Apache Kafka's too, write their id into the client id. While a node is isolated, traffic from and to it
+//! waits, as with TCP retransmission. Nothing is lost, reordered or changed.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -29,7 +29,7 @@ struct State {
 
 #[derive(Default)]
 struct Now {
-    cut_off: Option<usize>,
+    isolated: Option<usize>,
     delayed: Option<(usize, Duration)>,
     over: bool,
 }
@@ -41,7 +41,7 @@ impl Links {
     /// No port is free.
     pub fn add(&mut self, node: usize, port: u16) -> io::Result<u16> {
         let listener = TcpListener::bind(("127.0.0.1", super::broker::free_port()))?;
-        let own = listener.local_addr()?.port();
+        let relay_port = listener.local_addr()?.port();
         let state = self.state.clone();
         thread::spawn(move || {
             for from in listener.incoming().flatten() {
@@ -49,17 +49,17 @@ impl Links {
                     return;
                 }
                 let state = state.clone();
-                // Whoever connects sees the connection end if the node does not listen.
+                // If the node does not listen, the client sees the connection close.
                 thread::spawn(move || relay(&state, from, node, port));
             }
         });
-        self.ports.push(own);
-        Ok(own)
+        self.ports.push(relay_port);
+        Ok(relay_port)
     }
 
     /// Nothing passes any more between `node` and the others.
-    pub fn cut_off(&self, node: usize) {
-        self.state.now().cut_off = Some(node);
+    pub fn isolate(&self, node: usize) {
+        self.state.now().isolated = Some(node);
     }
 
     /// From now on, bytes to and from `node` take `delay` longer.
@@ -69,7 +69,7 @@ impl Links {
 
     /// Everything passes again, what has waited first.
     pub fn heal(&self) {
-        self.state.now().cut_off = None;
+        self.state.now().isolated = None;
         self.state.changed.notify_all();
     }
 }
@@ -93,11 +93,11 @@ impl State {
     /// Waits until the two nodes reach each other; false if all is over.
     fn passes(&self, ends: [usize; 2]) -> bool {
         let [from, to] = ends;
-        let is_cut = |now: &mut Now| {
-            let is_end = now.cut_off.is_some_and(|node| ends.contains(&node));
+        let is_blocked = |now: &mut Now| {
+            let is_end = now.isolated.is_some_and(|node| ends.contains(&node));
             is_end && from != to && !now.over
         };
-        let waited = self.changed.wait_while(self.now(), is_cut);
+        let waited = self.changed.wait_while(self.now(), is_blocked);
         !waited.expect("no thread panics with the lock").over
     }
 }
@@ -137,7 +137,7 @@ fn carry(state: &State, ends: [usize; 2], mut from: TcpStream, mut into: TcpStre
             break;
         }
     }
-    // The end of a connection passes no cut either.
+    // The close of a connection is delayed too.
     state.passes(ends);
     for end in [from, into] {
         let _ = end.shutdown(Shutdown::Both);
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sent_to_a_node_that_is_cut_off_waits() {
+    fn traffic_to_an_isolated_node_waits() {
         let node = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = node.local_addr().expect("its port").port();
         let mut links = Links::default();
@@ -171,12 +171,12 @@ mod tests {
         served.read_exact(&mut came).expect("the request");
         assert_eq!(&came, request);
 
-        links.cut_off(1);
+        links.isolate(1);
         client.write_all(b"more").expect("sent");
-        let patience = Some(Duration::from_millis(100));
-        served.set_read_timeout(patience).expect("a time");
+        let timeout = Some(Duration::from_millis(100));
+        served.set_read_timeout(timeout).expect("a time");
         assert!(served.read(&mut came).is_err(), "nothing passes");
-        links.cut_off(3);
+        links.isolate(3);
         links.heal();
         served.set_read_timeout(None).expect("no time");
         served.read_exact(&mut came[..4]).expect("what has waited");

@@ -1,8 +1,8 @@
-//! Load that remembers what was promised to it, and the judge of what is found afterwards.
+//! A workload that remembers its acknowledgements, and the checker that compares them with the log afterwards.
 //!
-//! Writers send numbered values and note every acknowledgement; readers note everything that they see. The judge then reads the
-//! whole topic and compares. A plain writer never sends a value twice; an idempotent one repeats what was not answered, under the
-//! same sequence numbers, until it is.
+//! Writers send numbered values and record every acknowledgement; readers record everything that they see. The checker then reads the entire
+//! topic and compares. A plain writer never sends a value twice; an idempotent one retries a batch under the same sequence numbers until it is
+//! acknowledged.
 
 use crate::client::{Client, PLAIN, PRODUCE, Producer, batch, produce_request};
 use kafka_protocol::messages::ProduceRequest;
@@ -19,7 +19,7 @@ const IN_FLIGHT: usize = 4;
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
 /// Where a value is: partition and offset.
-pub type Place = (i32, i64);
+pub type Position = (i32, i64);
 
 /// One writer of one partition.
 #[derive(Clone, Debug)]
@@ -28,17 +28,17 @@ struct Writer {
     partition: i32,
     producer: Option<(i64, i16)>,
     next: u64,
-    /// First value and count of each batch that was sent and not answered.
-    unanswered: VecDeque<(u64, u64)>,
+    /// The first value and count of each batch that was sent and has no response.
+    pending: VecDeque<(u64, u64)>,
 }
 
-/// What was promised and seen.
+/// The values that were acknowledged or read.
 #[derive(Clone, Debug, Default)]
 struct Ledger {
-    /// Acknowledged values, by place. A duplicate that was answered without an offset has none.
-    acknowledged: BTreeMap<Place, String>,
+    /// Acknowledged values, by position. A duplicate that was acknowledged without an offset is not here.
+    acknowledged: BTreeMap<Position, String>,
     acknowledged_somewhere: BTreeSet<String>,
-    seen: BTreeMap<Place, String>,
+    seen: BTreeMap<Position, String>,
     complaints: Vec<String>,
 }
 
@@ -107,7 +107,7 @@ impl Load {
                     partition,
                     producer,
                     next: 0,
-                    unanswered: VecDeque::new(),
+                    pending: VecDeque::new(),
                 }));
             }
         }
@@ -150,7 +150,7 @@ impl Load {
 
     fn write(&self, bootstrap: &str, writer: &mut Writer) {
         if writer.producer.is_none() {
-            writer.unanswered.clear(); // unknown for ever: a plain writer does not repeat
+            writer.pending.clear(); // unknown for ever: a plain writer does not repeat
         }
         // An error ends this run of the writer: the broker is gone, or the next run repeats.
         if let Err(error) = self.try_write(bootstrap, writer)
@@ -163,7 +163,7 @@ impl Load {
     fn try_write(&self, bootstrap: &str, writer: &mut Writer) -> io::Result<()> {
         let mut client = Client::connect_within(bootstrap, Duration::from_secs(2))?;
         let mut on_wire: VecDeque<(i32, u64, u64)> = VecDeque::new();
-        let mut repeat = std::mem::take(&mut writer.unanswered);
+        let mut repeat = std::mem::take(&mut writer.pending);
         loop {
             while on_wire.len() < IN_FLIGHT && !self.stop.load(Ordering::Relaxed) {
                 let (first, count) = repeat.pop_front().unwrap_or_else(|| {
@@ -171,40 +171,40 @@ impl Load {
                     writer.next += count;
                     (writer.next - count, count)
                 });
-                writer.unanswered.push_back((first, count));
+                writer.pending.push_back((first, count));
                 let correlation = client.send(PRODUCE, &self.request(writer, first, count))?;
                 on_wire.push_back((correlation, first, count));
             }
             let Some((correlation, first, count)) = on_wire.pop_front() else {
-                // Stopped before all repeats were sent: they stay unanswered.
-                writer.unanswered.extend(repeat);
+                // Stopped before all retries were sent: they stay pending.
+                writer.pending.extend(repeat);
                 return Ok(());
             };
-            let answer = client.produced(correlation);
-            if answer.is_err() {
-                writer.unanswered.extend(repeat);
-                return answer.map(drop);
+            let response = client.produced(correlation);
+            if response.is_err() {
+                writer.pending.extend(repeat);
+                return response.map(drop);
             }
-            match answer? {
+            match response? {
                 (0, offset) => self.acknowledge(writer, first, count, Some(offset)),
                 (DUPLICATE_SEQUENCE_NUMBER, _) => self.acknowledge(writer, first, count, None),
                 (error, _) if writer.producer.is_none() => {
-                    self.refused(writer, error);
-                    writer.unanswered.pop_front();
+                    self.on_error(writer, error);
+                    writer.pending.pop_front();
                     continue;
                 }
                 (error, _) => {
-                    self.refused(writer, error);
-                    writer.unanswered.extend(repeat);
+                    self.on_error(writer, error);
+                    writer.pending.extend(repeat);
                     return Ok(());
                 }
             }
-            writer.unanswered.pop_front();
+            writer.pending.pop_front();
         }
     }
 
     /// Errors of a broker that is starting are no complaint: 3 unknown topic, 5 no leader, 6 not leader, 7 timed out, 41, 9, 14.
-    fn refused(&self, writer: &Writer, error: i16) {
+    fn on_error(&self, writer: &Writer, error: i16) {
         if ![3, 5, 6, 7, 9, 14, 41].contains(&error) {
             self.complain(format!(
                 "writer {} of partition {} was refused with error {error}",
@@ -285,13 +285,13 @@ impl Load {
                         Err(_) => return,
                     },
                 };
-                let Ok(answer) = client.fetch(&self.topic, partition, from) else {
+                let Ok(response) = client.fetch(&self.topic, partition, from) else {
                     return;
                 };
-                if answer.error_code != 0 {
+                if response.error_code != 0 {
                     continue;
                 }
-                match crate::client::records_of(answer.records.unwrap_or_default()) {
+                match crate::client::records_of(response.records.unwrap_or_default()) {
                     Err(error) => {
                         return self.complain(format!(
                             "a reader of partition {partition} at {from}: {error}"
@@ -314,9 +314,9 @@ impl Load {
         }
     }
 
-    /// Reads everything and compares it with what was promised and seen.
-    pub fn judge(&self, client: &mut Client) -> Verdict {
-        let mut found: BTreeMap<Place, String> = BTreeMap::new();
+    /// Reads everything, and compares it with the values that were acknowledged or read.
+    pub fn check(&self, client: &mut Client) -> Verdict {
+        let mut found: BTreeMap<Position, String> = BTreeMap::new();
         let mut complaints = Vec::new();
         for partition in 0..self.partitions {
             match client.read_all(&self.topic, partition) {
@@ -397,18 +397,18 @@ impl Loads {
         Ok(self.loads.last().expect("the first round makes one"))
     }
 
-    /// Judges the load of the last round.
-    pub fn judge_last(&self, client: &mut Client) -> Verdict {
+    /// Checks the load of the last round.
+    pub fn check_last(&self, client: &mut Client) -> Verdict {
         self.loads
             .last()
-            .map_or_else(Verdict::default, |load| load.judge(client))
+            .map_or_else(Verdict::default, |load| load.check(client))
     }
 
-    /// Judges every load, all in all.
-    pub fn judge_all(&self, client: &mut Client) -> Verdict {
+    /// Checks every load, and sums the verdicts.
+    pub fn check_all(&self, client: &mut Client) -> Verdict {
         let mut all = Verdict::default();
         for load in &self.loads {
-            let mut one = load.judge(client);
+            let mut one = load.check(client);
             all.acknowledged += one.acknowledged;
             all.found += one.found;
             all.lost += one.lost;
@@ -418,10 +418,10 @@ impl Loads {
     }
 }
 
-/// The judge's rules, as a pure function of what was promised, what was seen and what is there.
+/// The checker's rules, as a pure function of the ledger and the records found.
 fn compare(
     ledger: &Ledger,
-    found: &BTreeMap<Place, String>,
+    found: &BTreeMap<Position, String>,
     idempotent: &BTreeSet<usize>,
 ) -> Verdict {
     let mut verdict = Verdict {
@@ -436,13 +436,13 @@ fn compare(
         .filter(|name| !values.contains(name))
         .collect();
     let mut moved = Vec::new();
-    for (place, name) in &ledger.acknowledged {
-        match found.get(place) {
+    for (position, name) in &ledger.acknowledged {
+        match found.get(position) {
             Some(there) if there == name => {}
             Some(there) => {
                 lost.insert(name);
                 moved.push(format!(
-                    "{place:?} was promised to {name} and holds {there}"
+                    "{position:?} was promised to {name} and holds {there}"
                 ));
             }
             None => drop(lost.insert(name)),
@@ -461,7 +461,7 @@ fn compare(
     let gone = ledger
         .seen
         .iter()
-        .filter(|(place, _)| !found.contains_key(place));
+        .filter(|(position, _)| !found.contains_key(position));
     verdict.complaints.extend(
         gone.take(5)
             .map(|((p, o), name)| format!("a reader saw {name} at {p}/{o}, and it is gone")),
@@ -501,7 +501,7 @@ fn compare(
 mod tests {
     use super::*;
 
-    fn places(names: &[&str]) -> BTreeMap<Place, String> {
+    fn positions(names: &[&str]) -> BTreeMap<Position, String> {
         names
             .iter()
             .enumerate()
@@ -509,9 +509,9 @@ mod tests {
             .collect()
     }
 
-    fn promised(names: &[&str]) -> Ledger {
+    fn ledger_of(names: &[&str]) -> Ledger {
         Ledger {
-            acknowledged: places(names),
+            acknowledged: positions(names),
             acknowledged_somewhere: names.iter().map(|n| (*n).to_owned()).collect(),
             ..Ledger::default()
         }
@@ -520,17 +520,17 @@ mod tests {
     fn complaints(ledger: &Ledger, found: &[&str], idempotent: &[usize]) -> Vec<String> {
         compare(
             ledger,
-            &places(found),
+            &positions(found),
             &idempotent.iter().copied().collect(),
         )
         .complaints
     }
 
     #[test]
-    fn what_was_promised_and_is_there_is_fine() {
+    fn a_log_with_all_acknowledged_values_passes() {
         assert_eq!(
             complaints(
-                &promised(&["0-0", "1-0", "0-1"]),
+                &ledger_of(&["0-0", "1-0", "0-1"]),
                 &["0-0", "1-0", "0-1", "1-1"],
                 &[1]
             ),
@@ -546,13 +546,13 @@ mod tests {
     #[test]
     fn a_lost_value_is_found_out() {
         let verdict = compare(
-            &promised(&["0-0", "0-1"]),
-            &places(&["0-0"]),
+            &ledger_of(&["0-0", "0-1"]),
+            &positions(&["0-0"]),
             &BTreeSet::new(),
         );
         assert_eq!((verdict.lost, verdict.complaints.len()), (1, 1));
         assert_eq!(
-            complaints(&promised(&["0-0", "0-1"]), &["0-0", "0-2"], &[]).len(),
+            complaints(&ledger_of(&["0-0", "0-1"]), &["0-0", "0-2"], &[]).len(),
             2,
             "lost, and its place given away"
         );
@@ -572,7 +572,7 @@ mod tests {
             complaints(&Ledger::default(), &["0-0", "0-2"], &[0]).len(),
             1
         );
-        let mut holed = places(&["0-0", "0-1", "0-2"]);
+        let mut holed = positions(&["0-0", "0-1", "0-2"]);
         holed.remove(&(0, 1));
         assert_eq!(
             compare(&Ledger::default(), &holed, &BTreeSet::new())
@@ -585,7 +585,7 @@ mod tests {
     #[test]
     fn what_a_reader_saw_must_stay() {
         let ledger = Ledger {
-            seen: places(&["0-0", "0-1"]),
+            seen: positions(&["0-0", "0-1"]),
             ..Ledger::default()
         };
         assert_eq!(complaints(&ledger, &["0-0"], &[]).len(), 1);

@@ -54,7 +54,7 @@ ApiVersions does not advertise these, and a request for one closes the connectio
     )
 }
 
-/// What setting a property does.
+/// The effect of setting a property.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Support {
     Effective,
@@ -96,19 +96,19 @@ The properties of Apache Kafka 4.4.0, with Kafka's defaults, and Trialog's own `
         ("Rejected", Support::Rejected),
         ("Ignored", Support::Ignored),
     ];
-    for (title, wanted) in sections {
+    for (title, section) in sections {
         for (scope, all) in scopes {
-            let selected: Vec<_> = all.iter().filter(|row| support(row) == wanted).collect();
+            let selected: Vec<_> = all.iter().filter(|row| support(row) == section).collect();
             if selected.is_empty() {
                 continue;
             }
             page += &format!("\n## {title} {scope} properties\n\n");
-            if wanted == Support::Ignored {
+            if section == Support::Ignored {
                 page.extend(selected.iter().map(|row| format!("- `{}`\n", row.name)));
             } else {
                 page += "| Property | Default | Description |\n|---|---|---|\n";
                 let mut rows: Vec<String> = selected.into_iter().map(property_row).collect();
-                if (wanted, scope) == (Support::Effective, "broker") {
+                if (section, scope) == (Support::Effective, "broker") {
                     rows.extend(rows_outside_the_table());
                     rows.sort_by(|a, b| a.split('`').nth(1).cmp(&b.split('`').nth(1)));
                 }

@@ -219,7 +219,7 @@ impl Issuer {
         while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
         let header = |name: &str| {
             let mut headers = head.lines().filter_map(|line| line.split_once(": "));
-            headers.find_map(|(own, value)| own.eq_ignore_ascii_case(name).then_some(value))
+            headers.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
         };
         let length = header("content-length").and_then(|text| text.parse().ok());
         reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;

@@ -1,8 +1,8 @@
 //! The shell simulation: `net`'s own loop, connections and timers under madsim, with a scripted machine instead of a node.
 //!
-//! Clients send frames cut in odd ways and check that every answer comes once, in order and byte for byte, while links
-//! clog, strangers begin frames that they never finish, the server is killed and restarted, and is stopped gracefully. A seed
-//! runs in a process of its own: `SHELL_SEED=7 cargo shell one_seed` runs one again.
+//! Clients send frames split in odd ways, and check that every response arrives once, in order and byte for byte. Meanwhile links clog,
+//! strangers begin frames that they never finish, and the server is killed, restarted and stopped gracefully. Each seed runs in its own
+//! process: `SHELL_SEED=7 cargo shell one_seed` repeats one.
 #![cfg(madsim)]
 
 #[path = "shell/node.rs"]
@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use trialog_core::ids::{ConnId, DirId, FileId};
 use trialog_core::io::{
-    CloseWhy, DiskDone, DiskOp, Effect, Effects, Halt, Input, Name, Parts, Room, Token, Wake,
+    CloseWhy, Component, DiskDone, DiskOp, Effect, Effects, Halt, Input, Name, Parts, Token, Wake,
 };
 use trialog_core::time::{Instant, Now};
 use trialog_core::work::Job;
@@ -42,7 +42,7 @@ const SEEDS: u64 = 20;
 const CLIENTS: u8 = 4;
 const SESSIONS: u32 = 20;
 const LIMIT: u32 = 300_000;
-/// Unfinished frames have so little room that three of the largest fill it.
+/// The budget for incomplete frames: three of the largest fill it.
 const FRAME_MEMORY: u64 = 1 << 20;
 /// Strangers at a time, beside the clients.
 const STRANGERS: u32 = 6;
@@ -55,20 +55,20 @@ const STOP_WITHIN: Duration = Duration::from_secs(2);
 /// A session that makes no progress for so long is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 
-// ------------------------------------------------------------------------------------------------ what clients ask
+// ------------------------------------------------------------------------------------------------ requests
 
 /// How the machine goes about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
-    /// Answer after a while.
+    /// Respond after a delay.
     Delay = 0,
-    /// Answer when it is written and synced.
+    /// Respond when it is written and synced.
     Disk = 1,
-    /// Answer when a job is done.
+    /// Respond when a job is done.
     Work = 2,
-    /// Answer, then close.
+    /// Respond, then close.
     Close = 3,
-    /// Do not answer.
+    /// Do not respond.
     Silent = 4,
 }
 
@@ -81,8 +81,8 @@ fn request(session: u64, number: u32, kind: Kind, payload: usize) -> Vec<u8> {
     body
 }
 
-/// What the machine answers: the request backwards, after its number.
-fn answer(request: &[u8]) -> Vec<u8> {
+/// The machine's response: the request's number, then the request reversed.
+fn response_to(request: &[u8]) -> Vec<u8> {
     let mut body = request[8..12].to_vec();
     body.extend(request.iter().rev());
     body
@@ -99,18 +99,18 @@ fn framed(body: &[u8]) -> Vec<u8> {
 
 // ------------------------------------------------------------------------------------------------ the scripted machine
 
-/// What the test knows of all lives of the server together.
+/// The test's bookkeeping across all incarnations of the server.
 #[derive(Default)]
 struct Ledger {
     /// Grows when a server ends, however it ends.
-    life: u64,
-    /// The operator has asked the present life to stop: connections that it has not accepted yet may be refused.
+    incarnation: u64,
+    /// The current incarnation is stopping: it may reject connections that it has not accepted yet.
     stopping: bool,
-    /// Answers that were given to the driver, by session.
-    answered: BTreeMap<u64, u32>,
-    /// Requests that want no answer and have arrived, by session.
+    /// The number of responses passed to the driver, by session.
+    responded: BTreeMap<u64, u32>,
+    /// The number of received requests that need no response, by session.
     arrived: BTreeMap<u64, u32>,
-    /// Sessions that the machine heard end after such requests.
+    /// Sessions whose close the machine saw after such requests.
     left: BTreeSet<u64>,
     /// How often the connections of each client were reset.
     resets: BTreeMap<u8, u32>,
@@ -123,10 +123,10 @@ struct Ledger {
 type Shared = Arc<Mutex<Ledger>>;
 
 impl Ledger {
-    /// What has happened so far that may cut a session of `client`, and whether a kill or a reset was in it.
+    /// Counts the events so far that may interrupt a session of `client`: all of them, and only kills and resets.
     fn excuses(&self, client: u8) -> (u64, u32) {
         let resets = self.resets.get(&client).copied().unwrap_or_default();
-        (self.life + u64::from(resets), self.kills + resets)
+        (self.incarnation + u64::from(resets), self.kills + resets)
     }
 }
 
@@ -137,7 +137,7 @@ fn lock(shared: &Shared) -> MutexGuard<'_, Ledger> {
 /// One request in work.
 struct Waiting {
     request: Bytes,
-    /// Answer not before; `None` while a completion is missing.
+    /// The earliest time to respond; `None` while a completion is outstanding.
     due: Option<Instant>,
 }
 
@@ -149,20 +149,20 @@ struct Session {
     paused: bool,
     /// Frames came though it is paused: nothing but its end may follow.
     ending: bool,
-    /// Its name, once it has sent a request that wants no answer.
+    /// Its name, once it has sent a request that needs no response.
     name: Option<u64>,
     closing: bool,
     sent: u64,
     given: u64,
 }
 
-/// Answers each connection's requests in order, each after a delay, a disk operation or a job. It holds the driver to
-/// its contract: an input that must not come is a panic.
+/// Responds to each connection's requests in order, each after a delay, a disk operation or a job. It panics on any input that violates the
+/// driver's contract.
 struct Script {
     shared: Shared,
     sessions: BTreeMap<ConnId, Session>,
     closed: BTreeMap<ConnId, bool>,
-    /// Completions that are missing: to whom, and whether a sync comes next.
+    /// Outstanding completions: the connection, the request's number and the step.
     waiting: BTreeMap<Token, (ConnId, u32, Step)>,
     tokens: u32,
     file: Option<FileId>,
@@ -200,7 +200,7 @@ impl Script {
     fn token(&mut self, conn: ConnId, number: u32, step: Step) -> Token {
         self.tokens += 1;
         let token = Token {
-            room: Room::Api,
+            component: Component::Api,
             slot: self.tokens,
             generation: 0,
         };
@@ -272,16 +272,16 @@ impl Script {
             }
             Step::Sync | Step::Work => {
                 if let Some(session) = self.sessions.get_mut(&conn) {
-                    let place = number.checked_sub(session.taken).map(|n| n as usize);
-                    let waiting = place.and_then(|n| session.queue.get_mut(n));
+                    let index = number.checked_sub(session.taken).map(|n| n as usize);
+                    let waiting = index.and_then(|n| session.queue.get_mut(n));
                     waiting.expect("it waits").due = Some(now.mono);
                 }
             }
         }
     }
 
-    /// Answers what is due at the head of each queue.
-    fn answer(&mut self, now: Now, out: &mut Effects) {
+    /// Responds to the requests that are due at the head of each queue.
+    fn respond(&mut self, now: Now, out: &mut Effects) {
         for (conn, session) in &mut self.sessions {
             while !session.closing
                 && let Some(head) = session.queue.front()
@@ -292,12 +292,12 @@ impl Script {
                 if head.request[12] == Kind::Silent as u8 {
                     continue;
                 }
-                let bytes = framed(&answer(&head.request));
+                let bytes = framed(&response_to(&head.request));
                 session.given += bytes.len() as u64;
                 let (conn, parts) = (*conn, scattered(bytes));
                 out.push(Effect::Send { conn, parts });
                 let name = u64::from_be_bytes(head.request[..8].try_into().expect("8"));
-                *lock(&self.shared).answered.entry(name).or_default() += 1;
+                *lock(&self.shared).responded.entry(name).or_default() += 1;
                 if head.request[12] == Kind::Close as u8 {
                     session.closing = true;
                     let why = CloseWhy::Idle;
@@ -387,7 +387,7 @@ impl Machine for Script {
             | Input::Certified { .. }
             | Input::Sasl { .. } => panic!("it asked for none"),
         }
-        self.answer(now, out);
+        self.respond(now, out);
     }
 
     fn next_wakeup(&self) -> Option<(Instant, Wake)> {
@@ -429,7 +429,7 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
     let (ended, _disk) = driver::run(Script::new(Arc::clone(&shared)), world).await;
     assert_eq!(ended, Ended::Halted(Halt::Clean));
     let mut ledger = lock(&shared);
-    ledger.life += 1;
+    ledger.incarnation += 1;
     ledger.stops += 1;
     ledger.stopping = false;
 }
@@ -437,18 +437,18 @@ async fn serve(shared: Shared, operator: Operator, volume: Volume, seed: u64) {
 /// How a session ended.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
-    /// As the client wanted it.
-    Whole,
+    /// As the client intended.
+    Complete,
     /// The server ended meanwhile.
-    Cut,
+    Interrupted,
 }
 
-/// One connection: requests out in odd pieces, answers in, each checked.
+/// One connection: sends requests in odd chunks, and checks each response.
 async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, String> {
     let before = lock(shared).excuses(client);
     let Ok(Ok(stream)) = timeout(Duration::from_secs(5), TcpStream::connect((SERVER, PORT))).await
     else {
-        return Ok(Outcome::Cut);
+        return Ok(Outcome::Interrupted);
     };
     let requests: Vec<Vec<u8>> = {
         let mut rng = thread_rng();
@@ -485,15 +485,15 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
     if dies {
         bytes.truncate(thread_rng().gen_range(0..bytes.len()));
     } else if closes {
-        // What follows the request that closes must not be answered.
+        // A request after the one that closes must get no response.
         bytes.extend(framed(&request(session, 999, Kind::Delay, 10)));
     } else if greedy {
         bytes.extend((LIMIT + 1).to_be_bytes());
     }
     let (mut reading, mut writing) = tokio::io::split(stream);
     let send = async {
-        for piece in odd_pieces(&bytes) {
-            if writing.write_all(piece).await.is_err() || writing.flush().await.is_err() {
+        for chunk in odd_chunks(&bytes) {
+            if writing.write_all(chunk).await.is_err() || writing.flush().await.is_err() {
                 break;
             }
             if thread_rng().gen_bool(0.3) {
@@ -502,10 +502,10 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
         }
     };
     let receive = async {
-        let (mut got, mut answers) = (Vec::new(), Vec::new());
+        let (mut got, mut responses) = (Vec::new(), Vec::new());
         let mut chunk = vec![0; 65_536];
         let eof = loop {
-            if answers.len() == requests.len() && !closes && !greedy {
+            if responses.len() == requests.len() && !closes && !greedy {
                 break false;
             }
             match reading.read(&mut chunk).await {
@@ -520,23 +520,23 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
                 if got.len() < 4 + length {
                     break;
                 }
-                answers.push(got[4..4 + length].to_vec());
+                responses.push(got[4..4 + length].to_vec());
                 got.drain(..4 + length);
             }
         };
-        Ok((answers, got.len(), eof))
+        Ok((responses, got.len(), eof))
     };
     if dies {
         send.await;
-        return Ok(Outcome::Whole);
+        return Ok(Outcome::Complete);
     }
     let both = async { tokio::join!(send, receive).1 };
-    let (answers, left_over, eof) = match timeout(STUCK_AFTER, both).await {
+    let (responses, left_over, eof) = match timeout(STUCK_AFTER, both).await {
         Ok(received) => received?,
         Err(_) if lock(shared).excuses(client) == before => return Err("no progress".into()),
-        Err(_) => return Ok(Outcome::Cut),
+        Err(_) => return Ok(Outcome::Interrupted),
     };
-    for (n, got) in answers.iter().enumerate() {
+    for (n, got) in responses.iter().enumerate() {
         match requests.get(n) {
             None => {
                 return Err(format!(
@@ -544,7 +544,7 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
                     requests.len()
                 ));
             }
-            Some(request) if answer(request) != *got => {
+            Some(request) if response_to(request) != *got => {
                 return Err(format!(
                     "answer {n} is not that of request {n}: it has {} bytes",
                     got.len()
@@ -553,53 +553,57 @@ async fn session(client: u8, session: u64, shared: &Shared) -> Result<Outcome, S
             Some(_) => {}
         }
     }
-    let cut = eof && answers.len() < requests.len();
+    let interrupted = eof && responses.len() < requests.len();
     let after = lock(shared).excuses(client);
     let ended_meanwhile = after != before || lock(shared).stopping;
-    if cut && ended_meanwhile && after.1 == before.1 {
-        // A graceful stop cut it: what had been answered has arrived.
-        let answered = lock(shared)
-            .answered
+    if interrupted && ended_meanwhile && after.1 == before.1 {
+        // A graceful stop interrupted it: every response that was sent must have arrived.
+        let responded = lock(shared)
+            .responded
             .get(&session)
             .copied()
             .unwrap_or_default();
-        if answers.len() != answered as usize {
+        if responses.len() != responded as usize {
             return Err(format!(
-                "{} answers arrived, and {answered} had been given before the stop",
-                answers.len()
+                "{} answers arrived, and {responded} had been given before the stop",
+                responses.len()
             ));
         }
     }
-    if cut && !ended_meanwhile && !greedy {
+    if interrupted && !ended_meanwhile && !greedy {
         return Err(format!(
             "closed after {} of {} answers",
-            answers.len(),
+            responses.len(),
             requests.len()
         ));
     }
     if left_over > 0 && !ended_meanwhile {
         return Err(format!("{left_over} bytes after the last answer"));
     }
-    Ok(if cut { Outcome::Cut } else { Outcome::Whole })
+    Ok(if interrupted {
+        Outcome::Interrupted
+    } else {
+        Outcome::Complete
+    })
 }
 
-/// A client that wants no answers and goes when it has sent everything: all of it arrives.
+/// A client that needs no responses and disconnects when it has sent everything. All of it must arrive.
 async fn leaver(client: u8, session: u64, shared: &Shared) -> Result<Outcome, String> {
     let before = lock(shared).excuses(client);
     let connect = timeout(Duration::from_secs(5), TcpStream::connect((SERVER, PORT)));
     let Ok(Ok(mut stream)) = connect.await else {
-        return Ok(Outcome::Cut);
+        return Ok(Outcome::Interrupted);
     };
     let count = thread_rng().gen_range(1..30);
     let requests = (0..count).map(|n| request(session, n, Kind::Silent, n as usize * 7));
     let bytes: Vec<u8> = requests.flat_map(|body| framed(&body)).collect();
     // All at once is there before the server can pause it.
-    let pieces = match thread_rng().gen_bool(0.5) {
+    let chunks = match thread_rng().gen_bool(0.5) {
         true => vec![bytes.as_slice()],
-        false => odd_pieces(&bytes),
+        false => odd_chunks(&bytes),
     };
-    for piece in pieces {
-        if stream.write_all(piece).await.is_err() || stream.flush().await.is_err() {
+    for chunk in chunks {
+        if stream.write_all(chunk).await.is_err() || stream.flush().await.is_err() {
             break;
         }
     }
@@ -613,10 +617,10 @@ async fn leaver(client: u8, session: u64, shared: &Shared) -> Result<Outcome, St
             (arrived.unwrap_or_default(), left, ledger.excuses(client))
         };
         if arrived == count {
-            return Ok(Outcome::Whole);
+            return Ok(Outcome::Complete);
         }
         if excuses != before {
-            return Ok(Outcome::Cut);
+            return Ok(Outcome::Interrupted);
         }
         if left || tokio::time::Instant::now() > end {
             return Err(format!("{arrived} of {count} requests arrived"));
@@ -625,27 +629,27 @@ async fn leaver(client: u8, session: u64, shared: &Shared) -> Result<Outcome, St
     }
 }
 
-/// Cuts at odd places: now and then every byte of a length comes alone.
-fn odd_pieces(bytes: &[u8]) -> Vec<&[u8]> {
+/// Splits at odd positions: sometimes every byte of a length arrives alone.
+fn odd_chunks(bytes: &[u8]) -> Vec<&[u8]> {
     let mut rng = thread_rng();
-    let (mut rest, mut pieces) = (bytes, Vec::new());
+    let (mut rest, mut chunks) = (bytes, Vec::new());
     while !rest.is_empty() {
         let most = match rng.gen_range(0..10) {
             0..=3 => 5,
             4..=6 => 2_000,
             _ => 150_000,
         };
-        let (piece, later) = rest.split_at(rest.len().min(rng.gen_range(1..=most)));
-        pieces.push(piece);
+        let (chunk, later) = rest.split_at(rest.len().min(rng.gen_range(1..=most)));
+        chunks.push(chunk);
         rest = later;
     }
-    pieces
+    chunks
 }
 
 async fn client(number: u8, shared: Shared) -> Result<(u32, u32), String> {
-    let (mut whole, mut cut) = (0, 0);
+    let (mut complete, mut interrupted) = (0, 0);
     let mut nth = 0;
-    while whole < SESSIONS {
+    while complete < SESSIONS {
         nth += 1;
         let name = u64::from(number) << 32 | nth;
         let outcome = match nth % 5 {
@@ -653,16 +657,16 @@ async fn client(number: u8, shared: Shared) -> Result<(u32, u32), String> {
             _ => session(number, name, &shared).await,
         };
         match outcome {
-            Ok(Outcome::Whole) => whole += 1,
-            Ok(Outcome::Cut) => {
-                cut += 1;
+            Ok(Outcome::Complete) => complete += 1,
+            Ok(Outcome::Interrupted) => {
+                interrupted += 1;
                 sleep(Duration::from_millis(50)).await;
             }
             Err(what) => return Err(format!("client {number}, session {nth}: {what}")),
         }
         sleep(Duration::from_millis(thread_rng().gen_range(0..300))).await;
     }
-    Ok((whole, cut))
+    Ok((complete, interrupted))
 }
 
 /// Kills, stops, restarts and clogs until the clients are done.
@@ -681,7 +685,7 @@ async fn torment(
         match thread_rng().gen_range(0..8) {
             0 | 6 => {
                 // The ledger first: what ends from now on ends because of this.
-                lock(&shared).life += 1;
+                lock(&shared).incarnation += 1;
                 lock(&shared).kills += 1;
                 handle.kill(server.id());
                 sleep(Duration::from_millis(thread_rng().gen_range(0..500))).await;
@@ -690,15 +694,19 @@ async fn torment(
             1 => {
                 let stop = operator.lock().expect("no panic").take();
                 let Some(stop) = stop else { continue };
-                let life = lock(&shared).life;
-                lock(&shared).life += 1;
+                let incarnation = lock(&shared).incarnation;
+                lock(&shared).incarnation += 1;
                 lock(&shared).stopping = true;
                 assert!(
                     stop.send(Stop::Gracefully).await.is_ok(),
                     "it listens to its operator"
                 );
                 sleep(STOP_WITHIN).await;
-                assert_eq!(lock(&shared).life, life + 2, "a graceful stop ends in time");
+                assert_eq!(
+                    lock(&shared).incarnation,
+                    incarnation + 2,
+                    "a graceful stop ends in time"
+                );
                 handle.kill(server.id());
                 handle.restart(server.id());
             }
@@ -748,8 +756,8 @@ fn machine(runtime: &Runtime, name: &str, ip: &str) -> NodeHandle {
     runtime.create_node().name(name).ip(ip).build()
 }
 
-/// What unfinished frames held together never was more than they may.
-fn judge_memory() -> Result<usize, String> {
+/// Checks that incomplete frames never exceeded their memory budget.
+fn check_memory() -> Result<usize, String> {
     let most = frame_memory::observed::take_held_most();
     if most > FRAME_MEMORY as usize {
         return Err(format!(
@@ -786,17 +794,17 @@ fn simulate(seed: u64) -> Result<String, String> {
             .collect();
         let torment = torment(server, clients, crowd, Arc::clone(&shared), operator);
         let tormented = madsim::task::spawn(torment);
-        let (mut whole, mut cut) = (0, 0);
+        let (mut complete, mut interrupted) = (0, 0);
         for client in running {
             let (w, c) = client.await.map_err(|error| error.to_string())??;
-            (whole, cut) = (whole + w, cut + c);
+            (complete, interrupted) = (complete + w, interrupted + c);
         }
         tormented.abort();
-        let held = judge_memory()?;
+        let held = check_memory()?;
         let ledger = lock(&shared);
         Ok(format!(
-            "seed {seed}: {whole} sessions whole, {cut} cut, {} answers, {} kills, {} stops, {} clogs, {} pauses, {held} bytes held",
-            ledger.answered.values().sum::<u32>(),
+            "seed {seed}: {complete} sessions whole, {interrupted} cut, {} answers, {} kills, {} stops, {} clogs, {} pauses, {held} bytes held",
+            ledger.responded.values().sum::<u32>(),
             ledger.kills,
             ledger.stops,
             ledger.clogs,
@@ -842,15 +850,15 @@ fn every_seed_passes(test: &str) {
     }
 }
 
-/// The seed that the environment asks for.
-fn wanted_seed() -> u64 {
-    let asked = std::env::var("SHELL_SEED").ok();
-    asked.and_then(|text| text.parse().ok()).unwrap_or(1)
+/// The seed from the environment.
+fn seed_from_env() -> u64 {
+    let variable = std::env::var("SHELL_SEED").ok();
+    variable.and_then(|text| text.parse().ok()).unwrap_or(1)
 }
 
 #[test]
 fn one_seed() {
-    let seed = wanted_seed();
+    let seed = seed_from_env();
     match std::env::var("SHELL_PLANT").as_deref() {
         Ok("reorder") => planted::REORDER.store(true, Ordering::Relaxed),
         Ok("split") => planted::SPLIT_LENGTH.store(true, Ordering::Relaxed),
@@ -869,7 +877,7 @@ fn conclude(seed: u64, outcome: Result<String, String>) {
 
 #[test]
 fn one_crowd() {
-    let seed = wanted_seed();
+    let seed = seed_from_env();
     conclude(seed, strangers::simulate(seed));
 }
 
@@ -880,16 +888,16 @@ fn a_crowd_of_strangers_does_not_shut_others_out() {
 
 #[test]
 fn one_node() {
-    node::simulate(wanted_seed());
+    node::simulate(seed_from_env());
 }
 
 #[test]
-fn the_node_keeps_its_promises_behind_the_shell() {
+fn the_node_violates_no_invariant_behind_the_shell() {
     every_seed_passes("one_node");
 }
 
 #[test]
-fn every_seed_keeps_its_promises() {
+fn no_seed_violates_an_invariant() {
     every_seed_passes("one_seed");
 }
 
@@ -912,7 +920,7 @@ fn finds(plant: &str) -> Option<u64> {
 }
 
 #[test]
-fn an_answer_out_of_order_is_found() {
+fn a_response_out_of_order_is_found() {
     assert!(finds("reorder").is_some());
 }
 

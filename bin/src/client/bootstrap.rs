@@ -46,7 +46,7 @@ impl Protocol {
         }
     }
 
-    /// What a user expects of a listener with this name.
+    /// The protocol that a listener with this name suggests.
     fn suggested_by(name: &str) -> Protocol {
         let name = name.to_ascii_uppercase();
         Protocol {

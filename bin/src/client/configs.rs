@@ -112,9 +112,9 @@ pub fn alter_broker(client: &mut Client, broker: Option<i32>, changes: &Changes)
         }
         let configs = describe_broker(client, other, broker)?;
         let is_visible = |(name, operation): (&String, &Operation)| match operation {
-            Operation::Set(wanted) => configs
+            Operation::Set(requested) => configs
                 .get(name)
-                .is_some_and(|value| value.as_ref().is_none_or(|value| value == wanted)),
+                .is_some_and(|value| value.as_ref().is_none_or(|value| value == requested)),
             Operation::Delete => !configs.contains_key(name),
             Operation::Append(_) | Operation::Subtract(_) => true,
         };

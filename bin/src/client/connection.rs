@@ -301,7 +301,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A SASL listener closes an anonymous connection without a reason, as a stopping broker does. A new connection tells them apart.
+    /// A SASL listener closes an anonymous connection without a reason, as a stopping broker does. A new connection distinguishes the two.
     fn required_mechanisms(&self) -> Option<String> {
         let mut probe = Connection::open(&self.address, &self.connector, self.timeout).ok()?;
         let response = probe.call(&SaslHandshakeRequest::default()).ok()?;
@@ -345,7 +345,7 @@ impl Connection {
             Ok(count) => self.frames.push(&self.buffer[..count]),
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(error) if is_about_certificate(&error) => {
+            Err(error) if is_certificate_error(&error) => {
                 return self.reject(format!("failed the TLS handshake: {error}"));
             }
             Err(error) => return Err(self.closed(Some(error))),
@@ -424,7 +424,7 @@ fn start_tls(
 }
 
 /// In TLS 1.3, the server's rejection of a client certificate arrives after the handshake.
-fn is_about_certificate(error: &io::Error) -> bool {
+fn is_certificate_error(error: &io::Error) -> bool {
     Failure::of(error).is_some_and(|failure| {
         matches!(failure.kind, FailureKind::Expired | FailureKind::Untrusted)
     })

@@ -13,7 +13,7 @@ pub fn resource(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// What a request of `api` needs on `resource`, in the words of `trialog acl`.
+/// The permission that a request of `api` needs on `resource`, in the words of `trialog acl`.
 pub fn permission(api: ApiKey, resource: &str) -> String {
     use ApiKey::*;
     let operation = match api {

@@ -21,7 +21,7 @@ pub struct Error {
     pub is_retriable: bool,
     /// May contain unescaped text from a broker.
     pub message: String,
-    /// What the client tried to do, if a broker returned the error. It completes "cannot …".
+    /// The action that the client attempted, if a broker returned the error. It completes "cannot …".
     pub action: Option<String>,
 }
 

@@ -124,7 +124,7 @@ pub fn resolve(
     for (partition, offset) in &mut offsets {
         let (lower, end) = (lower[partition], *offset);
         *offset = match position {
-            Position::Offset(wanted) => wanted.min(end).max(lower),
+            Position::Offset(requested) => requested.min(end).max(lower),
             Position::BeforeEnd(count) => end.saturating_sub(count).max(lower),
             Position::Ahead(count) => {
                 let base = current.get(partition).copied().unwrap_or(lower);

@@ -47,7 +47,7 @@ struct Queue {
     acknowledged: Acknowledged,
 }
 
-/// What one partition has acknowledged.
+/// The acknowledgements of one partition.
 #[derive(Clone, Copy, Default, serde::Serialize)]
 pub struct Acknowledged {
     pub partition: i32,

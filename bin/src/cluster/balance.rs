@@ -30,7 +30,7 @@ pub struct Item<'a> {
 }
 
 /// Returns the brokers of each item. `racks` holds the rack of each broker.
-pub fn place(racks: &[usize], items: &[Item]) -> Vec<Vec<usize>> {
+pub fn assign(racks: &[usize], items: &[Item]) -> Vec<Vec<usize>> {
     let mut placement = Placement::new(racks, items);
     while let Some(path) = placement.best_path() {
         // All items are chosen first, because the costs of the path hold for the placement before it.

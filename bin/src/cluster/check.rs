@@ -34,7 +34,7 @@ pub fn run(args: &Args, options: &Options) -> Result<(), Failure> {
 struct Report {
     /// In the order in which they should be cleared.
     blockers: Vec<Finding>,
-    /// What changes with the migration, and what could not be checked.
+    /// Changes that the migration brings, and checks that could not run.
     warnings: Vec<Finding>,
 }
 

@@ -182,7 +182,7 @@ fn replicated_bytes(moves: &[&Move], replicated: &Replicated) -> u64 {
     total
 }
 
-/// A reassignment also ends when somebody cancels it, so this compares the result with the plan.
+/// A reassignment also ends when it is cancelled, so this compares the result with the plan.
 fn verify(client: &mut Client, plan: &Plan, obstacles: &Obstacles) -> Result<Assignments, Failure> {
     // A later move of a partition overwrites its adopted one.
     let targets: BTreeMap<&TopicPartition, &Vec<i32>> = plan
@@ -219,10 +219,10 @@ fn elect_leaders(
         snapshot.partition(name).is_some()
             && partition.replica_nodes.first() != Some(&partition.leader_id)
     });
-    let wanted = Vec::from_iter(misled.map(|(name, _)| name.clone()));
-    let elected = elections::elect(client, Election::Preferred, &wanted)?;
-    if elected.len() < wanted.len() {
-        let partitions = counted(wanted.len() - elected.len(), "partition");
+    let requested = Vec::from_iter(misled.map(|(name, _)| name.clone()));
+    let elected = elections::elect(client, Election::Preferred, &requested)?;
+    if elected.len() < requested.len() {
+        let partitions = counted(requested.len() - elected.len(), "partition");
         exit::say(format_args!(
             "the preferred leader of {partitions} is not in sync, and was not elected."
         ));

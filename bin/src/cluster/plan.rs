@@ -41,7 +41,7 @@ impl Move {
     }
 }
 
-/// What a rebalance, a drain or a reassignment will do.
+/// The planned changes of a rebalance, a drain or a reassignment.
 pub struct Plan {
     /// The adopted moves come first. A partition may have one of each kind.
     pub moves: Vec<Move>,

@@ -39,7 +39,7 @@ pub struct Partition {
     pub bytes: u64,
 }
 
-/// What the operator wants.
+/// The operator's goal.
 #[derive(Debug)]
 pub enum Goal {
     /// Replicas on fenced brokers stay there, unless a lower replication factor drops them.
@@ -114,7 +114,7 @@ pub fn assign(
     }
     let planner = Planner::new(brokers, partitions, goal);
     let items = (0..partitions.len()).map(|index| planner.replica_item(index));
-    let replicas = balance::place(&planner.racks, &items.collect::<Result<Vec<_>, _>>()?);
+    let replicas = balance::assign(&planner.racks, &items.collect::<Result<Vec<_>, _>>()?);
 
     let eligible = Vec::from_iter(replicas.iter().map(|replicas| {
         let targets = planner.targets.iter().copied();
@@ -122,7 +122,7 @@ pub fn assign(
     }));
     let items = (0..partitions.len())
         .map(|index| planner.leader_item(index, &replicas[index], &eligible[index]));
-    let leaders = balance::place(&planner.racks, &Vec::from_iter(items));
+    let leaders = balance::assign(&planner.racks, &Vec::from_iter(items));
 
     let placed = replicas.into_iter().zip(leaders).zip(&planner.current);
     let ordered = placed.map(|((mut replicas, leader), current)| {

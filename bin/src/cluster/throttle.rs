@@ -1,4 +1,4 @@
-//! Sets and removes the replication throttles (KIP-73) of a plan, and never changes one that somebody else set.
+//! Sets and removes the replication throttles (KIP-73) of a plan, and never changes one that an operator or another tool set.
 //!
 //! A run may be interrupted and continued from another machine, so the cluster itself records which throttles are ours: we write their
 //! numbers with a leading zero, which brokers ignore. `03:1` throttles partition 3 on broker 1, and `05000` is a rate of 5,000 bytes a second.
@@ -37,7 +37,7 @@ pub struct Throttle {
     /// The rates that others set, by broker and side. The value is `None` if the broker hides it.
     foreign: BTreeMap<(i32, Side), Option<u64>>,
     /// The rates that this run or an earlier one set.
-    own: BTreeSet<(i32, Side)>,
+    ours: BTreeSet<(i32, Side)>,
     /// The lists that each topic had at the start.
     lists: BTreeMap<Str, Configs>,
 }
@@ -48,15 +48,15 @@ impl Throttle {
         let mut throttle = Throttle {
             rate,
             foreign: BTreeMap::new(),
-            own: BTreeSet::new(),
+            ours: BTreeSet::new(),
             lists: configs::of_topics(client, topics, &LISTS)?,
         };
         let defaults = configs::of_broker(client, None)?.unwrap_or_default();
         for id in client.retry(Client::brokers)?.into_keys() {
             let configs = configs::of_broker(client, Some(id))?.unwrap_or_default();
             for (side, name) in SIDES.into_iter().zip(RATES) {
-                if has_own_rate(&configs, name) {
-                    throttle.own.insert((id, side));
+                if has_our_rate(&configs, name) {
+                    throttle.ours.insert((id, side));
                 } else if let Some(value) = configs.get(name).or(defaults.get(name)) {
                     let rate = value.as_ref().and_then(|text| text.trim().parse().ok());
                     throttle.foreign.insert((id, side), rate);
@@ -66,7 +66,7 @@ impl Throttle {
         Ok(throttle)
     }
 
-    /// Whether somebody else's rate applies instead of ours.
+    /// Whether a rate that we did not set applies instead of ours.
     pub fn is_foreign(&self, broker: i32, side: Side) -> bool {
         self.rate.is_some() && self.foreign.contains_key(&(broker, side))
     }
@@ -93,7 +93,7 @@ impl Throttle {
         for (id, sides) in brokers {
             let changes = rate_changes(&sides, &Operation::Set(format!("0{rate}")));
             if configs::alter_broker(client, Some(id), &changes)? {
-                self.own.extend(sides.into_iter().map(|side| (id, side)));
+                self.ours.extend(sides.into_iter().map(|side| (id, side)));
             }
         }
         Ok(())
@@ -164,19 +164,19 @@ impl Throttle {
     }
 
     fn remove_rates(&mut self, client: &mut Client) -> Result<(), Error> {
-        let own = std::mem::take(&mut self.own);
-        for id in BTreeSet::from_iter(own.iter().map(|(id, _)| *id)) {
+        let ours = std::mem::take(&mut self.ours);
+        for id in BTreeSet::from_iter(ours.iter().map(|(id, _)| *id)) {
             let Some(configs) = configs::of_broker(client, Some(id))? else {
                 exit::say(format_args!(
                     "broker {id} is down and keeps its throttle rate. Run the command again when it is back."
                 ));
                 continue;
             };
-            // Somebody may have replaced our rate meanwhile. Older versions of Kafka hide the value.
+            // An operator may have replaced our rate meanwhile. Older versions of Kafka hide the value.
             let is_ours = |side: &Side| {
                 let name = RATES[*side as usize];
                 let is_hidden = configs.get(name) == Some(&None);
-                has_own_rate(&configs, name) || (is_hidden && own.contains(&(id, *side)))
+                has_our_rate(&configs, name) || (is_hidden && ours.contains(&(id, *side)))
             };
             let sides = BTreeSet::from_iter(SIDES.into_iter().filter(is_ours));
             if !sides.is_empty() {
@@ -202,12 +202,12 @@ fn rate_changes(sides: &BTreeSet<Side>, operation: &Operation) -> Changes {
     sides.iter().map(change).collect()
 }
 
-fn has_own_rate(configs: &Configs, name: &str) -> bool {
-    matches!(configs.get(name), Some(Some(rate)) if own_number(rate).is_some())
+fn has_our_rate(configs: &Configs, name: &str) -> bool {
+    matches!(configs.get(name), Some(Some(rate)) if marked_number(rate).is_some())
 }
 
 /// The value of a number that has our mark.
-fn own_number(text: &str) -> Option<u64> {
+fn marked_number(text: &str) -> Option<u64> {
     text.strip_prefix('0')?.parse().ok()
 }
 
@@ -216,7 +216,7 @@ fn list_cleanup(list: &str, mut is_spared: impl FnMut(i32) -> bool) -> Option<Op
     let entries = list.split(',').map(str::trim);
     let entries = entries.filter(|entry| !entry.is_empty());
     let (removed, kept): (Vec<&str>, Vec<&str>) = entries.partition(|entry| {
-        let index = entry.split(':').next().and_then(own_number);
+        let index = entry.split(':').next().and_then(marked_number);
         let index = index.and_then(|index| i32::try_from(index).ok());
         index.is_some_and(|index| !is_spared(index))
     });

@@ -1,7 +1,7 @@
 //! `trialog dev -n 3`: a cluster on this machine, each node a process that can be killed, paused and started again.
 //!
-//! Owns the processes: starts and stops them, carries out the orders that come from other terminals, and tells how they end. A node that has
-//! ended stays down until somebody restarts it.
+//! Owns the processes: starts and stops them, executes the commands from other terminals, and reports how they exit. A node that has exited
+//! stays down until the user restarts it.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -11,23 +11,23 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::Args;
-use super::control::{self, Asker, Order, Outcome};
+use super::control::{self, Order, Outcome, Responder};
 use super::node::Node;
 use super::plan::{NODES_MAX, Plan};
 use crate::client::Connection;
 use crate::exit::{self, Failure};
 use crate::{format, signals};
 
-/// A node that serves nobody after this time has not enough others, or is too slow to wait for.
+/// How long to wait for a node to serve clients. After that it lacks a quorum, or is too slow to wait for.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 
 enum Event {
-    /// A process is over.
+    /// A process has exited.
     Ended(u32),
     /// A process serves clients, or has not done so in time.
     Serves(u32, bool),
-    Asked(Order, Asker),
-    /// The operator asks for the end.
+    Request(Order, Responder),
+    /// The operator has sent a stop signal.
     Stop,
 }
 
@@ -36,24 +36,26 @@ struct Cluster<'a> {
     /// In the order of their ids.
     nodes: Vec<Node>,
     program: PathBuf,
-    /// Where the data is, and what becomes of it.
+    /// Describes where the data is, and whether it is kept.
     data: String,
     events: Sender<Event>,
-    /// Before people are greeted: so many nodes do not serve yet.
+    /// The number of nodes that the greeting still waits for.
     starting: usize,
     is_greeted: bool,
     is_stopping: bool,
-    /// A node that did not end well when it was stopped.
+    /// Set if a node did not stop gracefully.
     fault: Option<Failure>,
     /// The `trialog dev stop` commands that wait for a node, or for the cluster (`None`).
-    stop_requests: Vec<(Option<u16>, Asker)>,
+    stop_requests: Vec<(Option<u16>, Responder)>,
 }
 
 /// Runs `count` nodes until they are stopped.
 pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
-    let (events, happens) = mpsc::channel();
-    let hear = events.clone();
-    control::listen(move |order, asker| drop(hear.send(Event::Asked(order, asker))))?;
+    let (events, inbox) = mpsc::channel();
+    let request_sender = events.clone();
+    control::listen(move |order, responder| {
+        drop(request_sender.send(Event::Request(order, responder)))
+    })?;
     let stops = events.clone();
     signals::on_stop(move || drop(stops.send(Event::Stop)))?;
     let mut plan = Plan::of(args, count)?;
@@ -69,30 +71,33 @@ pub fn run(args: &Args, count: u16) -> Result<(), Failure> {
         fault: None,
         stop_requests: Vec::new(),
     };
-    let ended = cluster.run(&happens);
-    // Whatever happened: no process is left behind, and none writes into what is removed.
+    let ended = cluster.run(&inbox);
+    // In every case: leave no process behind, and none that writes into the directory being removed.
     for node in &mut cluster.nodes {
         let _ = node.signal(Signal::KILL);
         let _ = node.reap();
     }
     super::remove(cluster.plan.temporary);
-    let requests = cluster.stop_requests.into_iter().map(|(_, asker)| asker);
+    let requests = cluster
+        .stop_requests
+        .into_iter()
+        .map(|(_, responder)| responder);
     super::stop::respond(requests, "cluster", &cluster.data, &ended);
     ended
 }
 
 impl Cluster<'_> {
     /// Runs the nodes until the operator stops them.
-    fn run(&mut self, happens: &Receiver<Event>) -> Result<(), Failure> {
+    fn run(&mut self, inbox: &Receiver<Event>) -> Result<(), Failure> {
         for at in 0..self.nodes.len() {
             self.start(at)?;
         }
         while !(self.is_stopping && self.nodes.iter().all(|node| node.process.is_none())) {
-            // This struct has a sender: somebody always speaks.
-            match happens.recv().map_err(Failure::failed)? {
+            // This struct holds a sender, so the channel never disconnects.
+            match inbox.recv().map_err(Failure::failed)? {
                 Event::Ended(process) => self.ended(process)?,
                 Event::Serves(process, in_time) => self.serves(process, in_time),
-                Event::Asked(order, asker) => self.asked(order, asker),
+                Event::Request(order, responder) => self.handle_order(order, responder),
                 Event::Stop => self.stop(),
             }
         }
@@ -101,9 +106,9 @@ impl Cluster<'_> {
 
     fn start(&mut self, at: usize) -> Result<(), Failure> {
         let events = self.events.clone();
-        let tell = move |process| drop(events.send(Event::Ended(process)));
-        let process = self.nodes[at].start(&self.program, &self.plan.cluster_id, tell)?;
-        // The first time all wait for all, so that whoever is greeted finds a whole cluster.
+        let on_exit = move |process| drop(events.send(Event::Ended(process)));
+        let process = self.nodes[at].start(&self.program, &self.plan.cluster_id, on_exit)?;
+        // At first, each node must list all brokers, so that the cluster is complete when the greeting appears.
         let awaited = if self.is_greeted {
             &self.nodes[at..=at]
         } else {
@@ -121,7 +126,7 @@ impl Cluster<'_> {
 
     fn serves(&mut self, process: u32, in_time: bool) {
         let mut nodes = self.nodes.iter_mut();
-        // Of one that is about to end, nobody wants to know.
+        // Ignore a process that is about to exit for a restart.
         if let Some(node) = nodes.find(|node| node.is(process) && !node.restarts) {
             let id = node.id;
             let outcome = match in_time {
@@ -130,8 +135,8 @@ impl Cluster<'_> {
                     "node {id} is running, but does not serve clients yet. Check that a majority of the nodes is running, and see its log."
                 ),
             };
-            match node.asker.take() {
-                Some(asker) => asker.tell(&Ok(outcome)),
+            match node.responder.take() {
+                Some(responder) => responder.respond(&Ok(outcome)),
                 None if !in_time => exit::say(outcome),
                 None => {}
             }
@@ -171,7 +176,7 @@ impl Cluster<'_> {
         all.collect::<Vec<_>>().join(",")
     }
 
-    /// A process is over. One that was killed by an order was buried then.
+    /// Handles the exit of a process. One that `dev kill` ended was already reaped.
     fn ended(&mut self, process: u32) -> Result<(), Failure> {
         let Some(at) = self.nodes.iter().position(|node| node.is(process)) else {
             return Ok(());
@@ -197,7 +202,7 @@ impl Cluster<'_> {
         }
         let node = &mut self.nodes[at];
         if std::mem::take(&mut node.restarts) {
-            self.start_as_asked(at);
+            self.start_requested(at);
             return Ok(());
         }
         if was_requested {
@@ -212,8 +217,8 @@ impl Cluster<'_> {
             "{ended} `{} dev restart {id}` starts it again.",
             me()
         ));
-        if let Some(asker) = node.asker.take() {
-            asker.tell(&Err(ended));
+        if let Some(responder) = node.responder.take() {
+            responder.respond(&Err(ended));
         }
         Ok(())
     }
@@ -225,41 +230,41 @@ impl Cluster<'_> {
             .extract_if(.., |(node, _)| *node == Some(id));
         let requests = Vec::from_iter(requests);
         let has_requests = !requests.is_empty();
-        for (_, asker) in requests {
-            asker.tell(outcome);
+        for (_, responder) in requests {
+            responder.respond(outcome);
         }
         has_requests
     }
 
-    /// Starts a node that somebody waits for.
-    fn start_as_asked(&mut self, at: usize) {
+    /// Starts a node for a waiting command, which receives the error if the start fails.
+    fn start_requested(&mut self, at: usize) {
         if let Err(why) = self.start(at)
-            && let Some(asker) = self.nodes[at].asker.take()
+            && let Some(responder) = self.nodes[at].responder.take()
         {
-            asker.tell(&Err(why.message));
+            responder.respond(&Err(why.message));
         }
     }
 
-    fn asked(&mut self, order: Order, asker: Asker) {
+    fn handle_order(&mut self, order: Order, responder: Responder) {
         let outcome = match order {
             Order::Addresses => Ok(self.addresses()),
             Order::Stop { node: None, .. } => {
                 if !self.is_stopping {
                     self.stop();
                 }
-                return self.stop_requests.push((None, asker));
+                return self.stop_requests.push((None, responder));
             }
             _ if self.is_stopping => Err("the cluster is being stopped.".to_owned()),
             Order::Add => match self.add() {
-                Ok(at) => return self.respond_when_serving(at, asker),
+                Ok(at) => return self.respond_when_serving(at, responder),
                 Err(why) => Err(why),
             },
             Order::Restart { node } => match self.restart(node) {
-                Ok(at) => return self.respond_when_serving(at, asker),
+                Ok(at) => return self.respond_when_serving(at, responder),
                 Err(why) => Err(why),
             },
             Order::Stop { node: Some(id), .. } => match self.stop_node(id) {
-                Ok(()) => return self.stop_requests.push((Some(id), asker)),
+                Ok(()) => return self.stop_requests.push((Some(id), responder)),
                 Err(why) => Err(why),
             },
             Order::Kill { node } => self.kill(node),
@@ -267,18 +272,18 @@ impl Cluster<'_> {
             Order::Resume { node } => self.resume(node),
         };
         if let (Ok(done), false) = (&outcome, matches!(order, Order::Addresses)) {
-            // Beside what the nodes say of it.
+            // Also show it among the nodes' log lines.
             exit::say(done);
         }
-        asker.tell(&outcome);
+        responder.respond(&outcome);
     }
 
     /// Starts a node, unless its previous process has yet to exit, and responds once it serves clients.
-    fn respond_when_serving(&mut self, at: usize, asker: Asker) {
+    fn respond_when_serving(&mut self, at: usize, responder: Responder) {
         let node = &mut self.nodes[at];
-        node.asker = Some(asker);
+        node.responder = Some(responder);
         if !node.restarts {
-            self.start_as_asked(at);
+            self.start_requested(at);
         }
     }
 
@@ -322,7 +327,7 @@ impl Cluster<'_> {
     fn stop_node(&mut self, id: u16) -> Result<(), String> {
         self.require_not_stopping(id)?;
         let node = self.running(id)?;
-        if node.asker.is_some() {
+        if node.responder.is_some() {
             return Err(format!("node {id} is being restarted."));
         }
         node.stop()
@@ -342,8 +347,8 @@ impl Cluster<'_> {
         let killed = node.signal(Signal::KILL).and_then(|()| node.reap());
         killed.map_err(|error| format!("node {id} cannot be killed: {error}."))?;
         node.restarts = false;
-        if let Some(asker) = node.asker.take() {
-            asker.tell(&Err(format!("node {id} was killed meanwhile.")));
+        if let Some(responder) = node.responder.take() {
+            responder.respond(&Err(format!("node {id} was killed meanwhile.")));
         }
         self.respond_to_stops(id, &Err(format!("node {id} was killed meanwhile.")));
         Ok(format!(
@@ -374,7 +379,7 @@ impl Cluster<'_> {
         self.require_not_stopping(id)?;
         let at = self.find(id)?;
         let node = &mut self.nodes[at];
-        if node.asker.is_some() {
+        if node.responder.is_some() {
             return Err(format!("node {id} is being restarted already."));
         }
         if node.process.is_some() {
@@ -385,14 +390,14 @@ impl Cluster<'_> {
         Ok(at)
     }
 
-    /// The operator asks once for a graceful stop, and twice for an end.
+    /// The first stop signal stops the nodes gracefully; the second kills them.
     fn stop(&mut self) {
         for node in &mut self.nodes {
-            let told = match self.is_stopping {
+            let signalled = match self.is_stopping {
                 true => node.signal(Signal::KILL),
                 false => node.stop(),
             };
-            if let Err(error) = told {
+            if let Err(error) = signalled {
                 exit::say(format_args!("node {} cannot be stopped: {error}.", node.id));
             }
         }
@@ -416,7 +421,7 @@ fn serves(address: &str, brokers: &[i32]) -> bool {
     }
 }
 
-/// This program as people called it, so that what they are shown works for them.
+/// The name by which the user ran this program, so that suggested commands work.
 pub fn me() -> String {
     let name = std::env::args_os().next().unwrap_or_default();
     format::quoted(&name.to_string_lossy())

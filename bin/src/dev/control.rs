@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
-/// No question and no answer is longer.
+/// The maximum length of a request or response.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// A directory has one socket for a cluster, and this many for single nodes.
 const SINGLE_NODES_MAX: u16 = 64;
 
-/// What the `trialog dev -n` of this directory can be told.
+/// A command for the `trialog dev -n` of this directory.
 #[derive(Subcommand, Clone, Copy, Serialize, Deserialize)]
 pub enum Order {
     /// Stop the node or cluster that runs in this directory, as Ctrl-C does. Waits until it has exited.
@@ -60,16 +60,16 @@ pub enum Order {
     Addresses,
 }
 
-/// What became of an order.
+/// The result of an order, as a message for the user.
 pub type Outcome = Result<String, String>;
 
-/// Whoever waits for the outcome of an order.
-pub struct Asker(UnixStream);
+/// The connection of a command that waits for the outcome of its order.
+pub struct Responder(UnixStream);
 
-impl Asker {
-    /// Tells it.
-    pub fn tell(mut self, outcome: &Outcome) {
-        // Who has gone meanwhile does not want to know.
+impl Responder {
+    /// Sends the outcome.
+    pub fn respond(mut self, outcome: &Outcome) {
+        // The command may have exited meanwhile.
         let _ = send(&mut self.0, outcome);
     }
 }
@@ -101,20 +101,22 @@ pub fn connect_all() -> Vec<Peer> {
     slots.filter_map(Peer::connect).collect()
 }
 
-/// Listens for orders, each of which goes to `hear`.
-pub fn listen(hear: impl Fn(Order, Asker) + Send + 'static) -> Result<(), Failure> {
+/// Listens for orders, and passes each to `handler`.
+pub fn listen(handler: impl Fn(Order, Responder) + Send + 'static) -> Result<(), Failure> {
     let failed = |error: io::Error| {
         Failure::failed(match error.kind() {
             io::ErrorKind::AddrInUse => "a `trialog dev` cluster is already running in this directory. Stop it first, or start this one in another directory.".to_owned(),
             _ => format!("cannot open the control socket of `trialog dev`: {error}."),
         })
     };
-    serve(bind(None).map_err(failed)?, hear);
+    serve(bind(None).map_err(failed)?, handler);
     Ok(())
 }
 
 /// Listens on the first free socket for a single node, and passes each request to `handler`.
-pub fn listen_as_single_node(handler: impl Fn(Order, Asker) + Send + 'static) -> io::Result<()> {
+pub fn listen_as_single_node(
+    handler: impl Fn(Order, Responder) + Send + 'static,
+) -> io::Result<()> {
     for slot in 0..SINGLE_NODES_MAX {
         match bind(Some(slot)) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -128,13 +130,13 @@ fn bind(slot: Option<u16>) -> io::Result<UnixListener> {
     UnixListener::bind_addr(&address(slot)?)
 }
 
-fn serve(listener: UnixListener, handler: impl Fn(Order, Asker) + Send + 'static) {
+fn serve(listener: UnixListener, handler: impl Fn(Order, Responder) + Send + 'static) {
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten().filter(is_ours) {
-            // Nobody keeps others waiting who says nothing.
+            // A silent client must not block the others.
             let in_time = stream.set_read_timeout(Some(Duration::from_secs(1)));
             if let Ok(order) = in_time.and_then(|()| receive(&mut stream)) {
-                handler(order, Asker(stream));
+                handler(order, Responder(stream));
             }
         }
     });
@@ -153,7 +155,7 @@ fn address(slot: Option<u16>) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("trialog-dev-{user}-{device}-{file}{suffix}"))
 }
 
-/// Such a socket has no permissions: whoever is at the other end says who they are.
+/// An abstract socket has no file permissions, so check the peer's credentials.
 fn is_ours(stream: &UnixStream) -> bool {
     socket_peercred(stream).is_ok_and(|peer| [geteuid(), Uid::ROOT].contains(&peer.uid))
 }

@@ -1,7 +1,7 @@
-//! What `trialog dev` takes from the environment: a flag beats it, also in what follows from the flag.
+//! The environment variables that `trialog dev` uses. A flag overrides its own property, and the properties that depend on it.
 //!
-//! `--port` says where clients connect. If `advertised.listeners` of a container's environment stood beside it, clients would be sent to
-//! whatever listens there.
+//! For example, `--port` says where clients connect. If `advertised.listeners` from a container's environment still applied, clients would be
+//! sent elsewhere.
 
 use super::Args;
 use crate::properties;
@@ -14,7 +14,7 @@ const OF_LISTENERS: &[&str] = &[
     "security.inter.broker.protocol",
 ];
 
-/// The variables that no flag makes void.
+/// The variables that no flag overrides.
 pub fn below(
     args: &Args,
     environment: impl Iterator<Item = (String, String)>,
@@ -24,19 +24,19 @@ pub fn below(
     let host = args.host.as_deref();
     let are_named =
         listeners.is_none() && (args.nodes.is_some() || host.is_some() || args.port.is_some());
-    // Nobody can connect to "every address": where to connect instead may well stand in the environment.
+    // Clients cannot connect to a wildcard address, so the advertised address may come from the environment.
     let everywhere = match listeners {
         Some(listeners) => is_everywhere(listeners.value()),
         None => host.is_some_and(|host| is_everywhere(&super::listeners(host, 0, 0))),
     };
-    let are_told = (are_named || listeners.is_some()) && !everywhere;
+    let are_advertised = (are_named || listeners.is_some()) && !everywhere;
     let has_data = args.data.is_some();
     environment.filter(move |(variable, _)| {
         let Some(name) = properties::name_of(variable) else {
             return false;
         };
         match name.as_str() {
-            "advertised.listeners" => !are_told,
+            "advertised.listeners" => !are_advertised,
             "metadata.log.dir" | "cordoned.log.dirs" => !has_data,
             name => !(are_named && OF_LISTENERS.contains(&name)),
         }
@@ -61,7 +61,7 @@ mod tests {
         args: Args,
     }
 
-    /// What is left of a container's environment.
+    /// The variables of a container's environment that still apply with `flags`.
     fn left(flags: &[&str]) -> Vec<String> {
         let cli = Cli::parse_from([&["dev"], flags].concat());
         let all = [

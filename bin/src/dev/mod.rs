@@ -18,12 +18,12 @@ use crate::properties::{self, Override, Properties};
 use crate::serve::{self, Serve};
 use crate::{format, logging};
 
-/// Where clients connect if nobody says otherwise.
+/// The default address for clients.
 const HOST: &str = "127.0.0.1";
 const PORT: u16 = 9092;
 const VOTERS: &str = "controller.quorum.voters";
 
-/// What `trialog dev` takes.
+/// The arguments of `trialog dev`.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
@@ -48,11 +48,11 @@ pub struct Args {
     options: serve::Options,
 }
 
-/// Runs what is asked for until it is stopped, or passes on an order to what runs.
+/// Runs a node or cluster until it is stopped, or sends an order to the running one.
 pub fn run(args: Args) -> Result<(), Failure> {
     match (args.order, args.nodes) {
         (Some(Order::Stop { node: None, all }), _) => stop::run(all),
-        (Some(order), _) => obey(order),
+        (Some(order), _) => send_order(order),
         (None, Some(count)) => cluster::run(&args, count),
         (None, None) => run_one(args),
     }
@@ -60,11 +60,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
 
 /// Where clients reach the cluster that `trialog dev` runs in this directory, if it does.
 pub fn addresses() -> Option<Vec<String>> {
-    let told = control::order(Order::Addresses)?.ok()?.ok()?;
-    Some(told.split(',').map(str::to_owned).collect())
+    let list = control::order(Order::Addresses)?.ok()?.ok()?;
+    Some(list.split(',').map(str::to_owned).collect())
 }
 
-fn obey(order: Order) -> Result<(), Failure> {
+fn send_order(order: Order) -> Result<(), Failure> {
     match control::order(order) {
         Some(Ok(Ok(done))) => exit::print(done),
         Some(Ok(Err(why))) => Err(Failure::failed(why)),
@@ -81,12 +81,12 @@ fn obey(order: Order) -> Result<(), Failure> {
 
 fn run_one(args: Args) -> Result<(), Failure> {
     logging::init(args.options.log_format);
-    let mut overrides = asked_for(args.host.as_deref(), args.port, args.data.as_deref())?;
+    let mut overrides = flag_overrides(args.host.as_deref(), args.port, args.data.as_deref())?;
     overrides.extend(args.overrides.iter().cloned());
     let environment = environment::below(&args, properties::variables());
     let mut properties = Properties::from(defaults()).under(environment, &overrides);
-    let temporary = somewhere(&mut properties)?;
-    // A quorum of itself, whatever its number: nobody connects to this address.
+    let temporary = ensure_log_dir(&mut properties)?;
+    // The node is the only voter, whatever its id. Nothing connects to this address.
     if properties.get(VOTERS).is_none() {
         let id = properties.get("node.id").or(properties.get("broker.id"));
         properties.set(VOTERS, format!("{}@127.0.0.1:9093", id.unwrap_or("1")));
@@ -113,7 +113,9 @@ fn run_one(args: Args) -> Result<(), Failure> {
         ready: Some(Box::new(move |bound| {
             // The node handles stop signals by now.
             stop::listen(stop_sender);
-            let clients = bound.iter().find(|own| Some(&own.name) == clients.as_ref());
+            let clients = bound
+                .iter()
+                .find(|listener| Some(&listener.name) == clients.as_ref());
             if let Some(clients) = clients {
                 let address = format!("{}:{}", bracketed(&clients.host), clients.port);
                 greet(&address, &data_in_greeting, "");
@@ -125,8 +127,8 @@ fn run_one(args: Args) -> Result<(), Failure> {
     ended
 }
 
-/// Makes a place for the data if nobody named one.
-fn somewhere(properties: &mut Properties) -> Result<Option<tempfile::TempDir>, Failure> {
+/// Creates a temporary log directory if none is configured.
+fn ensure_log_dir(properties: &mut Properties) -> Result<Option<tempfile::TempDir>, Failure> {
     if properties
         .get("log.dirs")
         .or(properties.get("log.dir"))
@@ -140,11 +142,11 @@ fn somewhere(properties: &mut Properties) -> Result<Option<tempfile::TempDir>, F
     Ok(Some(directory))
 }
 
-/// Where the data is, and what becomes of it.
-fn data(place: &str, temporary: Option<&tempfile::TempDir>) -> String {
+/// Describes where the data is, and whether it is kept.
+fn data(path: &str, temporary: Option<&tempfile::TempDir>) -> String {
     match temporary {
-        Some(_) => format!("{place} (removed at exit)"),
-        None => format!("{place} (kept)"),
+        Some(_) => format!("{path} (removed at exit)"),
+        None => format!("{path} (kept)"),
     }
 }
 
@@ -156,27 +158,27 @@ fn remove(temporary: Option<tempfile::TempDir>) {
     }
 }
 
-/// The properties behind the flags that were given: above the environment, as every flag.
-fn asked_for(
+/// The properties that the given flags set. Like every flag, they override the environment.
+fn flag_overrides(
     host: Option<&str>,
     port: Option<u16>,
     data: Option<&Path>,
 ) -> Result<Vec<Override>, Failure> {
-    let mut asked = Vec::new();
+    let mut overrides = Vec::new();
     if host.is_some() || port.is_some() {
         let listeners = listeners(host.unwrap_or(HOST), port.unwrap_or(PORT), 0);
-        asked.push(Override::new("listeners", listeners));
+        overrides.push(Override::new("listeners", listeners));
     }
     if let Some(data) = data {
-        refuse_parted(data, "--data")?;
-        asked.push(Override::new("log.dirs", data.display().to_string()));
+        check_log_dir(data, "--data")?;
+        overrides.push(Override::new("log.dirs", data.display().to_string()));
     }
-    Ok(asked)
+    Ok(overrides)
 }
 
-/// A place for data that nobody keeps.
+/// A data directory that is removed at exit.
 fn temporary() -> Result<tempfile::TempDir, Failure> {
-    refuse_parted(&std::env::temp_dir(), "TMPDIR")?;
+    check_log_dir(&std::env::temp_dir(), "TMPDIR")?;
     let made = tempfile::Builder::new().prefix("trialog-dev-").tempdir();
     made.map_err(|error| {
         Failure::failed(format_args!(
@@ -185,8 +187,8 @@ fn temporary() -> Result<tempfile::TempDir, Failure> {
     })
 }
 
-/// `log.dirs` is text that is parted at commas.
-fn refuse_parted(path: &Path, of: &str) -> Result<(), Failure> {
+/// Rejects a path that `log.dirs`, a comma-separated list, cannot hold.
+fn check_log_dir(path: &Path, of: &str) -> Result<(), Failure> {
     if path.to_str().is_some_and(|path| !path.contains(',')) {
         return Ok(());
     }
@@ -203,7 +205,7 @@ fn listeners(host: &str, port: u16, controller_port: u16) -> String {
     format!("PLAINTEXT://{host}:{port},CONTROLLER://{HOST}:{controller_port}")
 }
 
-/// A host as it stands before a port.
+/// The host in the form that precedes a port: an IPv6 address gets brackets.
 fn bracketed(host: &str) -> String {
     match host.contains(':') {
         true => format!("[{host}]"),
@@ -243,6 +245,6 @@ fn greet(addresses: &str, data: &str, more: &str) {
          echo hello | {program} produce greetings -b {addresses}\n  \
          {program} consume greetings -b {addresses}\n{more}"
     );
-    // Whoever started it may not read what it says.
+    // The parent process may have closed stdout.
     let _ = std::io::stdout().write_all(text.as_bytes());
 }

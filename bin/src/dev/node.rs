@@ -1,6 +1,6 @@
 //! One node of a cluster to develop against: a process of `trialog start`.
 //!
-//! Owns the process and passes on what it says, each line with the node's number.
+//! Owns the process and forwards its log, with the node id before each line.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, IsTerminal, Write};
@@ -12,7 +12,7 @@ use std::{io, thread};
 use rustix::process::{Pid, Signal, kill_process};
 use trialog_core::config::Config;
 
-use super::control::Asker;
+use super::control::Responder;
 use crate::exit::Failure;
 use crate::format;
 
@@ -22,7 +22,7 @@ pub struct Node {
     pub id: u16,
     /// Where clients reach it.
     pub address: String,
-    /// Its server.properties, and what stands there.
+    /// Its server.properties, and the configuration in that file.
     file: PathBuf,
     config: Config,
     /// Further arguments of `trialog start`.
@@ -31,12 +31,12 @@ pub struct Node {
     pub process: Option<Child>,
     /// Is the process to be started again when it has ended?
     pub restarts: bool,
-    /// Whoever asked for a restart, until the node serves clients.
-    pub asker: Option<Asker>,
+    /// The command that waits until the node serves clients after a restart.
+    pub responder: Option<Responder>,
 }
 
 impl Node {
-    /// A node that does not run yet, with its server.properties and what stands there.
+    /// A node that does not run yet.
     pub fn new(
         id: u16,
         address: String,
@@ -52,21 +52,21 @@ impl Node {
             arguments,
             process: None,
             restarts: false,
-            asker: None,
+            responder: None,
         }
     }
 
-    /// Starts the process; `ended` is called when it is over, with its number.
+    /// Starts the process, and calls `ended` with its pid when it exits.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the node cannot be formatted or spawned.
     pub fn start(
         &mut self,
         program: &Path,
         cluster_id: &str,
         ended: impl FnOnce(u32) + Send + 'static,
     ) -> Result<u32, Failure> {
-        // Whoever removed its directory wants to see how it starts with an empty disk.
+        // If the user removed the node's directory, it starts with an empty disk.
         format::if_needed(&self.config, Some(cluster_id))?;
         let mut command = Command::new(program);
         command.args(["start", "--with-parent"]);
@@ -87,9 +87,9 @@ impl Node {
             Failure::failed(format_args!("cannot run {program}: {error}"))
         })?;
         let (id, number) = (process.id(), self.id);
-        if let Some(said) = process.stderr.take() {
+        if let Some(stderr) = process.stderr.take() {
             thread::spawn(move || {
-                pass_on(number, said);
+                pass_on(number, stderr);
                 ended(id);
             });
         }
@@ -99,8 +99,8 @@ impl Node {
 
     /// Is this its process?
     pub fn is(&self, process: u32) -> bool {
-        let own = self.process.as_ref();
-        own.is_some_and(|own| own.id() == process)
+        let child = self.process.as_ref();
+        child.is_some_and(|child| child.id() == process)
     }
 
     /// Sends a signal, if it runs.
@@ -111,7 +111,7 @@ impl Node {
         }
     }
 
-    /// Asks it to end; it is told so even if it stands still.
+    /// Sends SIGTERM, and SIGCONT in case the process is paused.
     pub fn stop(&self) -> io::Result<()> {
         self.signal(Signal::TERM)?;
         self.signal(Signal::CONT)
@@ -124,30 +124,36 @@ impl Node {
     }
 }
 
-/// Repeats each line with the number of who says it, until the node has ended.
-fn pass_on(id: u16, said: ChildStderr) {
-    let mut said = BufReader::new(said);
+/// Forwards each log line with the node id, until the node exits.
+fn pass_on(id: u16, stderr: ChildStderr) {
+    let mut stderr = BufReader::new(stderr);
     let mut line = Vec::new();
-    let who = match io::stderr().is_terminal() {
+    let prefix = match io::stderr().is_terminal() {
         // Green, yellow, blue and so on: a colour for each.
         true => format!("\x1b[{}mnode {id}:\x1b[0m ", 32 + (id - 1) % 5),
         false => format!("node {id}: "),
     };
     loop {
         line.clear();
-        // In one piece, so that nodes do not interrupt each other.
-        line.extend_from_slice(who.as_bytes());
-        if !said.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+        // One write per line, so that the lines of different nodes do not interleave.
+        line.extend_from_slice(prefix.as_bytes());
+        if !stderr
+            .read_until(b'\n', &mut line)
+            .is_ok_and(|read| read > 0)
+        {
             return;
         }
         if !line.ends_with(b"\n") {
             line.push(b'\n');
         }
-        if line[who.len()..].starts_with(b"{\"") {
+        if line[prefix.len()..].starts_with(b"{\"") {
             // A JSON line gets a field instead of the prefix.
-            line.splice(..=who.len(), format!("{{\"dev_node\":{id},").into_bytes());
+            line.splice(
+                ..=prefix.len(),
+                format!("{{\"dev_node\":{id},").into_bytes(),
+            );
         }
-        // The node goes on if nobody can read it.
+        // The node keeps running if stderr is closed.
         let _ = io::stderr().write_all(&line);
     }
 }

@@ -1,6 +1,6 @@
-//! What the nodes of `trialog dev -n 3` are before they run: properties, ports and directories, each with its own.
+//! Prepares the nodes of `trialog dev -n 3`: the properties, ports and directory of each.
 //!
-//! All of it stands in `node1.properties` and its like beside the directories, from which `trialog start` runs a node, too.
+//! The result is written to `node1.properties` and so on, beside the directories. `trialog start` can run a node from such a file, too.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use crate::exit::Failure;
 use crate::format;
 use crate::properties::{self, Properties};
 
-/// What `-n` cannot leave to the command line: each node has its own, or they would not find each other.
-const OWN: &[&str] = &[
+/// Properties that `-n` does not accept from the command line: it sets them for each node, so that the nodes find each other.
+const PER_NODE: &[&str] = &[
     "advertised.listeners",
     "broker.id",
     "controller.listener.names",
@@ -67,23 +67,27 @@ impl<'a> Plan<'a> {
     /// Prepares a cluster of `count` controllers, as the command line and the environment request.
     ///
     /// # Errors
-    /// What is wrong with that, before anything runs.
+    /// If the arguments or the configuration are invalid. No node has started by then.
     pub fn of(args: &'a Args, count: u16) -> Result<Plan<'a>, Failure> {
-        if let Some(own) = args.overrides.iter().find(|own| OWN.contains(&own.name())) {
+        if let Some(flag) = args
+            .overrides
+            .iter()
+            .find(|flag| PER_NODE.contains(&flag.name()))
+        {
             return Err(Failure::usage(format_args!(
-                "each node of a cluster has its own {}: leave out -X {own}. --host and --port say where clients connect.",
-                own.name()
+                "each node of a cluster has its own {}: leave out -X {flag}. --host and --port say where clients connect.",
+                flag.name()
             )));
         }
-        let mut overrides = super::asked_for(None, None, args.data.as_deref())?;
+        let mut overrides = super::flag_overrides(None, None, args.data.as_deref())?;
         overrides.extend(args.overrides.iter().cloned());
         let copies = count.min(3).to_string();
         let copies = ("default.replication.factor", copies.as_str());
         let quick = super::owned(QUICK.iter().copied().chain([copies]));
         let environment = super::environment::below(args, properties::variables());
         let mut common = Properties::from(quick).under(environment, &overrides);
-        common.retain(|name| !OWN.contains(&name));
-        let temporary = super::somewhere(&mut common)?;
+        common.retain(|name| !PER_NODE.contains(&name));
+        let temporary = super::ensure_log_dir(&mut common)?;
         let base = base(&mut common)?;
         let cluster_id = cluster_id(&base, count)?;
         let metrics = metrics_endpoints(args, count)?;
@@ -258,8 +262,8 @@ fn metrics_endpoints(args: &Args, count: u16) -> Result<Vec<Endpoint>, Failure> 
         .collect())
 }
 
-/// The first of as many ports as the nodes take, which nobody has: clients' first, then controllers'.
-fn free_ports(host: &str, asked: u16, count: u16) -> Result<u16, Failure> {
+/// The first of the consecutive free ports that the nodes need: the client ports, then the controller ports.
+fn free_ports(host: &str, requested: u16, count: u16) -> Result<u16, Failure> {
     let taken = |first: u16| {
         (0..2 * count).find_map(|nth| {
             let host = if nth < count { host } else { HOST };
@@ -268,22 +272,22 @@ fn free_ports(host: &str, asked: u16, count: u16) -> Result<u16, Failure> {
             Some(format!("{host}:{port} cannot be opened: {error}"))
         })
     };
-    if asked == 0 {
+    if requested == 0 {
         // Below those that the system gives to clients, who would take them while a node is down.
         let mut tries = (0..1000).map(|_| rand::random_range(20_000..32_000));
         return tries
             .find(|first| taken(*first).is_none())
             .ok_or_else(|| Failure::failed("found no free ports. Set the first one with --port."));
     }
-    if asked > u16::MAX - 2 * count {
+    if requested > u16::MAX - 2 * count {
         return Err(Failure::usage(format_args!(
-            "--port {asked} leaves no ports for the others."
+            "--port {requested} leaves no ports for the others."
         )));
     }
-    match taken(asked) {
-        None => Ok(asked),
+    match taken(requested) {
+        None => Ok(requested),
         Some(why) => Err(Failure::failed(format_args!(
-            "{why}. The cluster needs {} ports starting at {asked}: choose others with --port, or --port 0 for free ones.",
+            "{why}. The cluster needs {} ports starting at {requested}: choose others with --port, or --port 0 for free ones.",
             2 * count
         ))),
     }

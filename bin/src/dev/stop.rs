@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, Signal, getpid, kill_process, pidfd_open};
 
-use super::control::{self, Asker, Order, Peer};
+use super::control::{self, Order, Peer, Responder};
 use crate::exit::{self, Failure};
 use crate::output::joined;
 
@@ -46,10 +46,10 @@ pub fn run(all: bool) -> Result<(), Failure> {
 }
 
 /// Lets `trialog dev stop` stop this process, which runs a single node. The requests go to `requests`, for [`respond`].
-pub fn listen(requests: Sender<Asker>) {
+pub fn listen(requests: Sender<Responder>) {
     let signal = std::sync::Once::new();
-    let listening = control::listen_as_single_node(move |order, asker| {
-        if matches!(order, Order::Stop { node: None, .. }) && requests.send(asker).is_ok() {
+    let listening = control::listen_as_single_node(move |order, responder| {
+        if matches!(order, Order::Stop { node: None, .. }) && requests.send(responder).is_ok() {
             // A second signal would interrupt the shutdown. A process may always signal itself.
             signal.call_once(|| {
                 let _ = kill_process(getpid(), Signal::TERM);
@@ -63,7 +63,7 @@ pub fn listen(requests: Sender<Asker>) {
 
 /// Reports the `result` of a node or cluster to the `trialog dev stop` commands that wait for it. `data` describes its directory.
 pub fn respond(
-    requests: impl IntoIterator<Item = Asker>,
+    requests: impl IntoIterator<Item = Responder>,
     subject: &str,
     data: &str,
     result: &Result<(), Failure>,
@@ -72,7 +72,9 @@ pub fn respond(
         Ok(()) => Ok(format!("Stopped the {subject}. Data: {data}.")),
         Err(failure) => Err(failure.message.clone()),
     };
-    requests.into_iter().for_each(|asker| asker.tell(&outcome));
+    requests
+        .into_iter()
+        .for_each(|responder| responder.respond(&outcome));
 }
 
 fn stop(mut peer: Peer) -> control::Outcome {

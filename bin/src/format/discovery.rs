@@ -21,7 +21,7 @@ const IO_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MESSAGE_BYTES_MAX: u64 = 4096;
 
-/// What one address reports.
+/// The result of probing one address.
 #[derive(Debug)]
 enum Report {
     Ready,

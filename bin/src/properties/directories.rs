@@ -45,13 +45,13 @@ pub fn as_latin_1(text: &str) -> String {
 pub fn once_each(list: &str) -> (String, Vec<String>) {
     let (mut kept, mut notes) = (Vec::<(&str, PathBuf)>::new(), Vec::new());
     for name in list.split(',').map(str::trim) {
-        let place = place(name);
-        match kept.iter().find(|(_, other)| *other == place) {
+        let resolved = resolve(name);
+        match kept.iter().find(|(_, other)| *other == resolved) {
             Some((first, _)) if *first != name => notes.push(format!(
                 "{first} and {name} are the same directory: it is used once"
             )),
             Some(_) => {}
-            None => kept.push((name, place)),
+            None => kept.push((name, resolved)),
         }
     }
     let kept: Vec<&str> = kept.iter().map(|(name, _)| *name).collect();
@@ -60,13 +60,13 @@ pub fn once_each(list: &str) -> (String, Vec<String>) {
 
 /// The name in `list` of the directory `name`, if it is there.
 pub fn name_in<'a>(list: &'a str, name: &str) -> Option<&'a str> {
-    let wanted = place(name.trim());
+    let target = resolve(name.trim());
     let mut names = list.split(',').map(str::trim);
-    names.find(|name| place(name) == wanted)
+    names.find(|name| resolve(name) == target)
 }
 
-/// Where a directory is, whatever links lead there.
-fn place(name: &str) -> PathBuf {
+/// The absolute path of a directory, with symbolic links resolved.
+fn resolve(name: &str) -> PathBuf {
     let path = Path::new(name);
     let there = path.canonicalize().or_else(|_| std::path::absolute(path));
     there.unwrap_or_else(|_| path.to_owned())
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_directory_that_exists_is_meant_and_two_are_refused() {
+    fn the_existing_directory_is_used_and_two_are_rejected() {
         for letters in ["größe", "voilà"] {
             let home = tempfile::tempdir().expect("a directory");
             let home = home.path().display();
@@ -112,9 +112,9 @@ mod tests {
             let name = name.split(',').nth(1).expect("two").trim();
             assert!(Path::new(name).exists(), "{name:?}");
             fs::create_dir(&ours).expect("made");
-            let told = found(&ours).expect_err("both are there");
+            let message = found(&ours).expect_err("both are there");
             // Each of the two names can be written.
-            let names = told.split(' ').filter(|word| word.contains("\\u"));
+            let names = message.split(' ').filter(|word| word.contains("\\u"));
             let names = names.map(|name| {
                 let read = properties::read(&format!("a={name}")).expect("well-formed");
                 read["a"].clone()

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_own_name_beats_bitnamis() {
+    fn kafkas_variable_overrides_bitnamis() {
         let both = ["KAFKA_NODE_ID", "KAFKA_CFG_NODE_ID"];
         let both = both.map(|name| (name.to_owned(), String::new()));
         let last = named(both.into_iter()).last().expect("two");

@@ -5,7 +5,7 @@ use trialog_net::recorder::is_secret;
 
 use super::directories;
 
-/// What the operator probably did not mean to be part of the value. No sentence quotes the value, which may be a secret.
+/// Advice on text that the operator probably did not mean to be part of the value. No sentence quotes the value, which may be a secret.
 pub fn mistakes(name: &str, value: &str) -> Vec<&'static str> {
     const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
     // A secret may contain any character, so it needs stronger evidence.

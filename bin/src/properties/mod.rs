@@ -1,5 +1,5 @@
-//! The properties of a node, from everywhere: the command line beats the environment, which beats the file. Each remembers where it was said, so
-//! that whoever is told of a fault finds it.
+//! The properties of a node from all sources: the command line overrides the environment, which overrides the file. Each property keeps its
+//! source, so that an error message can point to it.
 
 mod directories;
 mod environment;
@@ -52,7 +52,7 @@ pub struct Override {
 }
 
 impl Override {
-    /// What a flag of its own stands for.
+    /// The override that a dedicated flag stands for.
     pub fn new(name: &str, value: String) -> Override {
         let name = name.into();
         Override { name, value }
@@ -63,7 +63,7 @@ impl Override {
         &self.name
     }
 
-    /// What it is set to.
+    /// The value.
     pub fn value(&self) -> &str {
         &self.value
     }
@@ -88,9 +88,9 @@ impl fmt::Display for Override {
     }
 }
 
-/// Where a property was said.
+/// Where a property was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Source {
     /// On this line of the file, from 1.
     Line(usize),
     /// By this variable.
@@ -102,12 +102,12 @@ enum Place {
 #[derive(Clone, Debug, Default)]
 pub struct Properties {
     values: BTreeMap<String, String>,
-    /// Of those that somebody said; the others are the command's own.
-    places: BTreeMap<String, Place>,
+    /// The source of each property that the user set. The others are the command's defaults.
+    sources: BTreeMap<String, Source>,
     file: Option<PathBuf>,
     /// Names of log directories as Apache Kafka reads them in the file.
     kafkas: BTreeMap<String, String>,
-    /// What was found out about log directories.
+    /// Notes about the log directories, for the operator.
     notes: Vec<String>,
 }
 
@@ -162,19 +162,19 @@ impl Properties {
             ..Properties::default()
         };
         for entry in entries {
-            properties.say(entry.name, entry.value, Place::Line(entry.line));
+            properties.insert(entry.name, entry.value, Source::Line(entry.line));
         }
         Ok(properties.under(variables(), overrides))
     }
 
-    /// The same under the environment and the command line.
+    /// Applies the environment and the command line on top.
     pub fn under(
         mut self,
         environment: impl Iterator<Item = (String, String)>,
         overrides: &[Override],
     ) -> Properties {
         for (variable, name, value) in environment::named(environment) {
-            self.say(name, value, Place::Environment(variable));
+            self.insert(name, value, Source::Environment(variable));
         }
         // A flag is not lost to another name of the same setting.
         for flag in overrides {
@@ -182,34 +182,34 @@ impl Properties {
             self.retain(|name| !names.contains(&name));
         }
         for flag in overrides.iter().cloned() {
-            self.say(flag.name, flag.value, Place::CommandLine);
+            self.insert(flag.name, flag.value, Source::CommandLine);
         }
         self
     }
 
-    fn say(&mut self, name: String, value: String, place: Place) {
-        // What the command chose by itself goes by any name.
+    fn insert(&mut self, name: String, value: String, source: Source) {
+        // Drop the command's default under every name of this setting.
         for other in names_of_setting(&name) {
-            if !self.places.contains_key(*other) {
+            if !self.sources.contains_key(*other) {
                 self.values.remove(*other);
             }
         }
-        self.places.insert(name.clone(), place);
+        self.sources.insert(name.clone(), source);
         self.values.insert(name, value);
     }
 
     /// Sets a property that the command chooses by itself.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
-        self.places.remove(name);
+        self.sources.remove(name);
         self.values.insert(name.to_owned(), value.into());
     }
 
-    /// What it is set to.
+    /// The value of a property.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
 
-    /// Forgets what does not fit.
+    /// Keeps only the properties whose names satisfy `fits`.
     pub fn retain(&mut self, mut fits: impl FnMut(&str) -> bool) {
         self.values.retain(|name, _| fits(name));
     }
@@ -225,14 +225,14 @@ impl Properties {
             let Some(ours) = self.values.get(name) else {
                 continue;
             };
-            let kafkas = match self.places.get(name) {
-                Some(Place::Line(_)) => self
+            let kafkas = match self.sources.get(name) {
+                Some(Source::Line(_)) => self
                     .kafkas
                     .get(name)
                     .filter(|text| !text.contains("${"))
                     .cloned(),
-                Some(Place::Environment(_)) => Some(directories::as_latin_1(ours)),
-                Some(Place::CommandLine) | None => None,
+                Some(Source::Environment(_)) => Some(directories::as_latin_1(ours)),
+                Some(Source::CommandLine) | None => None,
             };
             if let Some(kafkas) = kafkas.filter(|kafkas| kafkas != ours) {
                 let found = directories::on_disk(ours, &kafkas);
@@ -271,7 +271,7 @@ impl Properties {
         Ok(())
     }
 
-    /// Checks them, and tells every fault at once.
+    /// Validates the properties, and reports all errors at once.
     pub fn check(&mut self) -> Result<Config, Failure> {
         providers::resolve(&mut self.values).map_err(|(name, why)| {
             let why = self.at(&name, &format!("{name}: {why}"));
@@ -286,17 +286,17 @@ impl Properties {
             Ok(config) => return Ok(config),
             Err(errors) => errors.0,
         };
-        let has_zookeeper = zookeeper::is_asked_for(&self.values);
+        let has_zookeeper = zookeeper::is_configured(&self.values);
         let mut faults: Vec<String> = errors
             .into_iter()
-            .filter(|error| !has_zookeeper || self.is_said(&error.name))
+            .filter(|error| !has_zookeeper || self.is_explicit(&error.name))
             .filter(|error| !self.is_echo(&error.name))
             .map(|error| self.at(&error.name, &(error.message + &self.advice(&error.name))))
             .collect();
         // One of them may have been meant to be what is missing.
         let unknown = self.values.keys().filter(|name| Config::is_unknown(name));
         let unknown = unknown.filter(|name| !(has_zookeeper && name.starts_with("zookeeper.")));
-        faults.extend(unknown.map(|name| self.at(name, &unknown::tell(name))));
+        faults.extend(unknown.map(|name| self.at(name, &unknown::warning(name))));
         if has_zookeeper {
             let lines = zookeeper::lines_instead(&self.values).join("\n");
             let what = format!(
@@ -310,23 +310,23 @@ impl Properties {
         )))
     }
 
-    /// What the operator should hear of at start, each with its place.
+    /// Notes and warnings to log at startup, each with the source of its property.
     pub fn notes(&self, config: &Config) -> Vec<String> {
         let notes = config.notes().iter();
         // Those about one property begin with it.
-        let about = |note: &String| note.split([' ', '=', ':']).next().map(str::to_owned);
-        let notes = notes.map(|note| match about(note) {
-            Some(name) if self.is_said(&name) => self.at(&name, note),
+        let property_of = |note: &String| note.split([' ', '=', ':']).next().map(str::to_owned);
+        let notes = notes.map(|note| match property_of(note) {
+            Some(name) if self.is_explicit(&name) => self.at(&name, note),
             _ => note.clone(),
         });
         let notes = notes.chain(self.notes.iter().cloned());
         notes.chain(self.surprises(config)).collect()
     }
 
-    /// Is `name` another name of what was said, which has the same fault?
+    /// Whether `name` is only an alias of a property that the user set, and so repeats its error.
     fn is_echo(&self, name: &str) -> bool {
         let mut names = names_of_setting(name).iter();
-        self.get(name).is_none() && names.any(|name| self.is_said(name))
+        self.get(name).is_none() && names.any(|name| self.is_explicit(name))
     }
 
     /// The sentences to append to a message about `name`, if its value has quotes, a comment or the like.
@@ -366,22 +366,22 @@ impl Properties {
         warnings
     }
 
-    fn is_said(&self, name: &str) -> bool {
-        self.places.contains_key(name) && self.values.contains_key(name)
+    fn is_explicit(&self, name: &str) -> bool {
+        self.sources.contains_key(name) && self.values.contains_key(name)
     }
 
-    /// `what`, behind the place where `name` or its other name was said.
+    /// Prefixes `what` with the source of `name` or of its alias.
     fn at(&self, name: &str, what: &str) -> String {
         let others = names_of_setting(name).iter().copied();
         let mut names = std::iter::once(name).chain(others);
-        let said = names.find(|name| self.is_said(name));
+        let explicit = names.find(|name| self.is_explicit(name));
         let file = self.file.as_ref().map(|file| file.display());
-        match (said.and_then(|name| self.places.get(name)), file) {
-            (Some(Place::Environment(variable)), _) => {
+        match (explicit.and_then(|name| self.sources.get(name)), file) {
+            (Some(Source::Environment(variable)), _) => {
                 format!("{variable} in the environment: {what}")
             }
-            (Some(Place::CommandLine), _) => format!("on the command line: {what}"),
-            (Some(Place::Line(line)), Some(file)) => format!("{file}, line {line}: {what}"),
+            (Some(Source::CommandLine), _) => format!("on the command line: {what}"),
+            (Some(Source::Line(line)), Some(file)) => format!("{file}, line {line}: {what}"),
             (None, Some(file)) => format!("{file}: {what}"),
             (_, None) => what.to_owned(),
         }
@@ -393,8 +393,8 @@ mod tests {
     use super::*;
 
     fn variables(pairs: &[(&str, &str)]) -> impl Iterator<Item = (String, String)> {
-        let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        pairs.iter().map(own).collect::<Vec<_>>().into_iter()
+        let to_owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        pairs.iter().map(to_owned).collect::<Vec<_>>().into_iter()
     }
 
     fn load(text: &str, environment: &[(&str, &str)], flags: &[&str]) -> Properties {
@@ -437,13 +437,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_place_of_each_fault_and_what_was_not_recognised() {
+    fn the_message_names_the_source_of_each_error_and_unknown_properties() {
         let mut all = load(
             "# a node\nproces.roles=broker,controller\nnum.partitions=\"3\"\n",
             &[("KAFKA_CFG_NODE_ID", "one"), ("KAFKA_DATA_DIR", "/data")],
             &["log.segment.bytes=y"],
         );
-        let told = all.check().expect_err("refused").message;
+        let message = all.check().expect_err("refused").message;
         for want in [
             "\nserver.properties: Missing required configuration \"process.roles\"",
             "\nserver.properties, line 2: unknown property proces.roles is ignored: did you mean process.roles?\n",
@@ -452,21 +452,24 @@ mod tests {
             "\nKAFKA_DATA_DIR in the environment: unknown property data.dir",
             "\non the command line: Invalid value y for configuration log.segment.bytes",
         ] {
-            assert!(told.contains(want), "no {want} in: {told}");
+            assert!(message.contains(want), "no {want} in: {message}");
         }
-        assert!(!told.contains("broker.id"), "once for one setting: {told}");
+        assert!(
+            !message.contains("broker.id"),
+            "once for one setting: {message}"
+        );
     }
 
     #[test]
-    fn a_file_for_zookeeper_is_told_the_lines_that_make_it_a_node() {
+    fn a_zookeeper_config_gets_the_lines_for_kraft() {
         let text = "broker.id=0\nlog.dirs=/data\n\nzookeeper.connect=localhost:2181\nzookeeper.connection.timeout.ms=18000\n";
-        let told = load(text, &[], &[]).check().expect_err("refused").message;
-        assert!(told.contains("server.properties, line 4: "), "{told}");
-        assert!(!told.contains("Missing"), "{told}");
-        let lines = told.lines().filter(|line| line.contains('='));
+        let message = load(text, &[], &[]).check().expect_err("refused").message;
+        assert!(message.contains("server.properties, line 4: "), "{message}");
+        assert!(!message.contains("Missing"), "{message}");
+        let lines = message.lines().filter(|line| line.contains('='));
         let lines: Vec<&str> = lines.filter(|line| !line.contains(' ')).collect();
-        let whole = text.to_owned() + &lines.join("\n");
-        let config = load(&whole, &[], &[]).check().expect("accepted");
+        let extended = text.to_owned() + &lines.join("\n");
+        let config = load(&extended, &[], &[]).check().expect("accepted");
         assert_eq!(config.node_id(), 0);
     }
 
@@ -476,9 +479,9 @@ mod tests {
         let ours = format!("{}/größe", home.path().display());
         let kafkas = directories::as_latin_1(&ours);
         std::fs::create_dir(&kafkas).expect("made");
-        let rest = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
+        let common = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
                     controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@127.0.0.1:9093\n";
-        let text = format!("{rest}log.dirs={ours}/,{ours}\nmetadata.log.dir={ours}\n");
+        let text = format!("{common}log.dirs={ours}/,{ours}\nmetadata.log.dir={ours}\n");
         let mut all = load(&text, &[], &[]);
         let config = all.check().expect("accepted");
         assert_eq!(config.log_dirs(), [format!("{kafkas}/")]);
@@ -494,12 +497,12 @@ mod tests {
             .expect("it is taken as it is");
         assert_eq!(config.data_dirs(), [ours.as_str()]);
         std::fs::create_dir(&ours).expect("made");
-        let told = load(&text, &[], &[]).check().expect_err("refused").message;
+        let message = load(&text, &[], &[]).check().expect_err("refused").message;
         assert!(
-            told.contains("server.properties, line 6: log.dirs: "),
-            "{told}"
+            message.contains("server.properties, line 6: log.dirs: "),
+            "{message}"
         );
-        assert!(told.contains("gr\\u00f6\\u00dfe"), "{told}");
+        assert!(message.contains("gr\\u00f6\\u00dfe"), "{message}");
     }
 
     #[test]

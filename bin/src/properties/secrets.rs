@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{Place, Properties, text};
+use super::{Properties, Source, text};
 
 const DIRECTORY: &str = "/etc/kafka/secrets";
 
@@ -20,11 +20,11 @@ impl Properties {
     /// Replaces these variables with the properties that they set. Only the command line overrides them.
     pub(super) fn resolve_secret_files(&mut self) -> Result<(), String> {
         for (name, property) in VARIABLES {
-            let Some(place @ Place::Environment(_)) = self.places.get(name).cloned() else {
+            let Some(source @ Source::Environment(_)) = self.sources.get(name).cloned() else {
                 continue;
             };
             let file = self.get(name).unwrap_or_default();
-            if !file.is_empty() && self.places.get(property) != Some(&Place::CommandLine) {
+            if !file.is_empty() && self.sources.get(property) != Some(&Source::CommandLine) {
                 let path = Path::new(DIRECTORY).join(file);
                 let value = match name.ends_with(".filename") {
                     true => path.display().to_string(),
@@ -36,7 +36,7 @@ impl Properties {
                         self.at(name, &what)
                     })?,
                 };
-                self.say(property.to_owned(), value, place);
+                self.insert(property.to_owned(), value, source);
             }
             self.values.remove(name);
         }

@@ -8,7 +8,7 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The text of a file in UTF-8 or UTF-16, or else in Latin-1, which is what Java takes every properties file for.
 ///
 /// # Errors
-/// What it is instead of text.
+/// The reason why the bytes are not text.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let sixteen = |unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();

@@ -1,4 +1,4 @@
-//! What a recovery does, what it may lose and what follows it, as text for the operator; and the check that the cluster is stopped.
+//! Describes a recovery to the operator: its steps, the possible data loss and the next steps. Also checks that the cluster is stopped.
 
 use std::collections::BTreeMap;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -102,7 +102,7 @@ fn partitions(copy: &MetadataCopy, matches: impl Fn(&Partition) -> bool) -> Vec<
     names
 }
 
-/// What the operator does after a recovery.
+/// The operator's steps after a recovery.
 pub fn next_steps(config: &Config, copy: &MetadataCopy) -> String {
     let id = config.node_id();
     let voters = match copy.stays_static(config) {

@@ -25,7 +25,10 @@ use crate::properties::text;
 
 /// Reads the node's SASL settings, loads the keys of token issuers, and starts the threads if a listener or a channel has SASL.
 pub fn start(config: &Config) -> Result<SaslThreads, Failure> {
-    let has_listener = config.listeners().iter().any(|own| own.protocol.has_sasl());
+    let has_listener = config
+        .listeners()
+        .iter()
+        .any(|listener| listener.protocol.has_sasl());
     if !has_listener && config.channel_mechanism(Channel::Controller).is_none() {
         return Ok(SaslThreads::default());
     }
@@ -79,7 +82,7 @@ impl Issuer for Endpoints {
     }
 
     fn token(&self, channel: Channel, source: &TokenSource) -> Result<String, String> {
-        let tokens = self.tokens.iter().find(|(own, _)| *own == channel);
+        let tokens = self.tokens.iter().find(|(other, _)| *other == channel);
         let (_, tokens) = tokens.expect("each OAUTHBEARER channel has an entry");
         tokens.current(source)
     }

@@ -97,7 +97,7 @@ pub struct Printer<'a> {
     seen: Seen,
 }
 
-/// What occurred in the events, to point out an option that matches nothing.
+/// The values that occurred in the events, to point out an option that matches nothing.
 #[derive(Default)]
 struct Seen {
     nodes: BTreeSet<i32>,
@@ -183,8 +183,8 @@ impl Printer<'_> {
     }
 }
 
-fn warn_of_unknown<T: Ord + std::fmt::Debug>(what: &str, wanted: &[T], seen: &BTreeSet<T>) {
-    for unknown in wanted.iter().filter(|name| !seen.contains(name)) {
+fn warn_of_unknown<T: Ord + std::fmt::Debug>(what: &str, requested: &[T], seen: &BTreeSet<T>) {
+    for unknown in requested.iter().filter(|name| !seen.contains(name)) {
         // Internal topics sort first.
         let examples: Vec<&T> = seen.iter().skip(seen.len().saturating_sub(12)).collect();
         exit::say(format_args!(

@@ -24,7 +24,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             && !args
                 .names
                 .iter()
-                .any(|wanted| wanted == name || wanted == family)
+                .any(|requested| requested == name || requested == family)
         {
             continue;
         }

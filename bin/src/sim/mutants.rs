@@ -12,7 +12,7 @@ use super::pool::{self, Timed};
 use super::record::ViolationRecord;
 use crate::exit::{self, Failure};
 
-/// What `trialog sim mutants` takes.
+/// The arguments of `trialog sim mutants`.
 #[derive(clap::Args)]
 #[command(after_help = bank())]
 pub struct Args {
@@ -62,7 +62,7 @@ fn starts(text: &str) -> Result<usize, String> {
     many.ok_or_else(|| format!("must be between 1 and {}", STARTS.len()))
 }
 
-/// What became of the search from one starting point.
+/// The result of the search from one starting point.
 struct Search {
     seeds: u64,
     /// The seeds in which it mattered that the rule was broken, and how often it did in all of them.
@@ -71,7 +71,7 @@ struct Search {
     found: Option<Report>,
 }
 
-/// Runs the bank; fails if a mutant lives, or if the healthy node fails on one of the same seeds.
+/// Searches for the mutants. Fails if one survives, or if the unmodified node fails on one of the same seeds.
 pub fn run(args: &Args) -> Result<(), Failure> {
     pool::silence_panics();
     let jobs = pool::jobs(args.jobs);
@@ -89,11 +89,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     // The seeds that were searched, each with the number of nodes in its world.
     let mut seen = BTreeSet::new();
     for mutant in Mutant::ALL {
-        let wanted = match args.only.as_slice() {
+        let is_selected = match args.only.as_slice() {
             [] => mutants::why_missed(mutant).is_none(),
             only => only.contains(&mutant),
         };
-        if !wanted {
+        if !is_selected {
             continue;
         }
         let searches: Vec<Search> = STARTS[..args.starts]
@@ -231,7 +231,7 @@ fn search(start: u64, args: &Args, jobs: usize, mutant: Mutant, healthy: &Health
     search
 }
 
-/// What is said of one mutant.
+/// The report for one mutant.
 struct Line {
     mutant: Mutant,
     seeds: Vec<Option<u64>>,
@@ -317,7 +317,7 @@ impl Line {
         }
     }
 
-    /// Tells a mutant that nothing came across from one that nobody noticed.
+    /// Says whether a surviving mutant was never reached, or was reached without a violation.
     fn difference(&self) -> String {
         match self.mattered {
             (0, _) => "its code was never reached".to_owned(),

@@ -15,7 +15,7 @@ use crate::exit;
 
 /// A run and what it took.
 pub struct Timed {
-    /// What it said.
+    /// The report of the run.
     pub report: Report,
     /// Wall time of its thread.
     pub wall_ms: f64,
@@ -33,12 +33,12 @@ pub fn silence_panics() {
     }));
 }
 
-/// What the simulator does. A panic that no node is to blame for ends the process: nothing that the simulator says can be trusted.
-pub fn or_exit<T>(place: &str, run: impl FnOnce() -> T) -> T {
+/// Runs the simulator. A panic outside a node ends the process, because the simulator's results can no longer be trusted.
+pub fn or_exit<T>(location: &str, run: impl FnOnce() -> T) -> T {
     let _cache = ThreadCache::enable();
     std::panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
         let panic = PANIC.with(|last| last.take());
-        exit::say(format_args!("the simulator failed {place}: {panic}"));
+        exit::say(format_args!("the simulator failed {location}: {panic}"));
         std::process::exit(70)
     })
 }

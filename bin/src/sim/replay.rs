@@ -13,7 +13,7 @@ use super::source::{Source, is_simulation};
 use super::{pool, recording, report};
 use crate::exit::{self, Failure};
 
-/// What `trialog sim replay` takes.
+/// The arguments of `trialog sim replay`.
 #[derive(clap::Args)]
 pub struct Args {
     /// A seed with the options of its run, a plan file, or the directory of a recording that `trialog start --record` made.

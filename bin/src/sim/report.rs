@@ -9,7 +9,7 @@ use super::source::{Loaded, Source, is_simulation, unwritable};
 use super::{again, pool, print};
 use crate::exit::Failure;
 
-/// What `trialog sim report` takes.
+/// The arguments of `trialog sim report`.
 #[derive(clap::Args)]
 pub struct Args {
     /// A seed with the options of its run, or a plan file.

@@ -1,4 +1,4 @@
-//! `trialog sim script`: stories about one node or a cluster, told again, with every answer that is not as it was written.
+//! `trialog sim script`: runs scenarios on one node or a cluster, and reports all output that differs from the expected text.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use trialog_core::escape;
 use trialog_core::mutant::Mutant;
-use trialog_sim::script::{BYTES_MAX, COMMANDS, Difference, Mistake, Story, Told};
+use trialog_sim::script::{BYTES_MAX, COMMANDS, Difference, Outcome, Scenario, ScenarioError};
 
 use super::pool;
 use crate::exit::{self, Failure};
@@ -16,7 +16,7 @@ const STDIN: &str = "-";
 /// Lines of each side of a difference that are shown.
 const SHOWN: usize = 20;
 
-/// What `trialog sim script` takes.
+/// The arguments of `trialog sim script`.
 #[derive(clap::Args)]
 #[command(after_help = COMMANDS)]
 pub struct Args {
@@ -34,46 +34,46 @@ pub struct Args {
     json: bool,
 }
 
-/// Tells the stories; fails if an answer is not as it was written.
+/// Runs the scenarios; fails if any output differs from the expected text.
 pub fn run(args: &Args) -> Result<(), Failure> {
     if args.write && args.files.iter().any(|file| is_stdin(file)) {
         return Err(Failure::usage("--write needs a file, not stdin"));
     }
-    // Nothing happens before all of them are understood.
+    // Parse all scenarios before running any.
     let read = |file: &PathBuf| {
         let text = read(file).map_err(|why| Failure::usage(format!("{}: {why}", name(file))))?;
-        let story = Story::parse(&text).map_err(|mistake| refused(file, &mistake))?;
-        Ok((file.clone(), text, story))
+        let scenario = Scenario::parse(&text).map_err(|mistake| usage_error(file, &mistake))?;
+        Ok((file.clone(), text, scenario))
     };
-    let stories = args.files.iter().map(read);
-    let stories: Vec<_> = stories.collect::<Result<_, Failure>>()?;
+    let scenarios = args.files.iter().map(read);
+    let scenarios: Vec<_> = scenarios.collect::<Result<_, Failure>>()?;
     pool::silence_panics();
-    let (many, mut wrong) = (stories.len() > 1, 0);
-    for (file, text, story) in stories {
-        let tell = || story.tell(args.mutant);
-        let told = pool::or_exit(&format!("in {}", name(&file)), tell);
-        let told = told.map_err(|mistake| refused(&file, &mistake))?;
+    let (many, mut wrong) = (scenarios.len() > 1, 0);
+    for (file, text, scenario) in scenarios {
+        let play = || scenario.run(args.mutant);
+        let output = pool::or_exit(&format!("in {}", name(&file)), play);
+        let output = output.map_err(|mistake| usage_error(&file, &mistake))?;
         if args.write {
-            if told.text != text {
-                write(&file, &told.text)
+            if output.text != text {
+                write(&file, &output.text)
                     .map_err(|why| Failure::failed(format!("{}: {why}", name(&file))))?;
                 exit::say(format_args!("{}: updated", name(&file)));
             }
             continue;
         }
-        wrong += usize::from(!told.differences.is_empty());
+        wrong += usize::from(!output.differences.is_empty());
         if args.json {
-            exit::print(json(&file, &told))?;
+            exit::print(json(&file, &output))?;
             continue;
         }
         if many {
             exit::print(format_args!("# {}", name(&file)))?;
         }
-        exit::print(told.text.strip_suffix('\n').unwrap_or(&told.text))?;
+        exit::print(output.text.strip_suffix('\n').unwrap_or(&output.text))?;
         if many {
             exit::print("")?;
         }
-        for difference in &told.differences {
+        for difference in &output.differences {
             let _ = io::stderr().write_all(escape::output(&shown(&file, difference)).as_bytes());
         }
     }
@@ -101,12 +101,12 @@ fn name(file: &Path) -> String {
     }
 }
 
-fn refused(file: &Path, mistake: &Mistake) -> Failure {
+fn usage_error(file: &Path, mistake: &ScenarioError) -> Failure {
     let (line, message) = (mistake.line, &mistake.message);
     Failure::usage(format!("{}:{line}: {message}", name(file)))
 }
 
-/// The text of a story, with one byte more than it may have at most.
+/// Reads a scenario, and rejects one above the size limit.
 fn read(file: &Path) -> Result<String, String> {
     let bytes: Box<dyn Read> = match is_stdin(file) {
         true => Box::new(io::stdin().lock()),
@@ -122,17 +122,17 @@ fn read(file: &Path) -> Result<String, String> {
     String::from_utf8(text).map_err(|_| "the scenario is not valid UTF-8".to_owned())
 }
 
-/// Puts a file in the place of another one, which stays whole if that fails.
+/// Replaces a file atomically: the old one stays intact on failure.
 fn write(file: &Path, text: &str) -> io::Result<()> {
-    let place = fs::canonicalize(file)?;
-    let mut beside = place.clone().into_os_string();
+    let path = fs::canonicalize(file)?;
+    let mut beside = path.clone().into_os_string();
     beside.push(".tmp");
     let mut new = File::create_new(&beside)?;
     let written = new
         .write_all(text.as_bytes())
-        .and_then(|()| new.set_permissions(fs::metadata(&place)?.permissions()))
+        .and_then(|()| new.set_permissions(fs::metadata(&path)?.permissions()))
         .and_then(|()| new.sync_all())
-        .and_then(|()| fs::rename(&beside, &place));
+        .and_then(|()| fs::rename(&beside, &path));
     if written.is_err() {
         let _ = fs::remove_file(&beside);
     }
@@ -146,7 +146,7 @@ fn shown(file: &Path, difference: &Difference) -> String {
         difference.line,
         difference.command
     );
-    let sides = [("-", &difference.written), ("+", &difference.answered)];
+    let sides = [("-", &difference.expected), ("+", &difference.actual)];
     for (sign, lines) in sides {
         for line in lines.iter().take(SHOWN) {
             text.push_str(&format!("{sign} {line}\n"));
@@ -158,19 +158,19 @@ fn shown(file: &Path, difference: &Difference) -> String {
     text
 }
 
-fn json(file: &Path, told: &Told) -> serde_json::Value {
-    let differences = told.differences.iter().map(|difference| {
+fn json(file: &Path, output: &Outcome) -> serde_json::Value {
+    let differences = output.differences.iter().map(|difference| {
         serde_json::json!({
             "line": difference.line,
             "command": difference.command,
-            "written": difference.written,
-            "answered": difference.answered,
+            "written": difference.expected,
+            "answered": difference.actual,
         })
     });
     serde_json::json!({
         "file": name(file),
-        "as_written": told.differences.is_empty(),
+        "as_written": output.differences.is_empty(),
         "differences": differences.collect::<Vec<_>>(),
-        "story": told.text,
+        "story": output.text,
     })
 }

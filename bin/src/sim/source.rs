@@ -14,7 +14,7 @@ use super::{Span, warn};
 use crate::exit::Failure;
 use crate::properties::{Override, text};
 
-/// What the user fixes about a run. The seed draws the rest.
+/// The parameters of a run that the user sets. The others are drawn from the seed.
 #[derive(clap::Args, Clone, Default)]
 #[command(next_help_heading = "What to simulate")]
 pub struct Source {
@@ -59,7 +59,7 @@ pub struct Planner {
 pub struct Loaded {
     pub plan: Plan,
     pub replay: String,
-    /// How many faults of each kind the user has asked for by name.
+    /// How many faults of each kind the user has requested by name.
     requested: BTreeMap<Fault, u64>,
 }
 
@@ -350,7 +350,7 @@ fn read_config(path: &Path) -> Result<Properties, Failure> {
             warn(format_args!(
                 "{file}, line {}: {}",
                 entry.line,
-                unknown::tell(&entry.name)
+                unknown::warning(&entry.name)
             ));
         }
     }

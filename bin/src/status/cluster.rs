@@ -1,4 +1,4 @@
-//! What the responses of a cluster mean: its nodes, its topics, what is wrong, and what to do about it.
+//! Interprets a cluster's responses: its nodes, its topics, its problems and their remedies.
 //!
 //! Pure: it sends no request and reads no clock. Times are the active controller's.
 
@@ -76,7 +76,7 @@ impl Node {
 pub enum State {
     #[default]
     Up,
-    /// It answers, but the active controller does not let it serve clients.
+    /// It responds, but the active controller does not let it serve clients.
     Fenced,
     /// It should serve clients, but does not serve this one.
     Unreachable,
@@ -166,7 +166,7 @@ struct Faulty {
     nodes: BTreeSet<i32>,
 }
 
-/// What is wrong with partitions. Each is reported once, under its worst problem.
+/// The partitions with problems. Each is reported once, under its worst problem.
 #[derive(Default)]
 struct Faults {
     leaderless: Faulty,
@@ -265,7 +265,7 @@ pub fn address(broker: &DescribeClusterBroker) -> String {
 fn node(nodes: &mut BTreeMap<i32, Node>, id: i32) -> &mut Node {
     nodes.entry(id).or_insert_with(|| Node {
         id,
-        // Until somebody says otherwise.
+        // Until a response shows otherwise.
         state: State::Down,
         ..Default::default()
     })
@@ -322,8 +322,9 @@ fn nodes(responses: &Responses, probes: &Probes) -> BTreeMap<i32, Node> {
         node.metadata_lag_records = Some(lag.max(0));
         let since = |then: i64| (then >= 0).then(|| (leader.last_fetch_timestamp - then).max(0));
         node.metadata_lag_ms = since(replica.last_caught_up_timestamp);
-        let is_heard = since(replica.last_fetch_timestamp).is_some_and(|ms| ms < SILENT_MS);
-        if is_heard && !node.is_broker {
+        let has_fetched_recently =
+            since(replica.last_fetch_timestamp).is_some_and(|ms| ms < SILENT_MS);
+        if has_fetched_recently && !node.is_broker {
             node.state = State::Up;
         }
     }
@@ -429,10 +430,10 @@ fn problems_of_disks(node: &Node) -> impl Iterator<Item = Problem> {
     full.chain(offline).chain(hanging)
 }
 
-/// The next step that brings the replicas on the nodes `wanted` back into their ISRs.
-fn bring_back(wanted: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
+/// The next step that brings the replicas on the nodes `missing` back into their ISRs.
+fn bring_back(missing: &BTreeSet<i32>, nodes: &BTreeMap<i32, Node>) -> String {
     let list = |matches: fn(&Node) -> bool| {
-        let ids = wanted
+        let ids = missing
             .iter()
             .filter(|id| nodes.get(id).is_some_and(matches));
         let ids: Vec<String> = ids.map(i32::to_string).collect();

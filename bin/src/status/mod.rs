@@ -39,7 +39,7 @@ const DENIED: &str =
 const LOST_QUORUM_ADVICE: &str = "Start the controllers that are down: the quorum needs a majority of its voters. If a majority has lost its disks, or all voters have new addresses, stop every node and run `trialog recover`. Each node's log says which voters are missing.";
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// What `trialog status` takes.
+/// The arguments of `trialog status`.
 #[derive(clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -83,18 +83,18 @@ pub struct Responses {
     connector: Arc<Connector>,
     metadata: MetadataResponse,
     cluster: DescribeClusterResponse,
-    /// What the active controller says of the metadata log, or why nobody does.
+    /// The active controller's description of the metadata log, or why it is unavailable.
     quorum: Result<describe_quorum_response::PartitionData, String>,
     /// `min.insync.replicas` of the topics that lack a replica.
     min_in_sync: BTreeMap<Str, usize>,
 }
 
-/// Queries all servers at once, and takes the first that knows the active controller: others may be down, or cut off from it.
+/// Queries all servers at once, and takes the first that knows the active controller: others may be down, or isolated from it.
 fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses, Failure> {
     let (sender, receiver) = mpsc::channel();
     for server in servers {
         let (sender, server, connector) = (sender.clone(), server.clone(), Arc::clone(connector));
-        // Nobody listens any more if another one was faster.
+        // The receiver is gone if another server was faster.
         thread::spawn(move || drop(sender.send((Responses::of(&server, connector), server))));
     }
     drop(sender);
@@ -195,7 +195,7 @@ impl Responses {
         })?;
         check_error(cluster.error_code)?;
         let min_in_sync = min_in_sync(client, &metadata)?;
-        // Last, for it may never be answered.
+        // Last, because it may never get a response.
         let quorum = quorum(client);
         Ok(Responses {
             connector,
@@ -246,7 +246,7 @@ fn min_in_sync(
     Ok(values.collect())
 }
 
-/// What the active controller says of the metadata log. A broker passes the question on to it.
+/// The active controller's description of the metadata log. A broker forwards the request to it.
 fn quorum(client: &mut Connection) -> Result<describe_quorum_response::PartitionData, String> {
     let response = client.call(&DescribeQuorumRequest {
         topics: vec![TopicData {

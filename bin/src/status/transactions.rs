@@ -38,7 +38,7 @@ struct Broker {
     leads: Vec<TopicPartition>,
 }
 
-/// What the coordinators say of a producer's transaction in a partition.
+/// The coordinators' view of a producer's transaction in a partition.
 struct Known {
     transactional_id: Str,
     is_long: bool,

@@ -399,7 +399,7 @@ impl Row {
     }
 }
 
-/// What to write instead of a name that uses `*` as in a shell or a regular expression.
+/// Advice for a name that uses `*` as in a shell or a regular expression.
 fn pattern_advice(flag: &str, name: &str) -> Option<String> {
     let (prefix, _) = name.split_once('*').filter(|_| name != "*")?;
     Some(match prefix {
@@ -443,7 +443,7 @@ fn operation(text: &str) -> Result<Operation, String> {
         .ok_or_else(|| format!("expected one of: {}", operation_names(Operation::ALL)))
 }
 
-/// Brokers compare a host with a client's address as Java writes it, so any other text would match nobody.
+/// Brokers compare a host with a client's address as Java writes it, so any other text would match no client.
 fn host(text: &str) -> Result<Str, &'static str> {
     match client_address(text) {
         Some(address) => Ok(java_text(address).into()),

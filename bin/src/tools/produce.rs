@@ -115,7 +115,7 @@ fn produce(
                     continue;
                 }
                 if line_number == 1 {
-                    warn_about_json_flag(args, &line);
+                    suggest_json_flag(args, &line);
                 }
                 buffered += parse_line(args, key.as_ref(), line, timestamp)
                     .and_then(|(record, partition)| push(args, producer, record, partition))
@@ -188,7 +188,7 @@ fn push(
 }
 
 /// `consume --json | produce --json` looks like a copy, but stores each line as a value.
-fn warn_about_json_flag(args: &Args, line: &[u8]) {
+fn suggest_json_flag(args: &Args, line: &[u8]) {
     if args.options.json && !args.from_json && matches!(json::parse(line, 0), Ok((_, Some(_)))) {
         exit::say(
             "--json only formats the summary, so each line becomes a value. To read the records of `consume --json`, pass --from-json.",

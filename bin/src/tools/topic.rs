@@ -232,11 +232,11 @@ fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
     let topic = &args.topic;
     let found = client.topic(topic)?;
     let current = found.partitions.len() as i32;
-    let wanted = args.partitions.unwrap_or(current);
-    if wanted > current {
+    let requested = args.partitions.unwrap_or(current);
+    if requested > current {
         reject_internal(&found, "adding partitions")?;
     }
-    if wanted < current {
+    if requested < current {
         return Err(Failure::failed(format_args!(
             "topic {} has {current} partitions, and partitions cannot be removed.",
             plain(topic)
@@ -266,8 +266,8 @@ fn alter(client: &mut Client, args: &Alter) -> Result<(), Failure> {
     if !changes.is_empty() {
         admin::alter_configs(client, topic, &changes)?;
     }
-    if wanted > current {
-        admin::add_partitions(client, topic, wanted)?;
+    if requested > current {
+        admin::add_partitions(client, topic, requested)?;
     }
     Ok(())
 }

@@ -51,8 +51,8 @@ impl Client {
         Client::check_classes(properties)?;
         let module = mechanism.login_module();
         // Java's PLAIN and SCRAM modules are interchangeable in a client.
-        let own = jaas.iter().find(|entry| entry.module == module);
-        let entry = own.or(jaas.first());
+        let matching = jaas.iter().find(|entry| entry.module == module);
+        let entry = matching.or(jaas.first());
         let option = |name: &str| entry.and_then(|entry| entry.option(name));
         let user = || {
             if option("tokenauth").is_some_and(|flag| flag.eq_ignore_ascii_case("true")) {

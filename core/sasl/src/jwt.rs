@@ -77,7 +77,11 @@ impl Key {
     }
 
     fn verifies(&self, algorithm: &str, message: &[u8], signed: &[u8]) -> bool {
-        if self.algorithm.as_ref().is_some_and(|own| own != algorithm) {
+        if self
+            .algorithm
+            .as_ref()
+            .is_some_and(|key_algorithm| key_algorithm != algorithm)
+        {
             return false;
         }
         let (scheme, key): (&dyn signature::VerificationAlgorithm, _) =
@@ -163,7 +167,7 @@ impl Validator {
         if self
             .issuer
             .as_ref()
-            .is_some_and(|own| claims["iss"] != *own)
+            .is_some_and(|issuer| claims["iss"] != *issuer)
         {
             return Err("the token is from another issuer");
         }
@@ -171,7 +175,7 @@ impl Validator {
             Value::Array(several) => several,
             one => std::slice::from_ref(one),
         };
-        let is_named = |own: &String| audiences.iter().any(|audience| audience == own);
+        let is_named = |expected: &String| audiences.iter().any(|audience| audience == expected);
         if !self.audiences.is_empty() && !self.audiences.iter().any(is_named) {
             return Err("the token is for another audience");
         }

@@ -132,8 +132,8 @@ pub enum Lookup {
     Pending,
     /// The credential in the metadata, if there is one.
     Stored(Option<scram::Credential>),
-    /// The node is a controller without current metadata. It must vote before it can load any credential, so it accepts the user of the
-    /// listener's JAAS entry, and nobody else.
+    /// The node is a controller without current metadata. It must vote before it can load any credential, so it accepts only the user of the
+    /// listener's JAAS entry.
     Starting,
 }
 

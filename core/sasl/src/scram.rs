@@ -133,11 +133,12 @@ impl ClientFirst<'_> {
     }
 }
 
-/// One step of the server. Its state is the first message of each side, with a NUL between them. `own` is the listener's own user.
+/// One step of the server. Its state is the first message of each side, with a NUL between them. `jaas_user` is the user of the listener's JAAS
+/// entry.
 pub(crate) fn serve(
     hash: Hash,
     step: &Step,
-    own: Option<&(String, Credential)>,
+    jaas_user: Option<&(String, Credential)>,
     entropy: &Entropy,
 ) -> Outcome {
     let reject = |reason: &str| {
@@ -167,9 +168,9 @@ pub(crate) fn serve(
     if authorization_id.is_some_and(|id| id != *user) {
         return Outcome::failed(OTHER_AUTHORIZATION_ID);
     }
-    let credential = match (&step.lookup, own) {
+    let credential = match (&step.lookup, jaas_user) {
         (Lookup::Pending, _) => return Outcome::NeedCredential { user: first.user },
-        (Lookup::Starting, Some((name, own))) if name == user => own,
+        (Lookup::Starting, Some((name, configured))) if name == user => configured,
         (Lookup::Starting, _) => {
             return reject("the controller has not loaded the credentials yet");
         }
@@ -247,9 +248,9 @@ pub(crate) fn log_in(
 }
 
 fn prove(hash: Hash, bare: &str, server_first: &str, password: &Secret) -> Option<Outcome> {
-    let own_nonce = attribute(bare, "r=")?;
+    let client_nonce = attribute(bare, "r=")?;
     let nonce = attribute(server_first, "r=")
-        .filter(|nonce| nonce.starts_with(own_nonce) && nonce.len() > own_nonce.len())?;
+        .filter(|nonce| nonce.starts_with(client_nonce) && nonce.len() > client_nonce.len())?;
     let salt = BASE64.decode(attribute(server_first, "s=")?).ok()?;
     let iterations = attribute(server_first, "i=")?.parse().ok();
     let iterations = iterations.filter(|count| ITERATIONS.contains(count))?;

@@ -67,7 +67,7 @@ impl Server {
                 Kind::Plain(users)
             }
             Mechanism::Scram(hash) => {
-                let own = entries.find_map(|entry| {
+                let jaas_user = entries.find_map(|entry| {
                     let (user, password) =
                         entry.option("username").zip(entry.option("password"))?;
                     let iterations = *scram::ITERATIONS.start();
@@ -75,7 +75,7 @@ impl Server {
                     let credential = hash.credential(&salted.0, entropy, iterations);
                     Some((user.to_owned(), credential))
                 });
-                Kind::Scram(hash, own)
+                Kind::Scram(hash, jaas_user)
             }
             Mechanism::OAuthBearer => oauth(properties)?,
         }))
@@ -100,7 +100,7 @@ impl Server {
     ) -> Outcome {
         match &self.0 {
             Kind::Plain(passwords) => plain::verify(&step.token.0, passwords),
-            Kind::Scram(hash, own) => scram::serve(*hash, step, own.as_ref(), entropy),
+            Kind::Scram(hash, jaas_user) => scram::serve(*hash, step, jaas_user.as_ref(), entropy),
             Kind::OAuthBearer(validator, _) => {
                 let validate = |token: &str| validator.validate(token, now_ms, keys);
                 oauthbearer::verify(scram::text(&step.token), validate)

@@ -82,22 +82,25 @@ fn log_in(
         &format!("username='{user}' password='{secret}'"),
     )];
     let client = Client::new(mechanism, &properties, &entries).unwrap();
-    let (mut own, mut theirs, mut principal) = (Step::default(), Step::default(), None);
+    let (mut client_step, mut server_step, mut principal) =
+        (Step::default(), Step::default(), None);
     loop {
-        match client.step(&own, &[1; 24], |_| Ok(secret.to_owned())) {
+        match client.step(&client_step, &[1; 24], |_| Ok(secret.to_owned())) {
             Outcome::Continue { token, state } => {
-                (theirs.token, own.state) = (tamper(scram::text(&token)).into(), state)
+                (server_step.token, client_step.state) = (tamper(scram::text(&token)).into(), state)
             }
             Outcome::Done { .. } => return Ok(principal.unwrap()),
             failed => return Err(format!("client: {failed:?}")),
         }
-        match serve(mechanism, theirs.clone(), 2) {
-            Outcome::Continue { token, state } => (own.token, theirs.state) = (token, state),
+        match serve(mechanism, server_step.clone(), 2) {
+            Outcome::Continue { token, state } => {
+                (client_step.token, server_step.state) = (token, state)
+            }
             Outcome::Done {
                 token,
                 principal: name,
                 ..
-            } => (own.token, principal) = (token, Some(name)),
+            } => (client_step.token, principal) = (token, Some(name)),
             Outcome::Failed { reason, .. } => return Err(reason),
             Outcome::NeedCredential { .. } => unreachable!(),
         }
@@ -230,11 +233,11 @@ fn jaas_is_read_as_java_reads_it() {
 #[test]
 fn settings_that_cannot_be_honoured_are_rejected() {
     let error = |mechanism, name: &str, value: Option<&str>| {
-        let changed = |own: &str| {
-            if own == name {
+        let changed = |property: &str| {
+            if property == name {
                 value.map(str::to_owned)
             } else {
-                properties(own)
+                properties(property)
             }
         };
         Server::new(mechanism, &changed, &[], &[0; 24]).unwrap_err()

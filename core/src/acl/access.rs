@@ -1,4 +1,4 @@
-//! What one client may do.
+//! The permissions of one client.
 
 use super::index::{Grants, Pattern};
 use super::{AclCache, Acls, CLUSTER_NAME, LITERAL, Operation, ResourceType, WILDCARD};

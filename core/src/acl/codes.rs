@@ -47,7 +47,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// What a principal does with a resource.
+    /// An operation of a principal on a resource.
     Operation {
         All = 2,
         Read = 3,

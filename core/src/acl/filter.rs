@@ -60,9 +60,9 @@ impl<'a> Filter<'a> {
     }
 
     pub(super) fn matches(&self, acl: &Acl) -> bool {
-        let code = |wanted: i8, actual: i8| wanted == ANY || wanted == actual;
+        let code = |filter: i8, actual: i8| filter == ANY || filter == actual;
         let text =
-            |wanted: Option<&Str>, actual: &Str| wanted.is_none_or(|wanted| wanted == actual);
+            |filter: Option<&Str>, actual: &Str| filter.is_none_or(|filter| filter == actual);
         let applies_to = |name: &Str| match acl.pattern_type {
             LITERAL => acl.resource_name == *name || acl.resource_name == WILDCARD,
             _ => name.as_bytes().starts_with(acl.resource_name.as_bytes()),
@@ -74,8 +74,8 @@ impl<'a> Filter<'a> {
             && text(self.host, &acl.host)
             && match self.pattern_type {
                 MATCH => self.resource_name.is_none_or(applies_to),
-                wanted => {
-                    code(wanted, acl.pattern_type) && text(self.resource_name, &acl.resource_name)
+                filter => {
+                    code(filter, acl.pattern_type) && text(self.resource_name, &acl.resource_name)
                 }
             }
     }

@@ -192,7 +192,7 @@ impl Acls {
         self.fingerprint
     }
 
-    /// What the ACLs of a resource say about a client. `None` if the resource has no ACL.
+    /// The operations that a resource's ACLs allow and deny a client. `None` if the resource has no ACL.
     pub(super) fn grants(
         &self,
         user: &[u8],
@@ -257,7 +257,7 @@ impl Pattern {
         rules.map(|(_, id)| id).chain(others.into_iter().flatten())
     }
 
-    /// What its ACLs say about a client.
+    /// The operations that its ACLs allow and deny a client.
     pub fn grants(&self, user: &[u8], address: &Str) -> Grants {
         let mut grants = Grants::default();
         for rules in [user, WILDCARD.as_bytes()]
@@ -294,8 +294,8 @@ impl Grants {
             Some(operation) => operation.bit(),
             None => 0,
         };
-        let if_type = |wanted| {
-            if acl.permission_type == wanted {
+        let if_type = |permission_type| {
+            if acl.permission_type == permission_type {
                 operations
             } else {
                 0

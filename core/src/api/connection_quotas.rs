@@ -20,7 +20,7 @@ use crate::quota::{Bucket, Limit, Rate};
 use crate::time::Instant;
 use crate::wire::{Reader, RequestHeader};
 
-/// What a listener is for.
+/// The purpose of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListenerRole {
     /// Clients.
@@ -58,7 +58,7 @@ impl ListenerRole {
     }
 }
 
-/// Does the request carry the client id of a replica fetcher, Trialog's or Kafka's? This is a hint and authenticates nobody.
+/// Does the request carry the client id of a replica fetcher, Trialog's or Kafka's? This is a hint, not authentication.
 #[must_use]
 pub fn is_from_replica_fetcher(frame: &Bytes) -> bool {
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()));
@@ -66,7 +66,7 @@ pub fn is_from_replica_fetcher(frame: &Bytes) -> bool {
     client_id.is_some_and(|id| id.starts_with("broker-") && id.contains("-fetcher"))
 }
 
-/// What becomes of a new connection.
+/// The decision on a new connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// It stays.
@@ -119,13 +119,13 @@ impl ConnectionQuotas {
     #[must_use]
     pub fn new(config: &Config) -> ConnectionQuotas {
         let number = |name| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
-        let own = config.listeners().iter();
+        let configured = config.listeners().iter();
         let limit = |listener| {
             let rate = Rate::per_second(config.connection_creation_rate(listener)?);
             let window = config.quota_window(QuotaKind::Connection);
             Some(Limit { rate, window })
         };
-        let listener_rates = own.clone().map(|listener| ListenerRate {
+        let listener_rates = configured.clone().map(|listener| ListenerRate {
             limit: limit(Some(listener)),
             bucket: Bucket::default(),
             delayed_until: None,
@@ -135,14 +135,14 @@ impl ConnectionQuotas {
             total_buckets: Default::default(),
             listener_rates: listener_rates.collect(),
             total_max: number("max.connections"),
-            listener_max: own
+            listener_max: configured
                 .clone()
                 .map(|listener| config.listener_connections_max(listener))
                 .collect(),
             backlog_max: number("socket.listen.backlog.size") as usize,
             per_ip_max: number("max.connections.per.ip"),
             overrides: config.max_connections_overrides().clone(),
-            listener_counts: vec![0; own.len()],
+            listener_counts: vec![0; configured.len()],
             roles: ListenerRole::all(config),
             per_ip: BTreeMap::new(),
             totals: [0, 0],
@@ -157,26 +157,28 @@ impl ConnectionQuotas {
         self.per_ip_max = new.per_ip_max;
         self.overrides = new.overrides;
         self.total_rate = new.total_rate;
-        for (own, new) in self.listener_rates.iter_mut().zip(new.listener_rates) {
-            own.limit = new.limit;
+        for (current, new) in self.listener_rates.iter_mut().zip(new.listener_rates) {
+            current.limit = new.limit;
         }
     }
 
     /// Charges an admitted connection to the creation rates. Returns how long the next one on its listener has to wait.
     pub(super) fn charge_rates(&mut self, now: Instant, listener: ListenerId) -> Duration {
         let role = self.role(listener);
-        let Some(own) = self.listener_rates.get_mut(usize::from(listener.0)) else {
+        let Some(listener_rate) = self.listener_rates.get_mut(usize::from(listener.0)) else {
             return Duration::ZERO;
         };
         let total = &mut self.total_buckets[usize::from(role == ListenerRole::Controller)];
         let total_rate = self
             .total_rate
             .filter(|_| role != ListenerRole::InterBroker);
-        let delays = [(own.limit, &mut own.bucket), (total_rate, total)].map(|(limit, bucket)| {
-            limit.map_or(Duration::ZERO, |limit| bucket.charge(now, limit, 1))
-        });
+        let delays = [
+            (listener_rate.limit, &mut listener_rate.bucket),
+            (total_rate, total),
+        ]
+        .map(|(limit, bucket)| limit.map_or(Duration::ZERO, |limit| bucket.charge(now, limit, 1)));
         let delay = delays[0].max(delays[1]);
-        own.delayed_until = (!delay.is_zero()).then(|| now + delay);
+        listener_rate.delayed_until = (!delay.is_zero()).then(|| now + delay);
         delay
     }
 
@@ -341,7 +343,7 @@ mod tests {
     const CONTROLLERS: ListenerId = ListenerId(1);
 
     #[test]
-    fn an_address_has_its_limit_and_its_own_if_it_has_one() {
+    fn an_address_has_the_default_limit_or_its_override() {
         let mut quotas = quotas(&[
             ("max.connections.per.ip", "1"),
             ("max.connections.per.ip.overrides", "10.0.0.2:2,::1:0"),
@@ -412,7 +414,7 @@ mod tests {
     const INTER_BROKER: (&str, &str) = ("inter.broker.listener.name", "BROKERS");
 
     #[test]
-    fn a_listener_has_a_limit_of_its_own() {
+    fn a_listener_has_a_separate_limit() {
         let mut quotas = quotas(&[
             LISTENERS,
             PROTOCOLS,

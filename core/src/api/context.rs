@@ -1,4 +1,4 @@
-//! What the node knows about a request besides its body.
+//! The context of a request: everything besides its body.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ pub struct RequestContext {
     pub denied: Option<Arc<Denied>>,
 }
 
-/// What is needed to respond to an Envelope.
+/// The data needed to respond to an Envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EnvelopeHeader {
     pub version: i16,

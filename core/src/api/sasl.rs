@@ -122,8 +122,8 @@ impl Logins {
             }
         };
         let enabled = || listener.mechanisms.iter().map(|(mechanism, _)| *mechanism);
-        response.mechanisms = enabled().map(|own| own.name().into()).collect();
-        let chosen = enabled().find(|own| own.name() == request.mechanism.as_str());
+        response.mechanisms = enabled().map(|candidate| candidate.name().into()).collect();
+        let chosen = enabled().find(|candidate| candidate.name() == request.mechanism.as_str());
         let mut login = self
             .remove(ctx.conn)
             .unwrap_or_else(|| Login::new(cx.now.mono, ctx.listener));
@@ -360,8 +360,8 @@ impl Logins {
         expires_ms: Option<i64>,
     ) -> Option<Duration> {
         let mut mechanisms = self.listener(listener)?.mechanisms.iter();
-        let (_, configured) = mechanisms.find(|(own, _)| *own == mechanism)?;
-        // 0 would tell the client that the session never ends.
+        let (_, configured) = mechanisms.find(|(candidate, _)| *candidate == mechanism)?;
+        // To the client, 0 would mean that the session never ends.
         let left_ms = expires_ms.map(|at| at.saturating_sub(cx.now.wall.0).max(1));
         let left = left_ms.map(|ms| Duration::from_millis(ms.unsigned_abs()));
         left.into_iter().chain(*configured).min()

@@ -9,7 +9,7 @@ use crate::io::Cx;
 use crate::time::Instant;
 use crate::wire::RegisterBrokerRecord;
 
-/// What this broker knows about other processes that use its id.
+/// This broker's evidence of other processes that use its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conflict {
     /// The committed metadata has shown this incarnation as the registered one.

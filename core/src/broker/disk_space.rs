@@ -119,10 +119,10 @@ pub(super) fn is_unwritable(cx: &mut Cx, store: &LogStore, dir: usize) -> bool {
 /// The `min.insync.replicas` of a topic.
 pub(super) fn min_isr(logs: &LocalLogs, topic: &Str) -> usize {
     let configs = logs.image.config(&Resource::topic(topic.clone()));
-    let own = configs
+    let of_topic = configs
         .get(MIN_ISR)
         .and_then(|value| value.trim().parse().ok());
-    usize::try_from(own.unwrap_or_else(|| logs.config.int(MIN_ISR))).unwrap_or(1)
+    usize::try_from(of_topic.unwrap_or_else(|| logs.config.int(MIN_ISR))).unwrap_or(1)
 }
 
 /// Resigns the quorum leadership if the metadata log cannot be written. True if the broker must also suspend its heartbeats.

@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::controller_client::ControllerClient;
 use crate::event::{Event, Level};
 use crate::ids::LogId;
-use crate::io::{Boot, Cx, Room, Wake};
+use crate::io::{Boot, Component, Cx, Wake};
 use crate::metadata::Image;
 use crate::mutant::Mutant;
 use crate::partition::{IsrChanges, LocalLogs, Partitions};
@@ -69,7 +69,7 @@ impl Broker {
     pub fn new(config: &Config, boot: Boot) -> Broker {
         let lifecycle = Lifecycle::new(config);
         Broker {
-            client: ControllerClient::new(config, Room::Broker),
+            client: ControllerClient::new(config, Component::Broker),
             request_timeout: lifecycle.interval * 2,
             is_withdrawn: false,
             lifecycle,

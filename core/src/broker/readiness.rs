@@ -24,7 +24,7 @@ pub fn can_serve(
 /// stored security property only causes a warning, because the node must run for an operator to delete it.
 pub fn check_stored_security(file: &Config, image: &Image) -> Result<(), String> {
     let id = file.node_id();
-    match file.unenforced_client_auth(image.dynamic(id).own) {
+    match file.unenforced_client_auth(image.dynamic(id).per_broker) {
         None => Ok(()),
         Some(name) => Err(format!(
             "the cluster's metadata sets {name}=required for this node, but Trialog reads security settings only from server.properties, which admits clients without a certificate. Set {name}=required there. To stop requiring certificates, then start the node and run: {}",
@@ -36,7 +36,7 @@ pub fn check_stored_security(file: &Config, image: &Image) -> Result<(), String>
 /// Warns of stored security settings that `server.properties` overrides.
 pub fn warn_of_stored_security(cx: &mut Cx, file: &Config, image: &Image) {
     let level = Level::Warn;
-    let outdated = file.security_changes(image.dynamic(file.node_id()).own, false);
+    let outdated = file.security_changes(image.dynamic(file.node_id()).per_broker, false);
     if !outdated.is_empty() {
         let message = format!(
             "the cluster's metadata and server.properties differ in {}, and this node uses server.properties. To delete the stored values, run {}",

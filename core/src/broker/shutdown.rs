@@ -26,7 +26,7 @@ pub struct Shutdown {
     election_timeout: Duration,
 }
 
-/// What the node must do next.
+/// The node's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownStep {
     Wait,
@@ -35,7 +35,7 @@ pub enum ShutdownStep {
     CloseLogs,
 }
 
-/// What a stopping node waits for before it closes its logs.
+/// The condition that a stopping node waits for before it closes its logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Handover {
     /// The controller's permission to stop.

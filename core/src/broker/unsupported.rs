@@ -13,7 +13,7 @@ pub fn check_features(image: &Image) -> Result<(), String> {
     if missing.is_empty() {
         return Ok(());
     }
-    let levels = features::served_instead(image.features.iter());
+    let levels = features::nearest_supported(image.features.iter());
     let flags = levels.map(|(name, level)| format!(" --feature {name}={level}"));
     Err(format!(
         "the cluster has finalized features that this release does not implement: {}. `trialog cluster check` lists what uses them. To clear them, run: kafka-features.sh --bootstrap-server HOST:PORT downgrade{}",

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The property with limits of single addresses.
 pub const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// An address in the one form in which it is counted: an IPv4 address inside an IPv6 one is the IPv4 address. What is no address stays.
+/// The canonical form of an address: an IPv4-mapped IPv6 address becomes the IPv4 address. Any other text is returned unchanged.
 #[must_use]
 pub fn address(text: &str) -> String {
     match text.parse::<IpAddr>() {
@@ -58,7 +58,7 @@ pub fn overrides(text: &str) -> Result<BTreeMap<String, u32>, String> {
         .collect()
 }
 
-/// The hosts that are names. Nothing here can look one up.
+/// The hosts that are names instead of addresses. The core cannot resolve them.
 pub fn names(overrides: &BTreeMap<String, u32>) -> impl Iterator<Item = &String> {
     overrides
         .keys()

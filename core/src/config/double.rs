@@ -5,7 +5,7 @@
 
 /// Bits of a double's mantissa, the leading one included.
 const PRECISION: i64 = 53;
-/// The exponents of the leading bit that leave room for all of them.
+/// The exponents of the leading bit at which a double has its full precision.
 const EXPONENTS: std::ops::RangeInclusive<i64> = -1022..=1023;
 
 /// Reads a number: decimal, or hexadecimal with a binary exponent; with or without `d` or `f` behind it. `NaN` and `Infinity` are
@@ -39,24 +39,24 @@ fn decimal(text: &str) -> Option<f64> {
 /// `1.8p-3`, behind its `0x`.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (digits, power) = text.split_once(['p', 'P'])?;
-    let (whole, fraction) = match digits.split_once('.') {
+    let (integer, fraction) = match digits.split_once('.') {
         Some(both) => both,
         None => (digits, ""),
     };
-    if whole.is_empty() && fraction.is_empty() {
+    if integer.is_empty() && fraction.is_empty() {
         return None;
     }
     let mut exponent = binary_exponent(power)?;
     let (mut mantissa, mut more) = (0_u64, false);
-    let numbered = whole.chars().map(|digit| (digit, 0));
-    for (digit, place) in numbered.chain(fraction.chars().map(|digit| (digit, -4))) {
+    let numbered = integer.chars().map(|digit| (digit, 0));
+    for (digit, shift) in numbered.chain(fraction.chars().map(|digit| (digit, -4))) {
         let digit = u64::from(digit.to_digit(16)?);
         if mantissa >> 60 == 0 {
             mantissa = (mantissa << 4) | digit;
-            exponent += place;
+            exponent += shift;
         } else {
             more |= digit != 0;
-            exponent += 4 + place;
+            exponent += 4 + shift;
         }
     }
     Some(nearest(mantissa, more, exponent))
@@ -88,8 +88,8 @@ fn nearest(mantissa: u64, more: bool, exponent: i64) -> f64 {
         return scaled(mantissa, exponent);
     }
     let (wide, half) = (u128::from(mantissa), 1_u128 << (dropped - 1));
-    let (kept, rest) = (wide >> dropped, wide & (2 * half - 1));
-    let up = rest > half || (rest == half && (more || kept & 1 == 1));
+    let (kept, remainder) = (wide >> dropped, wide & (2 * half - 1));
+    let up = remainder > half || (remainder == half && (more || kept & 1 == 1));
     let kept = u64::try_from(kept).unwrap_or(u64::MAX) + u64::from(up);
     scaled(kept, exponent + dropped)
 }

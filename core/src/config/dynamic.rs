@@ -1,7 +1,7 @@
-//! Broker properties that change while the broker runs (KIP-226): which may, for whom, and what holds then.
+//! Dynamic broker properties (KIP-226): which can change at runtime, at which level, and the resulting configuration.
 //!
-//! Those of all brokers lie over `server.properties`, and those of one broker over them. What is stored and may not be there is passed
-//! over, as by Kafka, whose controllers store what they are given. Decides nothing of topics, groups or client-metrics subscriptions.
+//! Per-broker values override cluster-wide ones, which override `server.properties`. Invalid stored values are ignored, as in Kafka, whose
+//! controllers store them unchecked. Topic, group and client-metrics properties are handled elsewhere.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -13,16 +13,16 @@ use super::{Config, connections, log};
 /// Properties as they are stored.
 pub type Properties = BTreeMap<String, String>;
 
-/// The dynamic properties that a broker goes by.
+/// The dynamic properties that apply to a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dynamic<'a> {
-    /// Of all brokers.
+    /// The cluster-wide defaults.
     pub all: &'a Properties,
-    /// Of this one: they come first.
-    pub own: &'a Properties,
+    /// This broker's values, which take precedence.
+    pub per_broker: &'a Properties,
 }
 
-/// For whom dynamic properties are set.
+/// The scope of dynamic properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// For all brokers.
@@ -31,7 +31,7 @@ pub enum Level {
     OneBroker,
 }
 
-/// Properties with secrets and where they lie: they change for one listener at a time.
+/// Secrets and their locations. They can be changed only per listener.
 const OF_LISTENERS: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -44,7 +44,7 @@ const OF_LISTENERS: [&str; 10] = [
     "ssl.truststore.password",
     "ssl.truststore.type",
 ];
-/// What may be set for a listener of all brokers; everything else of a listener is for one broker.
+/// The listener properties that may be set cluster-wide. All others are per broker.
 const OF_LISTENERS_EVERYWHERE: [&str; 3] = [
     "max.connection.creation.rate",
     "max.connections",
@@ -75,22 +75,22 @@ const FIXED_BY_FILE: [&str; 3] = [
     "listener.security.protocol.map",
     "listeners",
 ];
-/// Limits of connections that 0 would close to everybody.
+/// Connection limits for which 0 would reject every connection.
 const CONNECTION_LIMITS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
-/// Types of groups whose assignments come at an interval.
+/// The group types that have an assignment interval.
 const GROUPS: [&str; 3] = ["consumer", "share", "streams"];
-/// How a local size or time stands for the whole one.
-const AS_THE_WHOLE: i64 = -2;
+/// The local retention value that means "the same as the total retention".
+const SAME_AS_TOTAL: i64 = -2;
 
 /// Why a property may not be set at a level.
 enum Unfit {
-    /// It changes with a restart alone.
+    /// It can change only with a restart.
     NeedsRestart,
-    /// It changes for a listener alone.
+    /// It can change only per listener.
     NeedsListener,
-    /// It changes for one broker at a time.
+    /// It can change only per broker.
     NeedsBroker,
-    /// Not with this value.
+    /// The value is invalid.
     Value(ConfigError),
 }
 
@@ -109,8 +109,8 @@ fn is_dynamic(row: &Property) -> bool {
 }
 
 fn check(level: Level, name: &str, text: &str) -> Result<(), Unfit> {
-    let own = row(name);
-    if own.is_some_and(|row| !is_dynamic(row)) {
+    let property = row(name);
+    if property.is_some_and(|row| !is_dynamic(row)) {
         return Err(Unfit::NeedsRestart);
     }
     if OF_LISTENERS.contains(&name) {
@@ -126,7 +126,7 @@ fn check(level: Level, name: &str, text: &str) -> Result<(), Unfit> {
     }
     let for_one = match base {
         Some(base) => !OF_LISTENERS_EVERYWHERE.contains(&base),
-        None => own.is_some_and(|row| row.update == Update::PerBroker),
+        None => property.is_some_and(|row| row.update == Update::PerBroker),
     };
     if for_one && level == Level::AllBrokers {
         return Err(Unfit::NeedsBroker);
@@ -149,13 +149,13 @@ fn check_each(level: Level, properties: &Properties) -> Result<(), String> {
             }
         }
     }
-    let refuse = |what: &str, names: &[&str]| Err(format!("{what}: [{}]", names.join(", ")));
+    let reject = |what: &str, names: &[&str]| Err(format!("{what}: [{}]", names.join(", ")));
     if !restart.is_empty() {
-        return refuse("Cannot update these configs dynamically", &restart);
+        return reject("Cannot update these configs dynamically", &restart);
     }
     if !listener.is_empty() {
         let what = "These security configs can be dynamically updated only per-listener using the listener prefix";
-        return refuse(what, &listener);
+        return reject(what, &listener);
     }
     if let Some(message) = value {
         return Err(message);
@@ -163,12 +163,12 @@ fn check_each(level: Level, properties: &Properties) -> Result<(), String> {
     if !broker.is_empty() {
         let what =
             "Cannot update these configs at default cluster level, broker id must be specified";
-        return refuse(what, &broker);
+        return reject(what, &broker);
     }
     Ok(())
 }
 
-/// Those of `properties` that count at `level`.
+/// The subset of `properties` that is valid at `level`.
 #[must_use]
 pub fn fit(level: Level, properties: &Properties) -> Properties {
     let fit = properties.iter();
@@ -185,7 +185,10 @@ impl Config {
         // As in Kafka, the rates count only as dynamic properties.
         config.set.retain(|name, _| !RATES.contains(&name.as_str()));
         let all = fit(Level::AllBrokers, dynamic.all);
-        for (name, text) in all.into_iter().chain(fit(Level::OneBroker, dynamic.own)) {
+        for (name, text) in all
+            .into_iter()
+            .chain(fit(Level::OneBroker, dynamic.per_broker))
+        {
             if let Some(at) = table::position(&table::BROKER, &name)
                 && let Ok(value) = table::BROKER[at].parse(&text)
             {
@@ -215,19 +218,19 @@ impl Config {
     fn clamp_assignment_interval(&mut self, groups: &str) {
         let name = format!("group.{groups}.assignment.interval.ms");
         let bound = |end: &str| self.int(&format!("group.{groups}.{end}.assignment.interval.ms"));
-        let (least, most) = (bound("min"), bound("max"));
+        let (min, max) = (bound("min"), bound("max"));
         if let Some(at) = table::position(&table::BROKER, &name)
             && let Value::Int(interval) = &mut self.values[at]
         {
-            *interval = (*interval).min(most).max(least);
+            *interval = (*interval).min(max).max(min);
         }
     }
 
-    /// May `dynamic` be what changes while the broker runs, of which the properties at `level` are new? `self` is `server.properties`, and the
-    /// broker goes by `now`.
+    /// Validates `dynamic`, whose properties at `level` are new. `self` is `server.properties`, and `now` is the broker's current
+    /// configuration.
     ///
     /// # Errors
-    /// A sentence of Kafka's that says which property may not be, and why.
+    /// Kafka's message for the invalid property.
     pub fn check_dynamic(
         &self,
         now: &Config,
@@ -238,7 +241,7 @@ impl Config {
             level,
             match level {
                 Level::AllBrokers => dynamic.all,
-                Level::OneBroker => dynamic.own,
+                Level::OneBroker => dynamic.per_broker,
             },
         )?;
         let mut next = self.overlaid(dynamic);
@@ -284,24 +287,24 @@ impl Config {
             });
             properties
         };
-        let before = comparable(fit(Level::OneBroker, stored.own));
+        let before = comparable(fit(Level::OneBroker, stored.per_broker));
         let mut after = before.clone();
         after.extend(comparable(changed.clone()));
         let now = self.overlaid(Dynamic {
-            own: &before,
+            per_broker: &before,
             ..stored
         });
         self.check_dynamic(
             &now,
             Dynamic {
-                own: &after,
+                per_broker: &after,
                 ..stored
             },
             Level::OneBroker,
         )
     }
 
-    /// What may not become of `now`, though it could be started with.
+    /// Rejects values that are valid at startup, but not as a change from `now`.
     fn check_change(&self, now: &Config) -> Result<(), ConfigError> {
         if self.list("config.providers") != now.list("config.providers") {
             let why =
@@ -317,11 +320,11 @@ impl Config {
         }
         for groups in GROUPS {
             let name = format!("group.{groups}.assignment.interval.ms");
-            let asked = self
+            let requested = self
                 .set
                 .get(&name)
                 .and_then(|text| text.trim_ascii().parse().ok());
-            if asked.is_some_and(|asked: i64| asked != self.int(&name)) {
+            if requested.is_some_and(|requested: i64| requested != self.int(&name)) {
                 let why = format!(
                     "{name} must be between group.{groups}.min.assignment.interval.ms and group.{groups}.max.assignment.interval.ms"
                 );
@@ -332,25 +335,25 @@ impl Config {
             let mut of_listeners = self
                 .set
                 .iter()
-                .filter(|(own, _)| of_listener(own) == Some(name));
+                .filter(|(key, _)| of_listener(key) == Some(name));
             let closed = of_listeners
-                .any(|(own, text)| text.trim_ascii() == "0" && now.set.get(own) != Some(text));
+                .any(|(key, text)| text.trim_ascii() == "0" && now.set.get(key) != Some(text));
             if closed || (self.int(name) == 0 && now.int(name) != 0) {
                 return Err(ConfigError::new(name, format!("Invalid {name} 0")));
             }
         }
-        for (local, whole) in [
+        for (local, total) in [
             ("log.local.retention.ms", "retention.ms"),
             ("log.local.retention.bytes", "retention.bytes"),
         ] {
-            self.check_local_retention(local, whole)?;
+            self.check_local_retention(local, total)?;
         }
         Ok(())
     }
 
     fn check_threads(&self, now: &Config, name: &str) -> Result<(), ConfigError> {
         let (new, old) = (self.int(name), now.int(name));
-        let refuse = |why: &dyn Display| {
+        let reject = |why: &dyn Display| {
             let message = format!(
                 "Dynamic thread count update validation failed for {name}={new}, value should {why}"
             );
@@ -360,35 +363,35 @@ impl Config {
             return Ok(());
         }
         if new < 1 {
-            return refuse(&"be at least 1");
+            return reject(&"be at least 1");
         }
         if new < old / 2 {
-            return refuse(&format_args!("be at least half the current value {old}"));
+            return reject(&format_args!("be at least half the current value {old}"));
         }
         if new > old * 2 {
-            return refuse(&format_args!(
+            return reject(&format_args!(
                 "not be greater than double the current value {old}"
             ));
         }
         Ok(())
     }
 
-    /// What is kept here of a tiered log is no more than what is kept at all: `whole` of a topic, by default.
-    fn check_local_retention(&self, local: &str, whole: &str) -> Result<(), ConfigError> {
-        let row = table::position(&table::TOPIC, whole).map(|at| &table::TOPIC[at]);
-        let kept = row.map(|row| log::inherited(self, row));
-        let Some(Value::Int(kept @ 0..)) = kept else {
+    /// The local retention of a tiered log must not exceed the default of the topic property `total`.
+    fn check_local_retention(&self, local: &str, total: &str) -> Result<(), ConfigError> {
+        let row = table::position(&table::TOPIC, total).map(|at| &table::TOPIC[at]);
+        let total_limit = row.map(|row| log::inherited(self, row));
+        let Some(Value::Int(total_limit @ 0..)) = total_limit else {
             return Ok(());
         };
-        let here = self.int(local);
-        let why = match here {
-            AS_THE_WHOLE => return Ok(()),
-            -1 => format!("Value must not be -1 as log.{whole} value is set as {kept}."),
-            _ if here > kept => {
-                format!("Value must not be more than log.{whole} property value: {kept}")
+        let local_limit = self.int(local);
+        let why = match local_limit {
+            SAME_AS_TOTAL => return Ok(()),
+            -1 => format!("Value must not be -1 as log.{total} value is set as {total_limit}."),
+            _ if local_limit > total_limit => {
+                format!("Value must not be more than log.{total} property value: {total_limit}")
             }
             _ => return Ok(()),
         };
-        Err(ConfigError::invalid(local, &here.to_string(), why))
+        Err(ConfigError::invalid(local, &local_limit.to_string(), why))
     }
 }

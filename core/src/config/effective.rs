@@ -1,16 +1,15 @@
-//! Which of Kafka's broker, topic and group properties this release acts on, and what each does, in a sentence of ours (`effective.txt`).
-//! Whoever sets another one is told that it does nothing yet.
+//! The Kafka broker, topic and group properties that this release acts on, each with a description (`effective.txt`). Setting any other
+//! property logs that it has no effect.
 
 use std::sync::LazyLock;
 
 use super::table;
 
-/// What is told of a property that is accepted and does nothing.
+/// The description of a property that is accepted but has no effect.
 const WITHOUT_EFFECT: &str =
     "A property of Apache Kafka that has no effect in this release: it is checked and kept.";
 
-/// Name and sentence, in byte order of the names. A property that is refused with any other value than the one that is served
-/// counts as acted on.
+/// Names and descriptions, in byte order of the names. A property that accepts only the one supported value counts as effective.
 static EFFECTIVE: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
     let lines = include_str!("effective.txt").lines();
     lines
@@ -51,7 +50,7 @@ pub fn is_effective_dynamically(name: &str) -> bool {
         && super::security::SecurityName::parse(name).is_none()
 }
 
-/// What the property `name` of any kind does in this release; `None` if Kafka has none of this name.
+/// The description of the property `name`, of any kind; `None` if Kafka has no such property.
 #[must_use]
 pub fn documentation(name: &str) -> Option<&'static str> {
     let tables = [
@@ -85,11 +84,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_property_does_is_told_for_every_name_of_kafka_and_no_other() {
-        let told = |name| documentation(name).unwrap_or("nothing");
-        assert!(told("retention.ms").starts_with("Segments whose newest"));
-        assert_eq!(told("background.threads"), WITHOUT_EFFECT);
-        assert_eq!(told("share.session.timeout.ms"), WITHOUT_EFFECT);
-        assert_eq!(told("my.own"), "nothing");
+    fn exactly_kafkas_properties_have_documentation() {
+        let describe = |name| documentation(name).unwrap_or("nothing");
+        assert!(describe("retention.ms").starts_with("Segments whose newest"));
+        assert_eq!(describe("background.threads"), WITHOUT_EFFECT);
+        assert_eq!(describe("share.session.timeout.ms"), WITHOUT_EFFECT);
+        assert_eq!(describe("my.own"), "nothing");
     }
 }

@@ -62,7 +62,7 @@ impl SecurityProtocol {
     }
 }
 
-/// One listener: where to bind, or what clients are told.
+/// One listener: an address to bind or to advertise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// Upper case.
@@ -76,13 +76,13 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// False if the host is empty or a wildcard address, to which nobody can connect.
+    /// False if the host is empty or a wildcard address, to which no client can connect.
     #[must_use]
     pub fn has_host(&self) -> bool {
         !["", "0.0.0.0", "::"].contains(&self.host.as_str())
     }
 
-    /// The same with what it leaves open, an empty host and port 0, as the socket of that name is bound to them.
+    /// This listener with an empty host and port 0 replaced by those of the bound socket of the same name.
     #[must_use]
     pub fn bound_to(mut self, host: &str, port: u16) -> Listener {
         if self.host.is_empty() {

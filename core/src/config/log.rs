@@ -1,6 +1,6 @@
-//! What a topic's log is told to do: topic properties over broker properties over defaults.
+//! The configuration of a topic's log. Topic properties override broker properties, which override the defaults.
 //!
-//! Reads values, decides nothing. The names and units of the fields are those of the topic properties.
+//! The fields have the names and units of the topic properties.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// Who stamps records.
+/// The source of record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// The producer.
@@ -96,18 +96,18 @@ pub struct LogConfig {
 struct Resolved(Vec<Value>);
 
 impl LogConfig {
-    /// What holds for a topic whose own properties are `topic`. A property of it that is unknown or not allowed is
-    /// passed over: the controller has checked them, and a log must open under any record.
+    /// The configuration of a topic with the overrides `topic`. Unknown and invalid ones are ignored: the controller has validated them, and a
+    /// log must open whatever the metadata holds.
     #[must_use]
     pub fn resolve(config: &Config, topic: &BTreeMap<String, String>) -> LogConfig {
         let values = table::TOPIC.iter().map(|row| {
-            let own = topic.get(row.name).and_then(|text| row.parse(text).ok());
-            own.unwrap_or_else(|| inherited(config, row))
+            let set = topic.get(row.name).and_then(|text| row.parse(text).ok());
+            set.unwrap_or_else(|| inherited(config, row))
         });
         Resolved(values.collect()).log_config()
     }
 
-    /// What holds when nothing is configured anywhere.
+    /// The configuration when no property is set.
     #[must_use]
     pub fn defaults() -> LogConfig {
         let values = table::TOPIC
@@ -195,7 +195,7 @@ pub enum Source {
     DynamicDefaultBroker = 3,
     /// `server.properties`.
     StaticBroker = 4,
-    /// Nobody set it.
+    /// The built-in default.
     Default = 5,
 }
 
@@ -210,8 +210,8 @@ pub struct Described {
     pub source: Source,
 }
 
-/// What CreateTopics tells of a new topic: every property that is not internal (or was set) with the value as it was written at
-/// the level that decides it.
+/// The configuration in a CreateTopics response: every property that is not internal (or was set), with the value as written at the level that
+/// takes precedence.
 #[must_use]
 pub fn describe_topic(
     file: &Config,
@@ -219,7 +219,7 @@ pub fn describe_topic(
     topic: &BTreeMap<String, String>,
 ) -> Vec<Described> {
     let levels = [
-        (dynamic.own, Source::DynamicBroker),
+        (dynamic.per_broker, Source::DynamicBroker),
         (dynamic.all, Source::DynamicDefaultBroker),
         (file.set(), Source::StaticBroker),
     ];

@@ -1,6 +1,6 @@
-//! What a node was configured with: Kafka's property names, types, defaults and rules (`server.properties` as it is).
+//! A node's configuration, with Kafka's property names, types, defaults and rules, so that a `server.properties` works unchanged.
 //!
-//! Owns the values of one node; never reads a file and decides nothing but whether the values may stand together.
+//! Holds and validates the values of one node. Never reads a file.
 
 pub mod authorizer;
 pub mod cache;
@@ -38,16 +38,16 @@ pub use table::{ConfigError, Value};
 pub struct Config {
     /// In the order of [`table::BROKER`].
     values: Vec<Value>,
-    /// What was set, as it was written; unknown properties too.
+    /// The properties as they were written, including unknown ones.
     set: BTreeMap<String, String>,
-    /// Worth telling the operator: unknown properties, combinations that Kafka warns of.
+    /// Warnings for the operator: unknown properties, and combinations that Kafka warns about.
     notes: Vec<String>,
     cache_bytes: u64,
     node_id: i32,
     roles: Roles,
     listeners: Vec<Listener>,
     advertised: Vec<Listener>,
-    /// `controller.listener.names`: each request asks for them.
+    /// `controller.listener.names`, cached because every request needs it.
     controller_listeners: Vec<String>,
     advertised_controller: Vec<Listener>,
     log_dirs: Vec<String>,
@@ -59,7 +59,7 @@ pub struct Config {
     max_connections_overrides: BTreeMap<String, u32>,
 }
 
-/// Why a configuration is refused: every reason that was found, none twice.
+/// All errors of an invalid configuration, without duplicates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 
@@ -137,8 +137,7 @@ impl Config {
         }
     }
 
-    /// The least that makes a node of its own: one broker and controller at `listeners`, its data in `log_dirs`.
-    /// `overrides` come on top.
+    /// A minimal single-node configuration: one broker and controller at `listeners`, with its data in `log_dirs`. `overrides` take precedence.
     ///
     /// # Errors
     /// As [`Config::parse`].
@@ -175,7 +174,7 @@ impl Config {
     /// The value of a property of [`table::BROKER`].
     ///
     /// # Panics
-    /// If there is no such property: a typing error of ours.
+    /// If there is no such property, which is a typo in the caller.
     #[must_use]
     pub fn value(&self, name: &str) -> &Value {
         let at = table::broker_position(name);
@@ -215,13 +214,13 @@ impl Config {
         }
     }
 
-    /// What was set, as it was written, unknown properties included.
+    /// The properties as they were written, including unknown ones.
     #[must_use]
     pub fn set(&self) -> &BTreeMap<String, String> {
         &self.set
     }
 
-    /// What the operator should hear of at start.
+    /// The warnings to log at startup.
     #[must_use]
     pub fn notes(&self) -> &[String] {
         &self.notes
@@ -257,8 +256,8 @@ impl Config {
         &self.listeners
     }
 
-    /// What clients are told to connect to: `advertised.listeners` or `listeners`, without those of the controller.
-    /// An empty host or port 0 stands for what the listener of that name is bound to.
+    /// The addresses advertised to clients: `advertised.listeners` or `listeners`, without the controller's. An empty host or port 0 stands for
+    /// the bound address of the listener with that name.
     #[must_use]
     pub fn advertised_listeners(&self) -> &[Listener] {
         &self.advertised
@@ -267,8 +266,8 @@ impl Config {
     /// Is the listener `name` one of `controller.listener.names`?
     #[must_use]
     pub fn is_controller_listener(&self, name: &str) -> bool {
-        let mut own = self.controller_listeners.iter();
-        own.any(|own| own.eq_ignore_ascii_case(name))
+        let mut names = self.controller_listeners.iter();
+        names.any(|other| other.eq_ignore_ascii_case(name))
     }
 
     /// `controller.quorum.voters`; empty with a dynamic quorum.
@@ -292,7 +291,7 @@ impl Config {
         }
     }
 
-    /// The place in [`Config::log_dirs`] of the directory of the metadata log.
+    /// The index in [`Config::log_dirs`] of the directory of the metadata log.
     #[must_use]
     pub fn metadata_log_dir(&self) -> usize {
         let named = self.text("metadata.log.dir");
@@ -311,8 +310,8 @@ impl Config {
     /// How many connections `listener` may have: `max.connections`, also with `listener.name.NAME.` before it.
     #[must_use]
     pub fn listener_connections_max(&self, listener: &Listener) -> u32 {
-        let own = self.set.get(&connections::of_listener(&listener.name));
-        let most = own.and_then(|text| text.trim().parse().ok());
+        let text = self.set.get(&connections::of_listener(&listener.name));
+        let most = text.and_then(|text| text.trim().parse().ok());
         most.unwrap_or(u32::try_from(self.int("max.connections")).unwrap_or(u32::MAX))
     }
 
@@ -434,7 +433,7 @@ impl Config {
         Ok(map)
     }
 
-    /// What may not stand together, by Kafka's rules, and what this release does not do and must not seem to do.
+    /// The errors for combinations that Kafka's rules forbid, and for features that this release lacks and must not appear to have.
     fn contradictions(&mut self) -> Vec<ConfigError> {
         let mut errors = Vec::new();
         let mut require = |holds: bool, name: &str, message: &dyn Fn() -> String| {
@@ -470,18 +469,18 @@ impl Config {
     }
 
     fn require_times_and_sizes(&self, require: &mut Require) {
-        let least = |name: &'static str, at_least: i64| match self.value(name) {
+        let is_at_least = |name: &'static str, at_least: i64| match self.value(name) {
             Value::Int(number) => *number >= at_least,
             _ => true,
         };
         let simple = |text: &'static str| move || text.to_owned();
         require(
-            least("log.roll.ms", 1),
+            is_at_least("log.roll.ms", 1),
             "log.roll.ms",
             &simple("log.roll.ms must be greater than or equal to 1"),
         );
         require(
-            least("log.roll.jitter.ms", 0),
+            is_at_least("log.roll.jitter.ms", 0),
             "log.roll.jitter.ms",
             &simple("log.roll.jitter.ms must be greater than or equal to 0"),
         );
@@ -654,7 +653,7 @@ impl Config {
     }
 }
 
-/// Takes whether a rule holds, which property it is about, and what to say if not.
+/// Takes whether a rule holds, the property that it concerns, and the error message.
 type Require<'a> = dyn FnMut(bool, &str, &dyn Fn() -> String) + 'a;
 
 /// True for the known properties that [`table::BROKER`] does not list.
@@ -666,7 +665,7 @@ fn is_outside_table(name: &str) -> bool {
         || name == cache::NAME
 }
 
-/// What was set and does nothing: names that nobody knows, and those of Kafka that this release does not act on yet.
+/// Warnings for the properties that are set but have no effect: unknown names, and Kafka's that this release does not act on yet.
 fn without_effect(set: &BTreeMap<String, String>) -> Vec<String> {
     let names = set.keys().map(String::as_str);
     let (unknown, known): (Vec<&str>, Vec<&str>) = names
@@ -677,7 +676,7 @@ fn without_effect(set: &BTreeMap<String, String>) -> Vec<String> {
         .into_iter()
         .filter(|name| !effective::is_effective(name))
         .collect();
-    let mut notes: Vec<String> = unknown.into_iter().map(unknown::tell).collect();
+    let mut notes: Vec<String> = unknown.into_iter().map(unknown::warning).collect();
     if !idle.is_empty() {
         notes.push(format!(
             "set, but without effect in this release: {}",

@@ -1,6 +1,6 @@
 //! `share.auto.offset.reset`: where a share group begins to read (KIP-932).
 //!
-//! Only tells whether a value is one.
+//! Only validates the value.
 
 const SECOND: i128 = 1_000_000_000;
 
@@ -15,7 +15,7 @@ pub fn is_strategy(text: &str) -> bool {
     }
 }
 
-/// `PnDTnHnMn.nS` as Java reads it: each number may have a sign, and so may the whole.
+/// Parses `PnDTnHnMn.nS` as Java does. Each number may have a sign, and so may the entire duration.
 fn nanos(text: &str) -> Option<i128> {
     let text = text.to_ascii_uppercase();
     let (sign, text) = signed(&text);
@@ -26,11 +26,11 @@ fn nanos(text: &str) -> Option<i128> {
     }
     let mut sum = match days {
         "" => 0,
-        days => whole(days.strip_suffix('D')?)? * 86_400 * SECOND,
+        days => integer(days.strip_suffix('D')?)? * 86_400 * SECOND,
     };
     for (unit, seconds) in [('H', 3_600), ('M', 60)] {
         if let Some((number, rest)) = time.split_once(unit) {
-            sum += whole(number)? * seconds * SECOND;
+            sum += integer(number)? * seconds * SECOND;
             time = rest;
         }
     }
@@ -40,11 +40,11 @@ fn nanos(text: &str) -> Option<i128> {
         let fraction = match fraction {
             "" => 0,
             digits if digits.len() <= 9 && !digits.starts_with(['+', '-']) => {
-                whole(&format!("{digits:0<9}"))?
+                integer(&format!("{digits:0<9}"))?
             }
             _ => return None,
         };
-        sum += sign * (whole(seconds)? * SECOND + fraction);
+        sum += sign * (integer(seconds)? * SECOND + fraction);
     }
     Some(sign * sum)
 }
@@ -56,7 +56,7 @@ fn signed(text: &str) -> (i128, &str) {
     }
 }
 
-fn whole(text: &str) -> Option<i128> {
+fn integer(text: &str) -> Option<i128> {
     text.parse::<i64>().ok().map(i128::from)
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strategies_are_told_from_other_words() {
+    fn only_valid_strategies_are_accepted() {
         for good in [
             "latest",
             "EARLIEST",

@@ -18,7 +18,7 @@ pub struct Entry {
     pub value: String,
 }
 
-/// A line with a `\u` that no four hexadecimal digits follow: Java refuses the whole file for it.
+/// A line with a `\u` that is not followed by four hexadecimal digits. Java rejects the entire file for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MalformedEscape {
     /// The line on which it stands, from 1.
@@ -78,22 +78,22 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
             continue;
         }
         let slashes = line.bytes().rev().take_while(|b| *b == b'\\').count();
-        let goes_on = slashes % 2 == 1;
-        let piece = if goes_on {
+        let continues = slashes % 2 == 1;
+        let content = if continues {
             &line[..line.len() - 1]
         } else {
             line
         };
         match lines.last_mut() {
-            Some((_, last)) if open => last.push_str(piece),
-            _ => lines.push((number, piece.to_owned())),
+            Some((_, last)) if open => last.push_str(content),
+            _ => lines.push((number, content.to_owned())),
         }
-        open = goes_on;
+        open = continues;
     }
     lines
 }
 
-/// As Java parts them: at a line feed, at a carriage return, and at both together.
+/// Splits lines as Java does: at a line feed, a carriage return, or both together.
 fn natural_lines(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_escape_is_refused_with_its_line() {
+    fn a_malformed_escape_is_rejected_with_its_line() {
         for line in ["log.dirs=C:\\users\\kafka", "a\\u12=b", "a=\\u+123"] {
             let error = read(&format!("node.id=1\n{line}\n")).expect_err("refused");
             assert_eq!(error.line, 2);

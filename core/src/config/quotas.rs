@@ -6,7 +6,7 @@ use super::{Config, ConfigError, Listener};
 
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
-/// What a quota limits.
+/// The resource that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKind {
     /// Bytes of Produce requests.
@@ -50,7 +50,7 @@ impl QuotaKind {
     }
 }
 
-/// What the window properties mean for one kind of quota.
+/// The window properties of one kind of quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaWindow {
     /// An idle client may use this much of its rate at once.
@@ -82,9 +82,9 @@ impl Config {
     /// `max.connection.creation.rate` of all listeners together, or of one; `None` if there is no limit.
     #[must_use]
     pub fn connection_creation_rate(&self, listener: Option<&Listener>) -> Option<u32> {
-        let own = listener.and_then(|listener| self.set.get(&creation_rate_of(listener)));
-        let own = own.and_then(|text| text.trim_ascii().parse().ok());
-        let rate = own.unwrap_or(self.int(CREATION_RATE));
+        let of_listener = listener.and_then(|listener| self.set.get(&creation_rate_of(listener)));
+        let of_listener = of_listener.and_then(|text| text.trim_ascii().parse().ok());
+        let rate = of_listener.unwrap_or(self.int(CREATION_RATE));
         u32::try_from(rate)
             .ok()
             .filter(|_| rate < i64::from(i32::MAX))

@@ -2,7 +2,7 @@
 
 use super::{Channel, Config, Listener, Require, listeners};
 
-/// What a node is: a broker, a controller, or both.
+/// A node's roles: broker, controller, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     /// It holds partitions and serves clients.
@@ -22,7 +22,7 @@ impl Roles {
 }
 
 impl Config {
-    /// Could this node be an entire cluster? Only the metadata log tells whether a dynamic quorum has other voters.
+    /// Could this node be an entire cluster? Only the metadata log shows whether a dynamic quorum has other voters.
     #[must_use]
     pub fn is_standalone(&self) -> bool {
         self.roles.broker && self.roles.controller && self.voters.len() <= 1
@@ -61,7 +61,7 @@ impl Config {
         let Roles { broker, controller } = self.roles;
         let is_bound = |name: &String| {
             let mut listeners = self.listeners.iter();
-            listeners.any(|own| own.name.eq_ignore_ascii_case(name))
+            listeners.any(|listener| listener.name.eq_ignore_ascii_case(name))
         };
         require(broker || controller, "process.roles", &|| {
             "process.roles is empty: set it to broker, controller, or broker,controller".to_owned()
@@ -73,8 +73,9 @@ impl Config {
                 )
             });
             let mut listeners = self.listeners.iter();
-            let only_own = listeners.all(|own| self.is_controller_listener(&own.name));
-            require(broker || only_own, "listeners", &|| {
+            let only_controller =
+                listeners.all(|listener| self.is_controller_listener(&listener.name));
+            require(broker || only_controller, "listeners", &|| {
                 format!(
                     "process.roles=controller: the node serves no clients, so listeners may only have the listeners of {NAMES}"
                 )
@@ -88,7 +89,7 @@ impl Config {
         });
         let node = self.node_id;
         require(
-            self.voters.iter().all(|own| own.id != node),
+            self.voters.iter().all(|voter| voter.id != node),
             VOTERS,
             &|| {
                 format!(

@@ -60,16 +60,19 @@ impl SecurityName<'_> {
     /// `None` for any other property.
     pub fn parse(name: &str) -> Option<SecurityName<'_>> {
         let (listener, rest) = match name.strip_prefix("listener.name.") {
-            Some(rest) => rest.split_once('.').map(|(own, rest)| (Some(own), rest))?,
+            Some(rest) => rest
+                .split_once('.')
+                .map(|(listener, rest)| (Some(listener), rest))?,
             None => (None, name),
         };
-        let is_mechanism = |own: &str| {
-            let is_lower = !own.contains(|c: char| c.is_ascii_uppercase());
-            own == "gssapi" || (is_lower && Mechanism::parse(&own.to_ascii_uppercase()).is_ok())
+        let is_mechanism = |prefix: &str| {
+            let is_lower = !prefix.contains(|c: char| c.is_ascii_uppercase());
+            prefix == "gssapi"
+                || (is_lower && Mechanism::parse(&prefix.to_ascii_uppercase()).is_ok())
         };
         let of_mechanism = rest
             .split_once('.')
-            .filter(|(own, _)| listener.is_some() && is_mechanism(own));
+            .filter(|(prefix, _)| listener.is_some() && is_mechanism(prefix));
         let base = of_mechanism.map_or(rest, |(_, base)| base);
         let is_of_sasl = base.starts_with("sasl.") || base == "connections.max.reauth.ms";
         let is_of_listener = base.starts_with("ssl.") || base == PRINCIPAL_BUILDER;
@@ -87,8 +90,8 @@ impl Config {
     /// The value of `listener.name.LISTENER.NAME`, or else of `NAME`. `None` if neither is set.
     #[must_use]
     pub fn listener_property(&self, listener: &str, name: &str) -> Option<&str> {
-        let own = self.prefixed_property(listener, name);
-        own.or_else(|| self.set.get(name).map(|value| value.trim_ascii()))
+        let prefixed = self.prefixed_property(listener, name);
+        prefixed.or_else(|| self.set.get(name).map(|value| value.trim_ascii()))
     }
 
     /// The value of `listener.name.LISTENER.NAME` alone.
@@ -107,8 +110,8 @@ impl Config {
         mechanism: Mechanism,
         name: &str,
     ) -> Option<&str> {
-        let own = self.prefixed_property(listener, &format!("{mechanism}.{name}"));
-        own.or_else(|| {
+        let prefixed = self.prefixed_property(listener, &format!("{mechanism}.{name}"));
+        prefixed.or_else(|| {
             self.listener_property(listener, name)
                 .filter(|_| name != JAAS)
         })
@@ -158,11 +161,12 @@ impl Config {
                 return false;
             };
             let in_file = match parsed.listener {
-                Some(own) if secured.iter().any(|it| it.eq_ignore_ascii_case(own)) => self
-                    .set
-                    .get(*name)
-                    .map(|value| value.trim_ascii())
-                    .or_else(|| self.listener_property(own, parsed.row.name)),
+                Some(listener) if secured.iter().any(|it| it.eq_ignore_ascii_case(listener)) => {
+                    self.set
+                        .get(*name)
+                        .map(|value| value.trim_ascii())
+                        .or_else(|| self.listener_property(listener, parsed.row.name))
+                }
                 None if !secured.is_empty() => self.set.get(*name).map(|value| value.trim_ascii()),
                 Some(_) | None => return false,
             };
@@ -208,8 +212,9 @@ impl Config {
 
     /// The listeners with TLS or SASL that this node opens or connects to.
     fn secured_listeners(&self) -> Vec<String> {
-        let own = self.listeners.iter();
-        own.map(|listener| (listener.name.clone(), listener.protocol))
+        let listeners = self.listeners.iter();
+        listeners
+            .map(|listener| (listener.name.clone(), listener.protocol))
             .chain(self.channel_listener(Channel::Controller))
             .filter(|(_, protocol)| *protocol != SecurityProtocol::Plaintext)
             .map(|(name, _)| name)
@@ -285,9 +290,9 @@ impl Config {
             Ok(mechanism) => mechanism,
             Err(why) => return Some(why),
         };
-        let is_own = self.listeners.iter().any(|own| own.name == listener);
+        let is_local = self.listeners.iter().any(|local| local.name == listener);
         let enabled = self.parse_mechanisms(&listener).ok()?;
-        (is_own && !enabled.contains(&mechanism))
+        (is_local && !enabled.contains(&mechanism))
             .then(|| format!("{mechanism} must be in {MECHANISMS} of listener {listener}"))
     }
 
@@ -297,9 +302,11 @@ impl Config {
         let note = |name: &String| {
             let parsed = SecurityName::parse(name)?;
             let why = match parsed.listener {
-                Some(own) if !secured.iter().any(|it| it.to_ascii_lowercase() == own) => format!(
-                    "this node has no listener with TLS or SASL whose name in lower case is {own}"
-                ),
+                Some(listener) if !secured.iter().any(|it| it.to_ascii_lowercase() == listener) => {
+                    format!(
+                        "this node has no listener with TLS or SASL whose name in lower case is {listener}"
+                    )
+                }
                 None if secured.is_empty() => "no listener has TLS or SASL".to_owned(),
                 _ if parsed.row.name == JAAS && !parsed.has_mechanism => {
                     format!("a node reads only listener.name.LISTENER.MECHANISM.{JAAS}")

@@ -45,7 +45,7 @@ pub enum Update {
     Internal,
 }
 
-/// What a property's value may be.
+/// The allowed values of a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Allowed {
     Any,
@@ -153,7 +153,7 @@ impl Value {
 pub struct ConfigError {
     /// The property.
     pub name: String,
-    /// The whole sentence, as Kafka words it where Kafka has one.
+    /// The complete message, in Kafka's wording where Kafka has one.
     pub message: String,
 }
 
@@ -189,7 +189,7 @@ pub static GROUP: LazyLock<Vec<Property>> = LazyLock::new(|| rows(include_str!("
 pub static CLIENT_METRICS: LazyLock<Vec<Property>> =
     LazyLock::new(|| rows(include_str!("client-metrics.txt")));
 
-/// The place of `name` in a table.
+/// The index of `name` in a table.
 #[must_use]
 pub fn position(table: &[Property], name: &str) -> Option<usize> {
     table.binary_search_by(|row| row.name.cmp(name)).ok()
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read_and_refused_as_kafka_does() {
+    fn values_are_parsed_and_rejected_as_in_kafka() {
         let cases = [
             ("retention.ms", " 5 ", Ok("5")),
             (

@@ -1,8 +1,8 @@
-//! Stories of the configuration: what is accepted, what is refused and with which words. Reads no file.
+//! Tests of the configuration: accepted values, rejected values and their messages. Reads no file.
 
 use super::*;
 
-fn refused(overrides: &[(&str, &str)]) -> String {
+fn rejection(overrides: &[(&str, &str)]) -> String {
     match Config::single(1, &["/data"], overrides) {
         Ok(_) => "accepted".to_owned(),
         Err(errors) => errors.to_string(),
@@ -38,15 +38,15 @@ fn a_plain_server_properties_is_accepted() {
 }
 
 #[test]
-fn what_does_nothing_yet_is_told() {
-    let own = [
+fn properties_without_effect_are_reported() {
+    let overrides = [
         ("num.replica.alter.log.dirs.threads", "8"),
         ("log.retention.ms", "5"),
         ("background.threads", "2"),
         ("max.connections.per.ip.overrides", "broker.example:5"),
         ("offsets.topic.replication.factor", "3"),
     ];
-    let config = Config::single(1, &["/a"], &own).expect("valid");
+    let config = Config::single(1, &["/a"], &overrides).expect("valid");
     let [idle, name, replicas] = config.notes() else {
         panic!("{:?}", config.notes());
     };
@@ -59,7 +59,7 @@ fn what_does_nothing_yet_is_told() {
         replicas.contains("consumer groups wait until 3 brokers"),
         "{replicas}"
     );
-    assert!(refused(&[("max.connections.per.ip.overrides", "a:b")]).contains("overrides"));
+    assert!(rejection(&[("max.connections.per.ip.overrides", "a:b")]).contains("overrides"));
     assert!(
         Config::single(1, &["/a"], &[])
             .expect("valid")
@@ -142,7 +142,7 @@ fn what_may_not_be_is_named() {
         ),
     ];
     for (overrides, expected) in cases {
-        let message = refused(overrides);
+        let message = rejection(overrides);
         assert!(message.contains(expected), "{overrides:?}: {message}");
     }
     let missing = Config::parse(&BTreeMap::new()).expect_err("nothing is set");
@@ -236,14 +236,15 @@ fn topic_properties_are_checked_as_the_controller_does() {
     assert!(check(&[("remote.storage.enable", "true")]).is_err());
 }
 
-fn properties(own: &[(&str, &str)]) -> BTreeMap<String, String> {
-    let own = own.iter();
-    own.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let pairs = pairs.iter();
+    pairs
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
         .collect()
 }
 
 #[test]
-fn dynamic_properties_lie_over_static_ones_where_they_may() {
+fn valid_dynamic_properties_override_static_ones() {
     let file = [
         ("log.retention.ms", "9"),
         ("max.connections.per.ip.overrides", "10.0.0.1:1"),
@@ -255,7 +256,7 @@ fn dynamic_properties_lie_over_static_ones_where_they_may() {
         ("min.insync.replicas", "none"),
         ("cordoned.log.dirs", "/data"),
     ]);
-    let own = properties(&[
+    let per_broker = properties(&[
         ("log.retention.ms", "11"),
         ("num.partitions", "4"),
         ("max.connections.per.ip.overrides", "10.0.0.2:2"),
@@ -263,8 +264,8 @@ fn dynamic_properties_lie_over_static_ones_where_they_may() {
         ("listener.name.plaintext.max.connections", "7"),
         ("my.own", "x"),
     ]);
-    let (all, own) = (&all, &own);
-    let config = file.overlaid(Dynamic { all, own });
+    let (all, per_broker) = (&all, &per_broker);
+    let config = file.overlaid(Dynamic { all, per_broker });
     assert_eq!(config.int("log.retention.ms"), 11, "one broker over all");
     assert_eq!(config.int("log.segment.bytes"), 2_000_000);
     assert_eq!(config.int("num.partitions"), 1, "read-only");
@@ -279,12 +280,12 @@ fn dynamic_properties_lie_over_static_ones_where_they_may() {
     assert_eq!(config.listener_connections_max(listener), 7);
     assert_eq!(config.set().get("my.own").map(String::as_str), Some("x"));
     let none = &BTreeMap::new();
-    let (all, own) = (none, none);
-    assert_eq!(file.overlaid(Dynamic { all, own }), file);
+    let (all, per_broker) = (none, none);
+    assert_eq!(file.overlaid(Dynamic { all, per_broker }), file);
 }
 
 #[test]
-fn what_a_broker_cannot_become_is_refused() {
+fn invalid_dynamic_changes_are_rejected() {
     const NOT_FOR_ALL: &str =
         "Cannot update these configs at default cluster level, broker id must be specified";
     type Case<'a> = (Level, &'a [(&'a str, &'a str)], &'a str);
@@ -400,11 +401,11 @@ fn what_a_broker_cannot_become_is_refused() {
     let none = BTreeMap::new();
     for (level, new, expected) in cases {
         let new = properties(new);
-        let (all, own) = match level {
+        let (all, per_broker) = match level {
             Level::AllBrokers => (&new, &none),
             Level::OneBroker => (&none, &new),
         };
-        let checked = file.check_dynamic(&file, Dynamic { all, own }, *level);
+        let checked = file.check_dynamic(&file, Dynamic { all, per_broker }, *level);
         assert_eq!(checked.err().as_deref().unwrap_or_default(), *expected);
     }
 }

@@ -1,10 +1,10 @@
-//! Names that are no property: what somebody who wrote one may have meant.
+//! Suggestions for unknown property names.
 //!
-//! Decides nothing: a name that nobody knows is passed over, as by Kafka.
+//! As in Kafka, an unknown property is ignored.
 
 use super::table;
 
-/// Properties of earlier releases of Kafka, and what they became.
+/// Properties of earlier Kafka releases, and their replacements.
 const FORMER: &[(&str, &str)] = &[
     ("advertised.host.name", "use advertised.listeners"),
     ("advertised.port", "use advertised.listeners"),
@@ -28,27 +28,27 @@ const FORMER: &[(&str, &str)] = &[
     ),
     ("port", "use listeners"),
 ];
-/// So many letters wrong are a slip where the name is long enough.
-const SLIPS_MAX: usize = 2;
+/// The maximum edit distance of a typo. It is lower for short names.
+const TYPOS_MAX: usize = 2;
 
-/// What to tell of `name`, which is no broker property of this release.
+/// The warning for `name`, which is not a broker property of this release.
 #[must_use]
-pub fn tell(name: &str) -> String {
-    let told = format!("unknown property {name} is ignored");
-    match meant(name) {
-        Some(meant) => format!("{told}: {meant}"),
-        None => told,
+pub fn warning(name: &str) -> String {
+    let message = format!("unknown property {name} is ignored");
+    match suggestion(name) {
+        Some(hint) => format!("{message}: {hint}"),
+        None => message,
     }
 }
 
-fn meant(name: &str) -> Option<String> {
+fn suggestion(name: &str) -> Option<String> {
     if name.starts_with("zookeeper.") {
         return Some("ZooKeeper is not supported".to_owned());
     }
     if let Some((_, became)) = FORMER.iter().find(|(former, _)| *former == name) {
         return Some((*became).to_owned());
     }
-    // retention.ms, for one: a topic has it, and the broker its default.
+    // For example retention.ms, a topic property whose default is a broker property.
     if let Some(at) = table::position(&table::TOPIC, name)
         && let Some(default) = table::TOPIC[at].fallbacks.first()
     {
@@ -61,10 +61,10 @@ fn meant(name: &str) -> Option<String> {
     Some(format!("did you mean {near}?"))
 }
 
-/// The property that is spelt most like `name`, if it may be a slip.
+/// The property that is spelt most like `name`, if `name` may be a typo of it.
 fn nearest(name: &str) -> Option<&'static str> {
     let written = letters(name);
-    let most = SLIPS_MAX.min(written.len() / 4);
+    let most = TYPOS_MAX.min(written.len() / 4);
     let all = table::BROKER.iter().filter_map(|row| {
         let letters = letters(row.name);
         let may_be = letters.len().abs_diff(written.len()) <= most;
@@ -86,13 +86,13 @@ pub fn edit_distance(one: &[u8], other: &[u8]) -> usize {
     let (mut before_last, mut last) = (Vec::new(), (0..=other.len()).collect::<Vec<_>>());
     for (at, letter) in one.iter().enumerate() {
         let mut row = vec![at + 1];
-        for (to, wanted) in other.iter().enumerate() {
-            let changed = last[to] + usize::from(letter != wanted);
-            let mut least = changed.min(last[to + 1] + 1).min(row[to] + 1);
-            if at > 0 && to > 0 && one[at - 1] == *wanted && *letter == other[to - 1] {
-                least = least.min(before_last[to - 1] + 1);
+        for (to, other_letter) in other.iter().enumerate() {
+            let changed = last[to] + usize::from(letter != other_letter);
+            let mut distance = changed.min(last[to + 1] + 1).min(row[to] + 1);
+            if at > 0 && to > 0 && one[at - 1] == *other_letter && *letter == other[to - 1] {
+                distance = distance.min(before_last[to - 1] + 1);
             }
-            row.push(least);
+            row.push(distance);
         }
         before_last = std::mem::replace(&mut last, row);
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_meant_is_told() {
+    fn the_warning_suggests_the_intended_property() {
         for (name, want) in [
             ("proces.roles", "did you mean process.roles?"),
             ("log.dris", "did you mean log.dirs?"),
@@ -117,11 +117,14 @@ mod tests {
             ("port", "use listeners"),
             ("zookeeper.session.timeout.ms", "ZooKeeper is not supported"),
         ] {
-            let told = tell(name);
-            assert!(told.ends_with(&format!("is ignored: {want}")), "{told}");
+            let message = warning(name);
+            assert!(
+                message.ends_with(&format!("is ignored: {want}")),
+                "{message}"
+            );
         }
         for other in ["my.own", "id", "confluent.support.metrics.enable"] {
-            assert_eq!(meant(other), None);
+            assert_eq!(suggestion(other), None);
         }
         for (former, _) in FORMER {
             assert_eq!(table::position(&table::BROKER, former), None, "{former}");

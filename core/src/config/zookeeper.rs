@@ -1,20 +1,20 @@
-//! `server.properties` of a broker that kept its metadata in ZooKeeper, which Kafka 4 removed (KIP-500): the lines that it needs now.
+//! Converts the `server.properties` of a ZooKeeper-mode broker, which Kafka 4 removed (KIP-500), by suggesting the lines for KRaft.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The property that says so.
+/// The property that marks ZooKeeper mode.
 pub const CONNECT: &str = "zookeeper.connect";
 
 /// The port that Kafka's own example gives to the controller.
 const CONTROLLER_PORT: u16 = 9093;
 
-/// Does a node with these properties look for ZooKeeper, and know nothing of controllers?
+/// Do these properties configure ZooKeeper and no KRaft roles?
 #[must_use]
-pub fn is_asked_for(set: &BTreeMap<String, String>) -> bool {
+pub fn is_configured(set: &BTreeMap<String, String>) -> bool {
     set.contains_key(CONNECT) && !set.contains_key("process.roles")
 }
 
-/// The lines which, written below the others, make the same broker a cluster of its own.
+/// The lines to append so that the same broker becomes a single-node cluster.
 #[must_use]
 pub fn lines_instead(set: &BTreeMap<String, String>) -> Vec<String> {
     let value = |name: &str| set.get(name).map(|value| value.trim());
@@ -69,11 +69,11 @@ mod tests {
         ] {
             let file = format!("zookeeper.connect=localhost:2181\n{file}\n");
             let set = properties::read(&file).expect("well-formed");
-            assert!(is_asked_for(&set));
-            let whole = file + &lines_instead(&set).join("\n");
-            let set = properties::read(&whole).expect("well-formed");
-            assert!(!is_asked_for(&set), "{whole}");
-            let config = Config::parse(&set).unwrap_or_else(|why| panic!("{whole}\n{why}"));
+            assert!(is_configured(&set));
+            let converted = file + &lines_instead(&set).join("\n");
+            let set = properties::read(&converted).expect("well-formed");
+            assert!(!is_configured(&set), "{converted}");
+            let config = Config::parse(&set).unwrap_or_else(|why| panic!("{converted}\n{why}"));
             assert_eq!(config.node_id(), id);
             assert_eq!(config.voters()[0].port, port);
         }

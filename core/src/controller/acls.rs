@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, VersionedRecord};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord};
 use crate::acl::{self, Acl, Acls, Filter, Operation, ResourceType};
 use crate::ids::Uuid;
 use crate::metadata::features::HOST_RANGES_FROM;
@@ -29,10 +29,10 @@ impl Controller {
         request: &CreateAclsRequest,
         rng: &Rng,
     ) -> Outcome<CreateAclsResponse> {
-        let reject = |refusal: Refusal| {
+        let reject = |error: ApiError| {
             created(
                 Vec::new(),
-                request.creations.iter().map(|_| Err(refusal.clone())),
+                request.creations.iter().map(|_| Err(error.clone())),
             )
         };
         if self.config.authorizer().is_none() {
@@ -49,7 +49,7 @@ impl Controller {
             if result.is_ok() && !self.image.acls.contains(&acl) && !new.contains(&acl) {
                 bytes += acl.resource_name.len() + acl.principal.len() + acl.host.len();
                 if records.len() == REQUEST_RECORDS_MAX || bytes > TEXT_BYTES_MAX {
-                    return reject(Refusal::new(
+                    return reject(ApiError::new(
                         ErrorCode::POLICY_VIOLATION,
                         "The request creates too many ACLs at once.",
                     ));
@@ -68,10 +68,10 @@ impl Controller {
 
     /// Deletes the ACLs that any filter of `request` selects.
     pub fn delete_acls(&mut self, request: &DeleteAclsRequest) -> Outcome<DeleteAclsResponse> {
-        let reject = |refusal: Refusal| {
+        let reject = |error: ApiError| {
             deleted(
                 Vec::new(),
-                request.filters.iter().map(|_| Err(refusal.clone())),
+                request.filters.iter().map(|_| Err(error.clone())),
             )
         };
         if self.config.authorizer().is_none() {
@@ -110,7 +110,7 @@ impl Controller {
         deleted(self.write(records.collect()), results.into_iter())
     }
 
-    fn check_acl(&self, acl: &AclCreation) -> Result<(), Refusal> {
+    fn check_acl(&self, acl: &AclCreation) -> Result<(), ApiError> {
         let kind = ResourceType::from_code(acl.resource_type);
         let is_range = acl.host.contains('/');
         let texts = [&acl.resource_name, &acl.principal, &acl.host];
@@ -134,7 +134,7 @@ impl Controller {
             "A resource name, principal or host may have at most 32767 bytes."
         } else if is_range && self.image.metadata_version() < HOST_RANGES_FROM {
             let why = "A host in CIDR notation needs metadata.version 4.4-IV1 or later.";
-            return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, why));
+            return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));
         } else if is_range && !acl::is_valid_range(&acl.host) {
             "The host is not valid CIDR notation, such as 10.0.0.0/8."
         } else {
@@ -144,12 +144,12 @@ impl Controller {
     }
 }
 
-fn no_authorizer() -> Refusal {
-    Refusal::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")
+fn no_authorizer() -> ApiError {
+    ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")
 }
 
-fn invalid(why: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_REQUEST, why)
+fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, why)
 }
 
 /// Copies the texts, so that the image does not keep the request's frame alive.
@@ -182,13 +182,13 @@ fn matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
 
 fn created(
     records: Vec<VersionedRecord>,
-    results: impl Iterator<Item = Result<(), Refusal>>,
+    results: impl Iterator<Item = Result<(), ApiError>>,
 ) -> Outcome<CreateAclsResponse> {
     let results = results.map(|result| match result {
         Ok(()) => AclCreationResult::default(),
-        Err(refusal) => AclCreationResult {
-            error_code: refusal.code,
-            error_message: refusal.text(),
+        Err(error) => AclCreationResult {
+            error_code: error.code,
+            error_message: error.text(),
             ..Default::default()
         },
     });
@@ -201,7 +201,7 @@ fn created(
 
 fn deleted(
     records: Vec<VersionedRecord>,
-    results: impl Iterator<Item = Result<Vec<DeleteAclsMatchingAcl>, Refusal>>,
+    results: impl Iterator<Item = Result<Vec<DeleteAclsMatchingAcl>, ApiError>>,
 ) -> Outcome<DeleteAclsResponse> {
     let results = results.map(|result| match result {
         Ok(matching_acls) => DeleteAclsFilterResult {
@@ -209,9 +209,9 @@ fn deleted(
             matching_acls,
             ..Default::default()
         },
-        Err(refusal) => DeleteAclsFilterResult {
-            error_code: refusal.code,
-            error_message: refusal.text(),
+        Err(error) => DeleteAclsFilterResult {
+            error_code: error.code,
+            error_message: error.text(),
             ..Default::default()
         },
     });

@@ -1,6 +1,6 @@
-//! AlterPartition: the leader of a partition says who is in sync. KIP-497, KIP-841, KIP-903.
+//! AlterPartition: a partition's leader proposes a new ISR. KIP-497, KIP-841, KIP-903.
 //!
-//! Never takes a leader's word against newer metadata: whoever decided on an older state decides again.
+//! Rejects a proposal that is based on stale metadata: the leader must decide again from the current state.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ use crate::wire::{
 };
 
 impl Controller {
-    /// Changes the ISR of each partition of `request` that may be changed, and tells its state, which holds once the records are committed.
-    /// A controller that is busy changes nothing and says REQUEST_TIMED_OUT: the leader asks again.
+    /// Applies each valid ISR change of `request`, and returns each partition's new state, which holds once the records are committed. A busy
+    /// controller changes nothing and returns REQUEST_TIMED_OUT, so that the leader retries.
     pub fn alter_partition(
         &mut self,
         request: &AlterPartitionRequest,
@@ -37,8 +37,9 @@ impl Controller {
         if error_code == ErrorCode::NONE {
             for topic in &request.topics {
                 let partitions = topic.partitions.iter();
-                let partitions = partitions
-                    .map(|asked| self.alter(sender, topic.topic_id, asked, &mut records, mutants));
+                let partitions = partitions.map(|proposal| {
+                    self.alter(sender, topic.topic_id, proposal, &mut records, mutants)
+                });
                 topics.push(alter_partition_response::TopicData {
                     topic_id: topic.topic_id,
                     partitions: partitions.collect(),
@@ -58,27 +59,27 @@ impl Controller {
         &mut self,
         sender: NodeId,
         topic: Uuid,
-        asked: &PartitionData,
+        proposal: &PartitionData,
         records: &mut Vec<VersionedRecord>,
         mutants: &mut Mutants,
     ) -> alter_partition_response::PartitionData {
-        let index = asked.partition_index;
-        let refused = |error_code| alter_partition_response::PartitionData {
+        let index = proposal.partition_index;
+        let rejected = |error_code| alter_partition_response::PartitionData {
             partition_index: index,
             error_code,
             ..Default::default()
         };
         if self.image.topics.by_id(topic).is_none() {
-            return refused(ErrorCode::UNKNOWN_TOPIC_ID);
+            return rejected(ErrorCode::UNKNOWN_TOPIC_ID);
         }
         let Some(partition) = self.image.topics.partition(topic, index) else {
-            return refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            return rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         };
-        if let Err(error_code) = self.check_alteration(sender, partition, asked, mutants) {
-            return refused(error_code);
+        if let Err(error_code) = self.check_alteration(sender, partition, proposal, mutants) {
+            return rejected(error_code);
         }
-        let isr = new_isr(asked).map(|member| member.broker_id).collect();
-        let change = self.with_isr(topic, partition, isr, asked.leader_recovery_state);
+        let isr = new_isr(proposal).map(|member| member.broker_id).collect();
+        let change = self.with_isr(topic, partition, isr, proposal.leader_recovery_state);
         if let Some(mut change) = change {
             if !partition.adding_replicas.is_empty()
                 && change.adding_replicas.is_none()
@@ -90,8 +91,8 @@ impl Controller {
             records.extend(self.write(vec![change.into()]));
         }
         match self.image.topics.partition(topic, index) {
-            // The change has ended a reassignment, and the leader is not among the replicas any more.
-            Some(now) if now.leader != sender => refused(ErrorCode::NEW_LEADER_ELECTED),
+            // The change completed a reassignment that removed the leader.
+            Some(now) if now.leader != sender => rejected(ErrorCode::NEW_LEADER_ELECTED),
             Some(now) => alter_partition_response::PartitionData {
                 partition_index: index,
                 leader_id: now.leader.0,
@@ -101,21 +102,21 @@ impl Controller {
                 partition_epoch: now.partition_epoch,
                 ..Default::default()
             },
-            None => refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            None => rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }
 
-    /// May `sender` change `partition` so? The order is Kafka's: the first reason is told.
+    /// Validates a proposal of `sender`. The checks are in Kafka's order, and the first error is returned.
     fn check_alteration(
         &self,
         sender: NodeId,
         partition: &Partition,
-        asked: &PartitionData,
+        proposal: &PartitionData,
         mutants: &mut Mutants,
     ) -> Result<(), ErrorCode> {
-        let leader_epoch = asked.leader_epoch.cmp(&partition.leader_epoch.0);
-        let partition_epoch = asked.partition_epoch.cmp(&partition.partition_epoch);
-        // The leader knows more than this controller: another one decides by now.
+        let leader_epoch = proposal.leader_epoch.cmp(&partition.leader_epoch.0);
+        let partition_epoch = proposal.partition_epoch.cmp(&partition.partition_epoch);
+        // The leader has newer metadata than this controller, so another controller has taken over.
         if leader_epoch.is_gt() || partition_epoch.is_gt() {
             return Err(ErrorCode::NOT_CONTROLLER);
         }
@@ -128,29 +129,29 @@ impl Controller {
         if partition_epoch.is_lt() && !mutants.has(Mutant::AlterOlderState) {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
-        let members: BTreeSet<i32> = new_isr(asked).map(|member| member.broker_id).collect();
-        let is_whole = members.len() == new_isr(asked).count()
+        let members: BTreeSet<i32> = new_isr(proposal).map(|member| member.broker_id).collect();
+        let is_valid_isr = members.len() == new_isr(proposal).count()
             && members.iter().all(|id| partition.replicas.contains(id))
             && members.contains(&sender.0);
-        let recovers = asked.leader_recovery_state == RECOVERING;
-        let is_state = recovers || asked.leader_recovery_state == 0;
+        let recovers = proposal.leader_recovery_state == RECOVERING;
+        let is_valid_state = recovers || proposal.leader_recovery_state == 0;
         let was_recovering = partition.leader_recovery_state == RECOVERING;
-        if !is_whole || !is_state || recovers && (members.len() > 1 || !was_recovering) {
+        if !is_valid_isr || !is_valid_state || recovers && (members.len() > 1 || !was_recovering) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         // The log directory of a follower can fail while the request to add it is under way.
         let is_online =
             |id: &i32| partition.isr.contains(id) || self.has_online_replica(*id, partition);
         match members.iter().all(is_online)
-            && new_isr(asked).all(|member| self.can_join(&member, mutants))
+            && new_isr(proposal).all(|member| self.can_join(&member, mutants))
         {
             true => Ok(()),
             false => Err(ErrorCode::INELIGIBLE_REPLICA),
         }
     }
 
-    /// A broker that is fenced or shuts down is in no ISR (KIP-841), nor one that has begun another life since the leader heard of it: it may
-    /// have lost what it had (KIP-903).
+    /// Whether a broker may be in an ISR. It may not if it is fenced or shutting down (KIP-841), or if it has restarted since the leader saw
+    /// its broker epoch, because it may have lost records (KIP-903).
     fn can_join(&self, member: &BrokerState, mutants: &mut Mutants) -> bool {
         let is_same = member.broker_epoch == -1
             || member.broker_epoch == self.broker_epoch(NodeId(member.broker_id))
@@ -159,11 +160,11 @@ impl Controller {
     }
 }
 
-/// The members that a leader asks for. Before version 3 it does not tell their epochs.
-fn new_isr(asked: &PartitionData) -> impl Iterator<Item = BrokerState> {
-    let unknown = asked.new_isr.iter().map(|id| BrokerState {
+/// The proposed ISR. Before version 3 it has no broker epochs.
+fn new_isr(proposal: &PartitionData) -> impl Iterator<Item = BrokerState> {
+    let unknown = proposal.new_isr.iter().map(|id| BrokerState {
         broker_id: *id,
         ..Default::default()
     });
-    asked.new_isr_with_epochs.iter().cloned().chain(unknown)
+    proposal.new_isr_with_epochs.iter().cloned().chain(unknown)
 }

@@ -1,6 +1,6 @@
-//! AssignReplicasToDirs: a broker tells in which log directories its replicas are, or that one is lost. KIP-858.
+//! AssignReplicasToDirs: a broker reports the log directories of its replicas, or that a replica is lost. KIP-858.
 //!
-//! Owns what that means for who is in sync: a replica that comes back from a lost directory may have come back empty.
+//! Owns the effect on the ISR: a replica that returns from a lost directory may be empty.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::wire::assign_replicas_to_dirs_response::{DirectoryData, PartitionData
 use crate::wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
 impl Controller {
-    /// Notes where the replicas of a broker are. Who has lost one does not lead it any more, and is not in sync.
+    /// Records the directories of a broker's replicas. A broker that has lost a replica loses its leadership, and leaves its ISR.
     pub fn assign_directories(
         &mut self,
         request: &AssignReplicasToDirsRequest,
@@ -26,12 +26,12 @@ impl Controller {
             () => ErrorCode::NONE,
         };
         let (mut records, mut directories) = (Vec::new(), Vec::new());
-        let asked = request.directories.iter();
-        for directory in asked.filter(|_| error_code == ErrorCode::NONE) {
+        let requested = request.directories.iter();
+        for directory in requested.filter(|_| error_code == ErrorCode::NONE) {
             let topics = directory.topics.iter().map(|topic| {
                 let id = topic.topic_id;
-                let partitions = topic.partitions.iter().map(|asked| {
-                    let index = asked.partition_index;
+                let partitions = topic.partitions.iter().map(|partition| {
+                    let index = partition.partition_index;
                     let error_code = self.assign(sender, id, index, directory.id, &mut records);
                     PartitionData {
                         partition_index: index,
@@ -79,10 +79,11 @@ impl Controller {
         if before == directory {
             return ErrorCode::NONE;
         }
-        let was_there = !before.names_directory() || self.has_directory(sender, before);
+        let was_online = !before.names_directory() || self.has_directory(sender, before);
         let is_lost = !self.has_directory(sender, directory);
-        let leaves = is_lost || !was_there;
-        // Nobody else has everything that was committed: what this broker has must not be mistaken for it, nor be given up.
+        let leaves = is_lost || !was_online;
+        // No other replica has all committed records. This broker's new replica must not be mistaken for the complete one, nor may that one be
+        // given up.
         if leaves && !others_are_in_sync(partition, sender) {
             return ErrorCode::INELIGIBLE_REPLICA;
         }
@@ -91,8 +92,10 @@ impl Controller {
             unclean: leaves,
             ..Leaving::default()
         };
-        let may_lead_now = !was_there && !is_lost && partition.leader == NodeId::NONE;
-        if let Some(mut change) = self.placed(topic, partition, (sender, directory), &leaving) {
+        let may_lead_now = !was_online && !is_lost && partition.leader == NodeId::NONE;
+        if let Some(mut change) =
+            self.with_directory(topic, partition, (sender, directory), &leaving)
+        {
             (change.topic_id, change.partition_id) = (topic, index);
             records.extend(self.write(vec![change.into()]));
         }

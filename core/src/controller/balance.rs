@@ -1,6 +1,6 @@
-//! Leaders go back to the first replica of their partition, so that brokers lead about as much as was planned when they were placed.
+//! Automatic preferred leader election: leadership returns to each partition's first replica, which restores the balance of the placement.
 //!
-//! Owns when it is time for that. Elects nobody who lacks records.
+//! Owns only the schedule. Never elects a replica that lacks committed records.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::startup::Job;
 use crate::time::Instant;
 
 impl Controller {
-    /// Balances the leaders if that is due. Called with the heartbeats of brokers: without any there are no others to lead.
+    /// Queues a rebalance if it is due. Heartbeats drive it: without any, there is no other broker to move leadership to.
     pub(super) fn balance_if_due(&mut self, now: Instant) {
         if !self.config.flag("auto.leader.rebalance.enable") {
             return;

@@ -1,11 +1,11 @@
-//! Brokers as the controller sees them: who registers, who is alive, who is fenced. KIP-631.
+//! Broker registration, heartbeats and fencing. KIP-631.
 //!
-//! Owns the sessions: they are in no record, so a new controller gives every broker a whole one.
+//! Owns the broker sessions. They are not in the metadata log, so a new controller gives every broker a full session timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::shutdown::Stop;
+use super::shutdown::ShutdownState;
 use super::startup::Job;
 use super::{Controller, Registration};
 use crate::config::{Listener, SecurityProtocol};
@@ -18,35 +18,36 @@ use crate::wire::{
     RegisterBrokerRecord,
 };
 
-/// What each broker said last.
+/// The session of each broker, by broker id.
 pub(super) type Sessions = BTreeMap<i32, Session>;
 
-/// What a broker said last.
+/// The state from a broker's latest heartbeat or registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Session {
-    /// When that was.
-    pub(super) heard: Instant,
-    /// How far it had the metadata; -1 if it did not say.
+    /// When that request arrived.
+    pub(super) last_contact: Instant,
+    /// The metadata offset that the broker has reached; -1 if it has not reported one.
     pub(super) offset: Offset,
-    pub(super) stop: Stop,
+    pub(super) shutdown: ShutdownState,
 }
 
 impl Session {
-    /// Of a broker that is alive as far as anybody knows.
-    fn new(heard: Instant) -> Session {
+    /// The session of a broker that is presumed alive at `last_contact`.
+    fn new(last_contact: Instant) -> Session {
         Session {
-            heard,
+            last_contact,
             offset: Offset(-1),
-            stop: Stop::No,
+            shutdown: ShutdownState::NotRequested,
         }
     }
 }
 
 impl Controller {
-    /// A broker begins a life. Its registration follows, in pieces, if this is no refusal. One that is registered already is told so.
+    /// Registers a new incarnation of a broker. Queued jobs write the records. A repeated request of the registered incarnation only renews its
+    /// session.
     ///
     /// # Errors
-    /// The broker cannot be a part of this cluster, or a living one has its number.
+    /// The broker is incompatible with this cluster, or a live broker has its id.
     pub fn register_broker(
         &mut self,
         request: &BrokerRegistrationRequest,
@@ -60,8 +61,8 @@ impl Controller {
         let covers = |name: &str, level: i16| {
             let mut known = request.features.iter();
             let range = known.find(|feature| feature.name.as_str() == name);
-            range.is_some_and(|own| {
-                (own.min_supported_version..=own.max_supported_version).contains(&level)
+            range.is_some_and(|range| {
+                (range.min_supported_version..=range.max_supported_version).contains(&level)
             })
         };
         let mut finalized = self.image.features.iter();
@@ -69,21 +70,21 @@ impl Controller {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let id = request.broker_id;
-        let listener = |own: &crate::wire::broker_registration_request::Listener| {
+        let listener = |requested: &crate::wire::broker_registration_request::Listener| {
             Some(Listener {
-                name: own.name.as_str().to_owned(),
-                host: own.host.as_str().to_owned(),
-                port: own.port,
-                protocol: SecurityProtocol::of_id(own.security_protocol)?,
+                name: requested.name.as_str().to_owned(),
+                host: requested.host.as_str().to_owned(),
+                port: requested.port,
+                protocol: SecurityProtocol::of_id(requested.security_protocol)?,
             })
         };
         let listeners: Option<Vec<Listener>> = request.listeners.iter().map(listener).collect();
         let features = request.features.iter();
-        let features = features.map(|own| {
-            let (min, max) = (own.min_supported_version, own.max_supported_version);
-            (own.name.clone(), min, max)
+        let features = features.map(|feature| {
+            let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+            (feature.name.clone(), min, max)
         });
-        // KIP-966: it tells the epoch of its last life only if it has lost nothing since.
+        // KIP-966: a broker sends its previous epoch only if it has lost no records since.
         let known = self.image.brokers.get(&id);
         let is_clean =
             known.is_some_and(|known| known.broker_epoch == request.previous_broker_epoch);
@@ -104,7 +105,7 @@ impl Controller {
             if !known.fenced && !self.is_restart(known, &registration, is_clean, mutants) {
                 return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION);
             }
-            let ended = self.end_life(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
+            let ended = self.end_incarnation(id).ok_or(ErrorCode::NOT_CONTROLLER)?;
             if ended.iter().any(|other| *other != id) {
                 self.fence(ended);
             }
@@ -124,7 +125,7 @@ impl Controller {
         is_clean: bool,
         mutants: &mut Mutants,
     ) -> bool {
-        if self.own_broker() == Some(known.broker_id) {
+        if self.local_broker() == Some(known.broker_id) {
             return self
                 .me
                 .as_ref()
@@ -135,22 +136,22 @@ impl Controller {
             && (is_clean || mutants.has(Mutant::AdmitCloneAtSameAddress))
     }
 
-    /// The registered life of broker `id` is over. Returns the brokers to fence now; `None` while it is too soon.
+    /// Notes that the registered incarnation of broker `id` has ended. Returns the brokers to fence now; `None` if it is too soon.
     ///
     /// When all brokers fail at once and leave the ISR one by one, only the last stays electable, and that one may be dead or damaged. So a new
     /// controller waits until every broker has contacted it or the sessions of the missing ones have expired, and then fences them together.
-    fn end_life(&mut self, id: i32) -> Option<BTreeSet<i32>> {
-        self.spoke.insert(id);
+    fn end_incarnation(&mut self, id: i32) -> Option<BTreeSet<i32>> {
+        self.contacted.insert(id);
         self.restarted.insert(id, self.broker_epoch(NodeId(id)));
         let is_known =
-            |other: &i32| self.spoke.contains(other) || Some(*other) == self.own_broker();
+            |other: &i32| self.contacted.contains(other) || Some(*other) == self.local_broker();
         let mut brokers = self.image.brokers.iter();
-        let knows_all = brokers.all(|(other, own)| own.fenced || is_known(other));
-        knows_all.then(|| self.take_ended_lives())
+        let knows_all = brokers.all(|(other, broker)| broker.fenced || is_known(other));
+        knows_all.then(|| self.take_restarted())
     }
 
     /// Unfenced brokers that are known to have restarted since they registered.
-    fn take_ended_lives(&mut self) -> BTreeSet<i32> {
+    fn take_restarted(&mut self) -> BTreeSet<i32> {
         let restarted = std::mem::take(&mut self.restarted);
         let ended = self.image.brokers.iter().filter(|(id, known)| {
             let me = self.me.as_ref().filter(|me| me.node_id.0 == **id);
@@ -168,27 +169,27 @@ impl Controller {
         broker.map_or(-1, |broker| broker.broker_epoch)
     }
 
-    /// A broker is alive, and says what it wants.
+    /// Handles a heartbeat: renews the session, and applies the broker's request to be fenced, unfenced or shut down.
     pub fn heartbeat(
         &mut self,
         request: &BrokerHeartbeatRequest,
         now: Instant,
     ) -> BrokerHeartbeatResponse {
-        let refused = |error_code| BrokerHeartbeatResponse {
+        let rejected = |error_code| BrokerHeartbeatResponse {
             error_code,
             ..Default::default()
         };
         let id = request.broker_id;
         let Some(broker) = self.image.brokers.get(&id) else {
-            return refused(ErrorCode::STALE_BROKER_EPOCH);
+            return rejected(ErrorCode::STALE_BROKER_EPOCH);
         };
         if broker.broker_epoch != request.broker_epoch {
-            return refused(ErrorCode::STALE_BROKER_EPOCH);
+            return rejected(ErrorCode::STALE_BROKER_EPOCH);
         }
         let (fenced, dirs) = (broker.fenced, broker.log_dirs.clone());
-        self.spoke.insert(id);
+        self.contacted.insert(id);
         let session = self.sessions.entry(id).or_insert(Session::new(now));
-        (session.heard, session.offset) = (now, Offset(request.current_metadata_offset));
+        (session.last_contact, session.offset) = (now, Offset(request.current_metadata_offset));
         let is_caught_up = request.current_metadata_offset >= broker.broker_epoch;
         if request
             .offline_log_dirs
@@ -218,7 +219,7 @@ impl Controller {
             (true, (true, false)) | (false, (false, false)) => false,
             // It has restarted and is still reading its logs, or its disk has stalled.
             (false, (true, false)) => {
-                if let Some(ended) = self.end_life(id) {
+                if let Some(ended) = self.end_incarnation(id) {
                     self.fence(ended);
                 }
                 false
@@ -239,14 +240,14 @@ impl Controller {
     }
 
     /// The broker in the process of this active controller, which needs no session.
-    pub(super) fn own_broker(&self) -> Option<i32> {
+    pub(super) fn local_broker(&self) -> Option<i32> {
         let me = self.me.as_ref().filter(|_| self.file.roles().broker);
         me.map(|me| me.node_id.0)
     }
 
     fn has_session(&self, id: i32, now: Instant) -> bool {
-        let heard = self.sessions.get(&id);
-        heard.is_some_and(|own| now.since(own.heard) < self.session_timeout())
+        let session = self.sessions.get(&id);
+        session.is_some_and(|session| now.since(session.last_contact) < self.session_timeout())
     }
 
     fn session_timeout(&self) -> Duration {
@@ -254,12 +255,12 @@ impl Controller {
         Duration::from_millis(u64::try_from(ms).unwrap_or(0))
     }
 
-    /// Fences brokers that were not heard of for too long, all in one change. This node's own is alive.
+    /// Fences all brokers whose sessions have expired, in one change. This node's broker never expires.
     pub fn expire_sessions(&mut self, now: Instant) {
         if !self.is_active() || !self.jobs.is_empty() {
             return;
         }
-        let me = self.own_broker();
+        let me = self.local_broker();
         let unfenced = self
             .image
             .brokers
@@ -275,19 +276,19 @@ impl Controller {
         let expired = others.into_iter().filter(|id| !self.has_session(*id, now));
         let mut expired: BTreeSet<i32> = expired.collect();
         if !expired.is_empty() {
-            expired.extend(self.take_ended_lives());
+            expired.extend(self.take_restarted());
             self.fence(expired);
         }
     }
 
-    /// When a broker is fenced, if it is not heard of before.
+    /// When the first session of an unfenced broker expires.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Instant> {
         self.me.as_ref()?;
-        let me = self.own_broker();
+        let me = self.local_broker();
         let unfenced = |id: &i32| self.image.is_unfenced(*id) && Some(*id) != me;
-        let heard = self.sessions.iter().filter(|(id, _)| unfenced(id));
-        let first = heard.map(|(_, own)| own.heard).min()?;
+        let sessions = self.sessions.iter().filter(|(id, _)| unfenced(id));
+        let first = sessions.map(|(_, session)| session.last_contact).min()?;
         Some(first + self.session_timeout())
     }
 }
@@ -304,15 +305,15 @@ impl Registration {
         })
     }
 
-    /// How it asks the controller to be registered.
+    /// The request with which this node registers as a broker.
     #[must_use]
     pub fn request(&self, cluster_id: &str) -> BrokerRegistrationRequest {
         use crate::wire::broker_registration_request::{Feature, Listener};
-        let listeners = self.broker_listeners.iter().map(|own| Listener {
-            name: own.name.clone().into(),
-            host: own.host.clone().into(),
-            port: own.port,
-            security_protocol: own.protocol.id(),
+        let listeners = self.broker_listeners.iter().map(|listener| Listener {
+            name: listener.name.clone().into(),
+            host: listener.host.clone().into(),
+            port: listener.port,
+            security_protocol: listener.protocol.id(),
             ..Default::default()
         });
         let features = self.features.iter().map(|(name, min, max)| Feature {
@@ -333,12 +334,12 @@ impl Registration {
         }
     }
 
-    /// The features that this release knows.
+    /// The features that this release supports, each with its minimum and maximum level.
     #[must_use]
     pub fn supported() -> Vec<(crate::wire::Str, i16, i16)> {
         let supported = features::SUPPORTED.iter();
         supported
-            .map(|own| (own.name.into(), own.min, own.max))
+            .map(|feature| (feature.name.into(), feature.min, feature.max))
             .collect()
     }
 }

@@ -1,5 +1,4 @@
-//! What becomes of a partition when brokers leave, when its leader has another ISR, when somebody asks for an election, and the record that says
-//! what has changed. KIP-497, KIP-841.
+//! Computes the PartitionChangeRecord for departing brokers, a new ISR, an election, a directory change or a reassignment. KIP-497, KIP-841.
 //!
 //! Decides for one partition at a time. Writes nothing.
 
@@ -13,29 +12,29 @@ use crate::ids::{NodeId, Uuid};
 use crate::metadata::{Partition, Resource, features};
 use crate::wire::PartitionChangeRecord;
 
-/// Properties of a topic.
+/// Names of topic properties.
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-/// Brokers that cannot be in sync any more.
+/// Brokers that must leave the ISR.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leaving {
     pub(super) brokers: BTreeSet<i32>,
-    /// They may have lost what they had synced: they are not even eligible.
+    /// They may have lost synced records, so they leave the ELR too.
     pub(super) unclean: bool,
-    /// The log directories that the broker has from now on, if it did not have one of them before: a disk was replaced.
+    /// The broker's new log directories, set only if one of them is new: a disk was replaced.
     pub(super) replaced_by: Option<Vec<Uuid>>,
 }
 
 impl Leaving {
-    /// Does a partition change because they leave?
+    /// Whether the departure changes `partition`.
     pub(super) fn concerns(&self, partition: &Partition) -> bool {
         let eligible = partition.elr.iter().filter(|_| self.unclean);
         let mut members = partition.isr.iter().chain(eligible);
         members.any(|id| self.brokers.contains(id)) || self.leaves_directory(partition)
     }
 
-    /// Does a replica lie in a log directory that its broker no longer has?
+    /// Whether a replica is in a log directory that its broker no longer has.
     fn leaves_directory(&self, partition: &Partition) -> bool {
         let Some(directories) = &self.replaced_by else {
             return false;
@@ -43,14 +42,15 @@ impl Leaving {
         let mut brokers = self.brokers.iter();
         brokers.any(|id| {
             let directory = partition.directory(NodeId(*id));
-            directory.is_some_and(|own| own.names_directory() && !directories.contains(&own))
+            directory.is_some_and(|dir| dir.names_directory() && !directories.contains(&dir))
         })
     }
 }
 
 impl Controller {
-    /// What changes where brokers leave: they and all that cannot lead are in sync no more, and another member of the ISR leads. If nobody is left, the
-    /// members are eligible: they have everything that was committed, and the first that is back leads. Without KIP-966 they stay in the ISR for that.
+    /// The change when brokers leave. They leave the ISR, as does every member that cannot lead, and a remaining member leads. If none remains,
+    /// the former members move to the ELR: they have all committed records, and the first to return leads. Without KIP-966 they stay in the ISR
+    /// instead.
     pub(super) fn without(
         &self,
         topic: Uuid,
@@ -61,7 +61,7 @@ impl Controller {
         self.next(partition, leaving, &rules)
     }
 
-    /// What changes where somebody is elected so.
+    /// The change that an election of this type makes.
     pub(super) fn elected(
         &self,
         topic: Uuid,
@@ -124,10 +124,10 @@ impl Controller {
                 next.isr.retain(stays);
             }
         }
-        self.settle(partition, next, leaving, rules)
+        self.finish_change(partition, next, leaving, rules)
     }
 
-    /// What changes where the leader of a partition has another ISR.
+    /// The change when the leader proposes a new ISR.
     pub(super) fn with_isr(
         &self,
         topic: Uuid,
@@ -139,11 +139,11 @@ impl Controller {
         let mut next = partition.clone();
         next.replace_isr(&rules, isr);
         next.leader_recovery_state = leader_recovery_state;
-        self.settle(partition, next, &Leaving::default(), &rules)
+        self.finish_change(partition, next, &Leaving::default(), &rules)
     }
 
-    /// What changes where the replica of a broker is in another directory. If that broker leaves, it is not in sync any more.
-    pub(super) fn placed(
+    /// The change when a broker's replica moves to another directory. If the broker is in `leaving`, it also leaves the ISR and the ELR.
+    pub(super) fn with_directory(
         &self,
         topic: Uuid,
         partition: &Partition,
@@ -153,8 +153,8 @@ impl Controller {
         let rules = self.rules(topic);
         let mut next = partition.clone();
         let replicas = next.replicas.iter().zip(&mut next.directories);
-        for (_, own) in replicas.filter(|(id, _)| **id == broker.0) {
-            *own = directory;
+        for (_, dir) in replicas.filter(|(id, _)| **id == broker.0) {
+            *dir = directory;
         }
         if leaving.concerns(partition) {
             let stays = |id: &i32| !leaving.brokers.contains(id);
@@ -162,21 +162,22 @@ impl Controller {
             next.replace_isr(&rules, isr);
             next.elr.retain(stays);
         }
-        self.settle(partition, next, leaving, &rules)
+        self.finish_change(partition, next, leaving, &rules)
     }
 
-    /// What changes where a reassignment begins or ends: `next` has its replicas.
+    /// The change when a reassignment starts or is cancelled. `next` has the new replica lists.
     pub(super) fn reassigned(
         &self,
         topic: Uuid,
         partition: &Partition,
         next: Partition,
     ) -> Option<PartitionChangeRecord> {
-        self.settle(partition, next, &Leaving::default(), &self.rules(topic))
+        self.finish_change(partition, next, &Leaving::default(), &self.rules(topic))
     }
 
-    /// What makes `next` of a partition, and gives it a leader.
-    fn settle(
+    /// Completes the state `next`: ends a finished reassignment, elects a leader and replaces lost directories. Returns the record for the
+    /// difference.
+    fn finish_change(
         &self,
         partition: &Partition,
         mut next: Partition,
@@ -213,23 +214,23 @@ impl Controller {
                 .chain(&next.elr)
                 .chain(last_known)
                 .peekable();
-            let is_gone = |own: &Uuid| own.names_directory() && !directories.contains(own);
+            let is_gone = |dir: &Uuid| dir.names_directory() && !directories.contains(dir);
             if let [directory] = next.directories.as_mut_slice()
                 && is_gone(directory)
             {
                 *directory = Uuid::UNASSIGNED;
             } else if complete.peek().is_some()
-                && !complete.any(|own| own == id)
-                && let Some(directory) = next.directories.get_mut(at).filter(|own| is_gone(own))
+                && !complete.any(|member| member == id)
+                && let Some(directory) = next.directories.get_mut(at).filter(|dir| is_gone(dir))
                 && let Some(fewest) = fewest
             {
                 *directory = *fewest;
-                next.last_known_elr.retain(|own| own != id);
+                next.last_known_elr.retain(|member| member != id);
             }
         }
     }
 
-    /// Are eligible leader replicas kept?
+    /// Whether the ELR feature is enabled (KIP-966).
     pub(super) fn keeps_elr(&self) -> bool {
         self.image
             .features
@@ -252,26 +253,26 @@ impl Controller {
         }
     }
 
-    /// What a topic is told by its own properties, else by those of the cluster.
+    /// The effective value of a topic's property: its override, or else the cluster's default.
     pub(super) fn topic_property(&self, topic: Uuid, name: &str) -> Value {
         let Some(row) = table::position(&table::TOPIC, name).map(|at| &table::TOPIC[at]) else {
             return Value::Null;
         };
         let topic = self.image.topics.by_id(topic);
-        let own = topic.and_then(|topic| {
+        let overridden = topic.and_then(|topic| {
             let set = self.image.config(&Resource::topic(topic.name.clone()));
             row.parse(set.get(name)?).ok()
         });
-        own.unwrap_or_else(|| inherited(&self.config, row))
+        overridden.unwrap_or_else(|| inherited(&self.config, row))
     }
 
-    /// Is broker `id` able to lead, with the replica that metadata means? One whose log directory was lost or wiped comes back empty:
-    /// it must not lead as if nothing had been there (KIP-858).
+    /// Whether broker `id` is active and still has the replica that the metadata refers to. A replica whose log directory was lost or wiped
+    /// returns empty, and must not lead as if it were complete (KIP-858).
     fn can_lead(&self, id: i32, partition: &Partition) -> bool {
         self.image.is_active(id) && self.has_online_replica(id, partition)
     }
 
-    /// Does the replica of broker `id` lie in a log directory that works?
+    /// Whether the replica of broker `id` is in an online log directory.
     pub(super) fn has_online_replica(&self, id: i32, partition: &Partition) -> bool {
         let broker = self.image.brokers.get(&id);
         let directory = partition.directory(NodeId(id));
@@ -283,7 +284,7 @@ impl Controller {
             || broker.log_dirs.contains(&directory)
     }
 
-    /// The record that makes `next` of `before`; `None` if they are the same.
+    /// The record that turns `before` into `next`; `None` if they are the same.
     fn difference(&self, before: &Partition, next: &Partition) -> Option<PartitionChangeRecord> {
         let changed = |before: &Vec<i32>, next: &Vec<i32>| (before != next).then(|| next.clone());
         let mut record = PartitionChangeRecord {
@@ -299,7 +300,7 @@ impl Controller {
         if has_directories && next.directories != before.directories {
             record.directories = Some(next.directories.clone());
         }
-        // Whoever has a replica no more must notice: a word about the leader begins a new epoch, also of the same one.
+        // Removing a replica must bump the leader epoch, so that its broker notices. Setting the leader does that, even to the same one.
         let leaves = |id: &i32| !next.replicas.contains(id);
         if next.leader != before.leader || before.replicas.iter().any(leaves) {
             record.leader = next.leader.0;

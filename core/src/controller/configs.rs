@@ -1,13 +1,13 @@
-//! AlterConfigs and IncrementalAlterConfigs: how the properties of topics, brokers, groups and client-metrics subscriptions change.
+//! AlterConfigs and IncrementalAlterConfigs: changes the properties of topics, brokers, groups and client-metrics subscriptions.
 //!
-//! Of a resource everything changes that is asked for, or nothing. What a broker must check of its own properties it has checked before
+//! The changes of one resource succeed or fail together. A broker validates its own properties before it forwards the request
 //! (`api/alter_configs`).
 
 use std::collections::BTreeMap;
 
 use super::changes::UNCLEAN_ELECTION;
 use super::creation::weight;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, resources};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, resources};
 use crate::config::Value;
 use crate::config::table::Kind;
 use crate::metadata::{Resource, features};
@@ -16,24 +16,24 @@ use crate::wire::{ConfigRecord, ErrorCode, MetadataRecord, Str};
 
 /// The longest value of a property, in bytes.
 pub(super) const VALUE_BYTES_MAX: usize = 32_767;
-/// The directories of a broker that get no new replicas.
+/// The property that lists a broker's directories that get no new replicas.
 const CORDONED: &str = "cordoned.log.dirs";
 
-/// What becomes of a property, by Kafka's numbers.
+/// An operation of IncrementalAlterConfigs, with Kafka's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// It has this value.
+    /// Sets the value.
     Set = 0,
-    /// It has its default.
+    /// Restores the default.
     Delete = 1,
-    /// Its list has these items, too.
+    /// Adds items to a list.
     Append = 2,
-    /// Its list has these items no more.
+    /// Removes items from a list.
     Subtract = 3,
 }
 
 impl Operation {
-    /// The operation of a number.
+    /// The operation with this id, if there is one.
     #[must_use]
     pub fn from_id(id: i8) -> Option<Operation> {
         let all = [
@@ -45,7 +45,7 @@ impl Operation {
         all.into_iter().find(|operation| *operation as i8 == id)
     }
 
-    /// As Kafka names it.
+    /// The name that Kafka uses.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -57,37 +57,37 @@ impl Operation {
     }
 }
 
-/// What is asked of one property.
+/// The requested change of one property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The property.
     pub name: Str,
-    /// By [`Operation`]'s numbers, known or not.
+    /// The id of an [`Operation`], not yet validated.
     pub operation: i8,
-    /// The value or the items; nothing is the default.
+    /// The value, or the list items. Setting `None` restores the default.
     pub value: Option<Str>,
 }
 
-/// What is asked of the properties of one resource.
+/// The requested changes of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alteration {
-    /// Whose.
+    /// The resource to change.
     pub resource: Resource,
-    /// Of a name that comes more than once the last counts.
+    /// If a property appears more than once, its last change counts.
     pub changes: Vec<Change>,
-    /// A property that is not named gets its default (AlterConfigs).
+    /// Whether properties that are not listed return to their defaults (AlterConfigs).
     pub replaces: bool,
 }
 
-/// Properties that change, and what they are then; `None` is the default.
+/// The new values of the changed properties; `None` restores the default.
 type Changed = BTreeMap<String, Option<String>>;
 
 impl Alteration {
-    /// The properties that `before` become, all of them or none.
+    /// The new values that result from applying the changes to the properties `before`.
     ///
     /// # Errors
-    /// An operation that is unknown, or that the property does not have.
-    pub(crate) fn changed(&self, before: &BTreeMap<String, String>) -> Result<Changed, Refusal> {
+    /// An operation is unknown, or does not apply to the property's type.
+    pub(crate) fn changed(&self, before: &BTreeMap<String, String>) -> Result<Changed, ApiError> {
         let mut changed = Changed::new();
         for Change {
             name,
@@ -97,7 +97,7 @@ impl Alteration {
         {
             let unknown = || {
                 let why = format!("Unknown operations type {operation}");
-                Refusal::new(ErrorCode::INVALID_REQUEST, why)
+                ApiError::new(ErrorCode::INVALID_REQUEST, why)
             };
             let operation = Operation::from_id(*operation).ok_or_else(unknown)?;
             let value = value.as_deref();
@@ -120,21 +120,21 @@ impl Alteration {
         Ok(changed)
     }
 
-    /// What a list has after `items` came or went.
+    /// The value of a list property after `items` are appended or subtracted.
     fn items<'a>(
         &self,
         operation: Operation,
         name: &str,
         before: Option<&'a str>,
         items: &'a str,
-    ) -> Result<Vec<String>, Refusal> {
+    ) -> Result<Vec<String>, ApiError> {
         let row = resources::row(self.resource.kind, name);
         let Some(row) = row.filter(|row| row.kind == Kind::List) else {
             let why = format!(
                 "Can't {} to key {name} because its type is not LIST.",
                 operation.name()
             );
-            return Err(Refusal::new(ErrorCode::INVALID_CONFIG, why));
+            return Err(ApiError::new(ErrorCode::INVALID_CONFIG, why));
         };
         let before = match before {
             Some(text) => text.to_owned(),
@@ -149,7 +149,7 @@ impl Alteration {
         };
         let mut list = parts(&before);
         for item in parts(items) {
-            let at = list.iter().position(|own| *own == item);
+            let at = list.iter().position(|existing| *existing == item);
             match (operation, at) {
                 (Operation::Subtract, Some(at)) => {
                     list.remove(at);
@@ -163,17 +163,19 @@ impl Alteration {
 }
 
 impl Controller {
-    /// Alters each resource that may be altered, and says of the others why not; no resource comes twice. `by_broker`: the broker that it
-    /// concerns has seen the request, and lets it pass.
+    /// Alters each valid resource, and returns an error for each other one. No resource may appear twice. `by_broker` means that the broker
+    /// concerned has already validated the request.
     pub fn alter_configs(
         &mut self,
         alterations: &[&Alteration],
         by_broker: bool,
         validate_only: bool,
         mutants: &mut Mutants,
-    ) -> Outcome<Vec<Result<(), Refusal>>> {
-        let asked = alterations.iter().map(|own| own.changes.len().max(1));
-        if asked.sum::<usize>() > REQUEST_RECORDS_MAX {
+    ) -> Outcome<Vec<Result<(), ApiError>>> {
+        let counts = alterations
+            .iter()
+            .map(|alteration| alteration.changes.len().max(1));
+        if counts.sum::<usize>() > REQUEST_RECORDS_MAX {
             return excessive(alterations);
         }
         let mut records: Vec<MetadataRecord> = Vec::new();
@@ -189,7 +191,7 @@ impl Controller {
         if records.iter().map(weight).sum::<usize>() > REQUEST_RECORDS_MAX {
             return excessive(alterations);
         }
-        let is_set = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(own) if own.name == UNCLEAN_ELECTION);
+        let is_set = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(config) if config.name == UNCLEAN_ELECTION);
         if !validate_only && records.iter().any(is_set) {
             self.elect();
         }
@@ -205,7 +207,7 @@ impl Controller {
         &self,
         alteration: &Alteration,
         by_broker: bool,
-    ) -> Result<Vec<MetadataRecord>, Refusal> {
+    ) -> Result<Vec<MetadataRecord>, ApiError> {
         let resource = &alteration.resource;
         let before = self.image.config(resource);
         let mut changed = alteration.changed(before)?;
@@ -217,7 +219,7 @@ impl Controller {
             if resource.kind == Resource::BROKER && name == CORDONED {
                 self.check_cordoned(before.get(name), value.as_deref(), by_broker)?;
             }
-            self.check_minimum(resource, name, value.as_ref())?;
+            self.check_min_isr(resource, name, value.as_ref())?;
             match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => return Err(too_long()),
                 Some(value) => after.insert(name.clone(), value.clone()),
@@ -241,16 +243,17 @@ impl Controller {
         Ok(records.collect())
     }
 
-    /// A controller does not know the paths of a broker's directories: without the broker's word it only takes some out of the list.
+    /// The controller does not know a broker's directory paths. Unless the broker has validated the request, it only allows removals from the
+    /// list.
     fn check_cordoned(
         &self,
         before: Option<&String>,
         after: Option<&str>,
         by_broker: bool,
-    ) -> Result<(), Refusal> {
-        let refuse = |why: &str| Err(Refusal::new(ErrorCode::INVALID_CONFIG, why));
+    ) -> Result<(), ApiError> {
+        let reject = |why: &str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, why));
         if self.image.metadata_version() < features::CORDONED_DIRECTORIES_FROM {
-            return refuse(
+            return reject(
                 "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= 4.3-IV0",
             );
         }
@@ -266,15 +269,15 @@ impl Controller {
         if by_broker || after.all(|dir| before.contains(&dir)) {
             return Ok(());
         }
-        refuse(
+        reject(
             "When updating cordoned.log.dirs via controllers, the new value must be a subset of the current configuration value.",
         )
     }
 
-    fn check_exists(&self, resource: &Resource) -> Result<(), Refusal> {
+    fn check_exists(&self, resource: &Resource) -> Result<(), ApiError> {
         let name = &resource.name;
         if resource.kind == Resource::TOPIC && self.image.topics.id(name).is_none() {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 format!("The topic '{name}' does not exist."),
             ));
@@ -284,7 +287,7 @@ impl Controller {
             && !self.image.brokers.contains_key(&id)
             && !self.image.controllers.contains_key(&id)
         {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::BROKER_ID_NOT_REGISTERED,
                 format!("No node with id {id} found."),
             ));
@@ -293,20 +296,20 @@ impl Controller {
     }
 }
 
-/// More than one batch takes, in records or in bytes.
-fn excessive(alterations: &[&Alteration]) -> Outcome<Vec<Result<(), Refusal>>> {
+/// Rejects a request that exceeds one batch, in records or in bytes.
+fn excessive(alterations: &[&Alteration]) -> Outcome<Vec<Result<(), ApiError>>> {
     let why = "Unable to perform excessively large batch operation.";
-    let refusal = Refusal::new(ErrorCode::POLICY_VIOLATION, why);
+    let error = ApiError::new(ErrorCode::POLICY_VIOLATION, why);
     Outcome {
         records: Vec::new(),
-        response: vec![Err(refusal); alterations.len()],
+        response: vec![Err(error); alterations.len()],
     }
 }
 
-/// A value that no record takes.
-pub(super) fn too_long() -> Refusal {
+/// The error for a value that does not fit in a record.
+pub(super) fn too_long() -> ApiError {
     let why = format!(
         "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_BYTES_MAX} bytes."
     );
-    Refusal::new(ErrorCode::INVALID_CONFIG, why)
+    ApiError::new(ErrorCode::INVALID_CONFIG, why)
 }

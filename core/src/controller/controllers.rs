@@ -1,6 +1,6 @@
 //! ControllerRegistration and UnregisterController (KIP-919). A registration describes a controller; it does not make it a voter.
 
-use super::{Controller, Outcome, Refusal, Registration};
+use super::{ApiError, Controller, Outcome, Registration};
 use crate::metadata::features::{CONTROLLER_REGISTRATION_FROM, CONTROLLER_UNREGISTRATION_FROM};
 use crate::wire::controller_registration_request::{Feature, Listener};
 use crate::wire::register_controller_record::{ControllerEndpoint, ControllerFeature};
@@ -16,8 +16,8 @@ impl Controller {
         &mut self,
         request: &ControllerRegistrationRequest,
     ) -> Outcome<ControllerRegistrationResponse> {
-        let refusal = if !self.is_active() {
-            Refusal::bare(ErrorCode::NOT_CONTROLLER)
+        let error = if !self.is_active() {
+            ApiError::bare(ErrorCode::NOT_CONTROLLER)
         } else if self.image.metadata_version() < CONTROLLER_REGISTRATION_FROM {
             too_old("registration", CONTROLLER_REGISTRATION_FROM)
         } else {
@@ -32,8 +32,8 @@ impl Controller {
         Outcome {
             records: Vec::new(),
             response: ControllerRegistrationResponse {
-                error_code: refusal.code,
-                error_message: refusal.text(),
+                error_code: error.code,
+                error_message: error.text(),
                 ..Default::default()
             },
         }
@@ -45,14 +45,14 @@ impl Controller {
         request: &UnregisterControllerRequest,
     ) -> Outcome<UnregisterControllerResponse> {
         let controller_id = request.controller_id;
-        let refusal = if controller_id == self.file.node_id() {
+        let error = if controller_id == self.file.node_id() {
             let message = "The active controller cannot be unregistered.";
-            Refusal::new(ErrorCode::INVALID_REQUEST, message)
+            ApiError::new(ErrorCode::INVALID_REQUEST, message)
         } else if self.image.metadata_version() < CONTROLLER_UNREGISTRATION_FROM {
             too_old("unregistration", CONTROLLER_UNREGISTRATION_FROM)
         } else if !self.image.controllers.contains_key(&controller_id) {
             let message = format!("Controller {controller_id} is not registered.");
-            Refusal::new(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message)
+            ApiError::new(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message)
         } else {
             let record = UnregisterControllerRecord {
                 controller_id,
@@ -66,8 +66,8 @@ impl Controller {
         Outcome {
             records: Vec::new(),
             response: UnregisterControllerResponse {
-                error_code: refusal.code,
-                error_message: refusal.text(),
+                error_code: error.code,
+                error_message: error.text(),
                 ..Default::default()
             },
         }
@@ -125,7 +125,7 @@ pub(super) fn record(request: &ControllerRegistrationRequest) -> MetadataRecord 
     record.into()
 }
 
-fn too_old(operation: &str, level: i16) -> Refusal {
+fn too_old(operation: &str, level: i16) -> ApiError {
     let message = format!("Controller {operation} needs metadata.version {level} or higher.");
-    Refusal::new(ErrorCode::UNSUPPORTED_VERSION, message)
+    ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message)
 }

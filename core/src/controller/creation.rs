@@ -1,7 +1,7 @@
-//! Topics and partitions on their way into the metadata: at once if they are few, else in pieces inside a metadata transaction (KIP-868), so
-//! that a step stays short and a crash leaves all of them or none.
+//! Writes new topics and partitions: in one batch if they are few, otherwise in chunks inside a metadata transaction (KIP-868), so that a step
+//! stays short and a crash leaves all of them or none.
 //!
-//! Decides nothing: what may be created, and where, is settled before.
+//! Decides nothing: validation and placement come before.
 
 use std::collections::VecDeque;
 
@@ -13,19 +13,19 @@ use crate::wire::{BeginTransactionRecord, EndTransactionRecord, MetadataRecord};
 
 /// New partitions, and the topic if it is new.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Growth {
+pub(super) struct NewPartitions {
     /// The topic.
     pub(super) id: Uuid,
-    /// The records of a new topic itself and of its properties.
+    /// The TopicRecord and ConfigRecords of a new topic.
     pub(super) head: VecDeque<MetadataRecord>,
-    /// The number of the first of `placed`.
+    /// The partition index of the first entry of `placed`.
     pub(super) next: i32,
-    /// Where the new partitions go.
+    /// The placement of each new partition.
     pub(super) placed: VecDeque<Placed>,
 }
 
-impl Growth {
-    /// How many records it gives.
+impl NewPartitions {
+    /// The number of records left to write.
     pub(super) fn records(&self) -> usize {
         self.head.len() + self.placed.len()
     }
@@ -35,14 +35,14 @@ impl Growth {
     }
 }
 
-/// What is still to be written of a creation that takes several batches.
+/// The unwritten remainder of a creation that takes several batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Creation {
     begun: bool,
-    left: VecDeque<Growth>,
+    left: VecDeque<NewPartitions>,
 }
 
-/// For how many records one counts: a long property for one more with each KiB, so that a batch is bounded in bytes, too.
+/// How much a record counts towards a batch: 1, plus 1 for each KiB of a property's value, so that a batch is bounded in bytes too.
 pub(super) fn weight(record: &MetadataRecord) -> usize {
     match record {
         MetadataRecord::Config(config) => 1 + config.value.as_ref().map_or(0, |v| v.len() >> 10),
@@ -51,10 +51,14 @@ pub(super) fn weight(record: &MetadataRecord) -> usize {
 }
 
 impl Controller {
-    /// Writes what `growths` bring: at once, or from now on in pieces. A metadata version without transactions takes everything at once.
-    pub(super) fn grow(&mut self, growths: Vec<Growth>) -> Vec<VersionedRecord> {
-        let weight: usize = growths.iter().map(Growth::weight).sum();
-        let mut left = VecDeque::from(growths);
+    /// Writes `additions` at once, or starts a creation in chunks if they exceed one batch. A metadata version without transactions writes them
+    /// at once.
+    pub(super) fn write_new_partitions(
+        &mut self,
+        additions: Vec<NewPartitions>,
+    ) -> Vec<VersionedRecord> {
+        let weight: usize = additions.iter().map(NewPartitions::weight).sum();
+        let mut left = VecDeque::from(additions);
         if weight > self.batch_records
             && self.image.metadata_version() >= features::TRANSACTIONS_FROM
         {
@@ -65,41 +69,41 @@ impl Controller {
         self.write(records)
     }
 
-    /// Does a creation go on in pieces?
+    /// Whether a creation in chunks is in progress.
     #[must_use]
     pub fn is_creating(&self) -> bool {
         self.creation.is_some()
     }
 
-    /// The records of the next piece of a large creation, at least one; `None` if there is none, or no more.
-    pub fn go_on_creating(&mut self) -> Option<Vec<VersionedRecord>> {
+    /// The records of the next chunk of a large creation, at least one. `None` if no creation is in progress.
+    pub fn resume_creating(&mut self) -> Option<Vec<VersionedRecord>> {
         let Creation { begun, mut left } = self.creation.take()?;
         let begin = (!begun).then(|| BeginTransactionRecord {
             name: Some("Large creation".into()),
             ..Default::default()
         });
         let mut records: Vec<_> = begin.into_iter().map(MetadataRecord::from).collect();
-        let mut heavy = records.len();
-        while heavy < self.batch_records {
+        let mut batch_weight = records.len();
+        while batch_weight < self.batch_records {
             let Some(record) = self.next_record(&mut left) else {
                 records.push(EndTransactionRecord::default().into());
                 return Some(self.write(records));
             };
-            heavy += weight(&record);
+            batch_weight += weight(&record);
             records.push(record);
         }
         self.creation = Some(Creation { begun: true, left });
         Some(self.write(records))
     }
 
-    fn next_record(&self, left: &mut VecDeque<Growth>) -> Option<MetadataRecord> {
-        while let Some(growth) = left.front_mut() {
-            if let Some(record) = growth.head.pop_front() {
+    fn next_record(&self, left: &mut VecDeque<NewPartitions>) -> Option<MetadataRecord> {
+        while let Some(addition) = left.front_mut() {
+            if let Some(record) = addition.head.pop_front() {
                 return Some(record);
             }
-            if let Some(placed) = growth.placed.pop_front() {
-                let record = self.new_partition(growth.id, growth.next, placed);
-                growth.next += 1;
+            if let Some(placed) = addition.placed.pop_front() {
+                let record = self.new_partition(addition.id, addition.next, placed);
+                addition.next += 1;
                 return Some(record);
             }
             left.pop_front();

@@ -1,7 +1,7 @@
-//! Log directories that fail while the broker runs: their partitions lose this broker as a leader, then the registration loses the
-//! directories (KIP-858).
+//! Handles log directories that fail while their broker runs. The broker first loses the leadership of their partitions, and then the
+//! directories are removed from its registration (KIP-858).
 //!
-//! Knows nothing of disks: it is told which directories still work.
+//! Knows nothing of disks: the broker reports which directories are still online.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::ids::{NodeId, Uuid};
 use crate::metadata::Partition;
 use crate::wire::BrokerRegistrationChangeRecord;
 
-/// Directories that have failed, and how far the partitions were looked at.
+/// A directory failure that is being handled. `from` is the last partition that was scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LostDirectories {
     node: NodeId,
@@ -20,7 +20,7 @@ pub(super) struct LostDirectories {
 }
 
 impl Controller {
-    /// Notes that of the log directories of `node` only those in `online` work.
+    /// Notes that only the log directories in `online` still work on `node`.
     pub fn lose_directories(&mut self, node: NodeId, online: Vec<Uuid>) {
         let Some(me) = &mut self.me else {
             return;
@@ -35,13 +35,13 @@ impl Controller {
         });
     }
 
-    /// The records of the next piece that lost directories ask for, none if the piece changes nothing; `None` when there is nothing
-    /// to do, or the start has not ended.
-    pub fn go_on_with_directories(&mut self) -> Option<Vec<VersionedRecord>> {
+    /// The records of the next chunk of a directory failure, which may be empty. `None` if there is nothing to do, or while other jobs are
+    /// queued.
+    pub fn resume_directory_failure(&mut self) -> Option<Vec<VersionedRecord>> {
         let LostDirectories { node, online, from } = self.lost.take_if(|_| self.jobs.is_empty())?;
         let broker = self.image.brokers.get(&node.0)?;
         let known = &broker.log_dirs;
-        // A registration without directories says nothing about them: the metadata version has no room for it.
+        // Under a metadata version without directories, a registration lists none, so there is nothing to change.
         if online.is_empty() || known.iter().all(|id| online.contains(id)) {
             return None;
         }

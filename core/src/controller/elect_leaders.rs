@@ -1,10 +1,10 @@
-//! ElectLeaders: an operator asks for the preferred leaders, or for any leader at any price. KIP-460.
+//! ElectLeaders: an operator requests a preferred or an unclean election. KIP-460.
 //!
-//! What it elects `unclean.leader.election.enable` need not allow: the operator has decided.
+//! An operator's unclean election does not need `unclean.leader.election.enable`.
 
 use super::election::Election;
 use super::topics::timed_out;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
 use crate::ids::NodeId;
 use crate::metadata::{Partition, Topic};
 use crate::wire::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -25,11 +25,11 @@ impl Controller {
             1 => Election::Unclean,
             other => {
                 let why = format!("Unknown election type {other}");
-                return refused(request, &Refusal::new(ErrorCode::INVALID_REQUEST, why));
+                return rejected(request, &ApiError::new(ErrorCode::INVALID_REQUEST, why));
             }
         };
         if named.is_none_or(|named| !named.is_empty()) && timed_out(request.timeout_ms) {
-            return refused(request, &Refusal::bare(ErrorCode::REQUEST_TIMED_OUT));
+            return rejected(request, &ApiError::bare(ErrorCode::REQUEST_TIMED_OUT));
         }
         let mut records = Vec::new();
         let mut elect = |name: &Str, topic: Option<&Topic>, index: i32| {
@@ -38,12 +38,12 @@ impl Controller {
         };
         let results = match named {
             Some(named) => {
-                let results = named.iter().map(|own| {
-                    let topic = self.image.topics.by_name(&own.topic);
-                    let partitions = own.partitions.iter();
-                    let partitions =
-                        partitions.map(|index| result(*index, elect(&own.topic, topic, *index)));
-                    topic_result(&own.topic, partitions.collect())
+                let results = named.iter().map(|requested| {
+                    let topic = self.image.topics.by_name(&requested.topic);
+                    let partitions = requested.partitions.iter();
+                    let partitions = partitions
+                        .map(|index| result(*index, elect(&requested.topic, topic, *index)));
+                    topic_result(&requested.topic, partitions.collect())
                 });
                 results.collect()
             }
@@ -52,17 +52,17 @@ impl Controller {
                     let partitions = topic.partitions.keys();
                     let partitions = partitions
                         .map(|index| result(*index, elect(&topic.name, Some(topic), *index)));
-                    // Who has the leader that was asked for is not told.
-                    let told =
-                        partitions.filter(|own| own.error_code != ErrorCode::ELECTION_NOT_NEEDED);
-                    topic_result(&topic.name, told.collect())
+                    // Partitions that need no election are left out of the response.
+                    let reported = partitions
+                        .filter(|result| result.error_code != ErrorCode::ELECTION_NOT_NEEDED);
+                    topic_result(&topic.name, reported.collect())
                 });
                 results.collect()
             }
         };
         if records.len() > REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
-            return refused(request, &Refusal::new(ErrorCode::POLICY_VIOLATION, why));
+            return rejected(request, &ApiError::new(ErrorCode::POLICY_VIOLATION, why));
         }
         let response = ElectLeadersResponse {
             replica_election_results: results,
@@ -80,8 +80,8 @@ impl Controller {
         topic: Option<&Topic>,
         index: i32,
         election: Election,
-    ) -> Result<PartitionChangeRecord, Refusal> {
-        let unknown = |why: String| Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
+    ) -> Result<PartitionChangeRecord, ApiError> {
+        let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let topic = topic.ok_or_else(|| unknown(format!("No such topic as {name}")))?;
         let partition = topic.partitions.get(&index);
         let partition =
@@ -89,21 +89,21 @@ impl Controller {
         let (is_needed, unavailable) = match election {
             Election::Unclean => (
                 partition.leader == NodeId::NONE,
-                Refusal::new(
+                ApiError::new(
                     ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
                     "Eligible topic partition leaders are not available.",
                 ),
             ),
             Election::Online | Election::Preferred => (
                 !has_preferred_leader(partition),
-                Refusal::new(
+                ApiError::new(
                     ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
                     "The preferred leader was not available.",
                 ),
             ),
         };
         if !is_needed {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::ELECTION_NOT_NEEDED,
                 "Leader election not needed for topic partition.",
             ));
@@ -122,7 +122,7 @@ impl Controller {
     }
 }
 
-/// Does the first replica lead?
+/// Whether the first replica is the leader.
 pub(super) fn has_preferred_leader(partition: &Partition) -> bool {
     partition.replicas.first() == Some(&partition.leader.0)
 }
@@ -135,28 +135,28 @@ fn topic_result(name: &Str, partition_result: Vec<PartitionResult>) -> ReplicaEl
     }
 }
 
-fn result(partition_id: i32, outcome: Result<(), Refusal>) -> PartitionResult {
-    let refusal = outcome.err();
+fn result(partition_id: i32, outcome: Result<(), ApiError>) -> PartitionResult {
+    let error = outcome.err();
     PartitionResult {
         partition_id,
-        error_code: refusal.as_ref().map_or(ErrorCode::NONE, |own| own.code),
-        error_message: refusal.and_then(|own| own.text()),
+        error_code: error.as_ref().map_or(ErrorCode::NONE, |error| error.code),
+        error_message: error.and_then(|error| error.text()),
         ..Default::default()
     }
 }
 
-/// Nothing is elected, and everything that `request` names has the same reason.
-fn refused(request: &ElectLeadersRequest, refusal: &Refusal) -> Outcome<ElectLeadersResponse> {
+/// Elects nothing, and returns the same error for every partition of `request`.
+fn rejected(request: &ElectLeadersRequest, error: &ApiError) -> Outcome<ElectLeadersResponse> {
     let named = request.topic_partitions.iter().flatten();
-    let results = named.map(|own| {
-        let partitions = own.partitions.iter();
-        let partitions = partitions.map(|index| result(*index, Err(refusal.clone())));
-        topic_result(&own.topic, partitions.collect())
+    let results = named.map(|topic| {
+        let partitions = topic.partitions.iter();
+        let partitions = partitions.map(|index| result(*index, Err(error.clone())));
+        topic_result(&topic.topic, partitions.collect())
     });
     Outcome {
         records: Vec::new(),
         response: ElectLeadersResponse {
-            error_code: refusal.code,
+            error_code: error.code,
             replica_election_results: results.collect(),
             ..Default::default()
         },

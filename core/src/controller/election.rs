@@ -1,44 +1,44 @@
-//! Who leads a partition, who is eligible, and when a reassignment is over. KIP-455, KIP-966.
+//! The rules for a partition's leader, its eligible leader replicas, and the completion of a reassignment. KIP-455, KIP-966.
 //!
-//! Looks at one partition, and is told who is able to lead. Writes nothing.
+//! Works on one partition; the caller says which brokers can lead. Writes nothing.
 
 use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
 use crate::metadata::Partition;
 
-/// `leader_recovery_state` of a leader that was elected although it may lack records, and has not dealt with that yet.
+/// The `leader_recovery_state` of a leader from an unclean election, until it reports that it has recovered.
 pub(super) const RECOVERING: i8 = 1;
 
-/// Who may be elected.
+/// The type of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Election {
-    /// A replica that has everything that was committed: who leads already, or the first that can.
+    /// Elects a replica that has all committed records: the current leader, or else the first that can lead.
     Online,
-    /// The same, but the first replica takes precedence over who leads.
+    /// The same, but the first replica takes precedence over the current leader.
     Preferred,
-    /// If no such replica can lead, one that lacks records: what it lacks is lost.
+    /// If no such replica can lead, elects one that may lack committed records, which are then lost.
     Unclean,
 }
 
-/// What a topic and the cluster say about replicas.
+/// The settings of the topic and the cluster that govern an election.
 pub(super) struct Rules {
     pub(super) election: Election,
-    /// `min.insync.replicas`: where there are fewer replicas, all of them.
+    /// `min.insync.replicas`. An election caps it at the number of replicas.
     pub(super) min_isr: usize,
-    /// Replicas that have everything that was committed are eligible to lead (KIP-966).
+    /// Whether the ELR is enabled: replicas outside the ISR that have all committed records may lead (KIP-966).
     pub(super) elr: bool,
 }
 
-/// What a partition goes through on its way to its next state.
+/// The steps that compute a partition's next state.
 pub(super) trait Steps {
-    /// Others are in sync. Who is no more stays eligible.
+    /// Replaces the ISR. If the ELR is enabled, the members that leave move to it.
     fn replace_isr(&mut self, rules: &Rules, isr: Vec<i32>);
 
-    /// A reassignment ends if nothing is missing: what it adds is in sync, and what is left is no worse than before.
+    /// Completes a reassignment if all added replicas are in sync, and the remaining ISR is no weaker than before.
     fn end_reassignment(&mut self);
 
-    /// Somebody leads who is able to, or nobody.
+    /// Sets the leader to a replica for which `able` holds, or to none.
     fn elect(&mut self, rules: &Rules, able: impl Fn(i32) -> bool);
 }
 
@@ -57,7 +57,7 @@ impl Steps for Partition {
         let isr: Vec<i32> = self.isr.iter().filter(stays).copied().collect();
         let replicas: Vec<i32> = self.replicas.iter().filter(stays).copied().collect();
         let is_in_sync = |id: &i32| isr.contains(id);
-        // With fewer replicas than before each must be in sync, or the rest could be worse than what there was.
+        // When the replication factor falls, all remaining replicas must be in sync, or the ISR could end up weaker than before.
         let shrinks = adding.len() < removing.len();
         if adding.is_empty() && removing.is_empty()
             || isr.is_empty()
@@ -85,12 +85,12 @@ impl Steps for Partition {
         let can_lead = |id: &i32| complete.contains(id) && able(*id);
         let preferred = self.replicas.first().copied();
         let preferred = preferred.filter(|_| rules.election == Election::Preferred);
-        let mut heirs = preferred
+        let mut candidates = preferred
             .into_iter()
             .chain([former.0])
             .chain(self.replicas.iter().copied());
-        let heir = heirs.find(can_lead);
-        // Nobody has everything for certain: who led last has the most.
+        let clean_leader = candidates.find(can_lead);
+        // No replica is known to be complete, and the last leader has the most records.
         let last_known = match self.last_known_elr.as_slice() {
             [last] if rules.elr && complete.is_empty() && self.replicas.contains(last) => {
                 Some(*last)
@@ -100,8 +100,8 @@ impl Steps for Partition {
         let any = self.replicas.iter().copied();
         let any = any.filter(|_| rules.election == Election::Unclean);
         let mut last_resorts = last_known.into_iter().chain(any);
-        let leader = heir.or_else(|| last_resorts.find(|id| able(*id)));
-        if heir.is_none() && leader.is_some() {
+        let leader = clean_leader.or_else(|| last_resorts.find(|id| able(*id)));
+        if clean_leader.is_none() && leader.is_some() {
             self.leader_recovery_state = RECOVERING;
             self.elr.clear();
         }
@@ -110,7 +110,7 @@ impl Steps for Partition {
             self.isr = vec![leader];
         }
         self.leader = leader.map_or(NodeId::NONE, NodeId);
-        // From here on the ISR commits without the others.
+        // The ISR can now commit without the ELR, whose members may then lack committed records.
         let min_isr = rules.min_isr.min(self.replicas.len());
         if self.isr.len() >= min_isr || !rules.elr && leader.is_some() {
             self.elr.clear();

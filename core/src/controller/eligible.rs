@@ -1,18 +1,18 @@
-//! Eligible leader replicas while `min.insync.replicas` changes (KIP-966).
+//! Keeps eligible leader replicas correct when `min.insync.replicas` changes (KIP-966).
 //!
-//! Who has left the ISR is eligible only as long as the rest cannot commit without it. So all nodes must go by the same minimum, which is in the
-//! metadata alone, and a new one ends what the old one proved.
+//! A replica that has left the ISR is eligible only while the ISR is too small to commit without it. All nodes must therefore use the same
+//! minimum, which comes from the metadata alone, and a new minimum invalidates the ELR.
 
 use super::changes::MIN_INSYNC_REPLICAS;
-use super::{Controller, Refusal};
+use super::{ApiError, Controller};
 use crate::metadata::{Resource, Topic};
 use crate::wire::{
     ClearElrRecord, ConfigRecord, ErrorCode, MetadataRecord, PartitionChangeRecord, Str,
 };
 
 impl Controller {
-    /// What must be in the metadata before eligible leader replicas are kept: a minimum for the cluster, and none of a single broker.
-    pub(super) fn one_minimum(&self) -> Vec<MetadataRecord> {
+    /// The records that must precede enabling the ELR: they set a cluster-wide `min.insync.replicas`, and remove those of single brokers.
+    pub(super) fn unify_min_isr(&self) -> Vec<MetadataRecord> {
         let set = |resource: &Resource| {
             self.image
                 .config(resource)
@@ -24,39 +24,39 @@ impl Controller {
             let minimum = self.file.int(MIN_INSYNC_REPLICAS);
             records.push(record(cluster.name, Some(minimum.to_string())));
         }
-        let own = self.image.configs.keys();
-        let own = own.filter(|own| own.kind == Resource::BROKER && !own.name.is_empty());
-        let own = own.filter(|own| set(own));
-        records.extend(own.map(|own| record(own.name.clone(), None)));
+        let resources = self.image.configs.keys();
+        let brokers = resources.filter(|key| key.kind == Resource::BROKER && !key.name.is_empty());
+        let brokers = brokers.filter(|broker| set(broker));
+        records.extend(brokers.map(|broker| record(broker.name.clone(), None)));
         records
     }
 
-    /// May the property `name` of `resource` get this value while eligible leader replicas are kept?
-    pub(super) fn check_minimum(
+    /// While the ELR is enabled, rejects changing one broker's `min.insync.replicas`, and removing the cluster's.
+    pub(super) fn check_min_isr(
         &self,
         resource: &Resource,
         name: &str,
         value: Option<&String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if resource.kind != Resource::BROKER || name != MIN_INSYNC_REPLICAS || !self.keeps_elr() {
             return Ok(());
         }
-        let refuse = |why: &str| Err(Refusal::new(ErrorCode::INVALID_CONFIG, why));
+        let reject = |why: &str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, why));
         if !resource.name.is_empty() {
-            return refuse(
+            return reject(
                 "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
             );
         }
         match value {
             Some(_) => Ok(()),
             None => {
-                refuse("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
+                reject("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
             }
         }
     }
 
-    /// What must follow the records of new properties: where the minimum changes, nobody is eligible any more. But where nobody leads, nobody commits,
-    /// and who was eligible still has everything: such a partition keeps what it has, or it would never have a leader again.
+    /// The records that must follow new properties: a change of `min.insync.replicas` clears the ELR. A partition without a leader commits
+    /// nothing, so its eligible replicas still have all committed records. It keeps its ELR, or it would never get a leader again.
     pub(super) fn end_eligibility(&self, properties: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for property in properties {
@@ -85,18 +85,19 @@ impl Controller {
     }
 }
 
-/// Who is eligible in each partition of `topic` that nobody leads.
+/// The records that restore the ELR of each partition of `topic` that has no leader.
 fn leaderless(topic: &Topic) -> impl Iterator<Item = MetadataRecord> {
     let partitions = topic.partitions.iter();
-    let partitions = partitions.filter(|(_, own)| own.leader.0 == -1);
-    let known =
-        partitions.filter(|(_, own)| !(own.elr.is_empty() && own.last_known_elr.is_empty()));
-    known.map(|(index, own)| {
+    let partitions = partitions.filter(|(_, partition)| partition.leader.0 == -1);
+    let known = partitions.filter(|(_, partition)| {
+        !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
+    });
+    known.map(|(index, partition)| {
         let change = PartitionChangeRecord {
             topic_id: topic.id,
             partition_id: *index,
-            eligible_leader_replicas: Some(own.elr.clone()),
-            last_known_elr: Some(own.last_known_elr.clone()),
+            eligible_leader_replicas: Some(partition.elr.clone()),
+            last_known_elr: Some(partition.last_known_elr.clone()),
             ..Default::default()
         };
         change.into()

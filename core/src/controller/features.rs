@@ -1,10 +1,10 @@
 //! UpdateFeatures: the feature levels that the cluster finalizes (KIP-584, KIP-1022).
 //!
-//! All levels of a request change, or none. Does not say what a level means.
+//! The updates of a request succeed or fail together. The meaning of each level is in `metadata/features`.
 
 use std::collections::BTreeMap;
 
-use super::{Controller, Outcome, Refusal};
+use super::{ApiError, Controller, Outcome};
 use crate::ids::NodeId;
 use crate::metadata::features::{self, Supported};
 use crate::wire::update_features_response::UpdatableFeatureResult;
@@ -13,16 +13,16 @@ use crate::wire::{
     UpdateFeaturesResponse,
 };
 
-/// `upgrade_type`: the level may not fall.
+/// The `upgrade_type` that allows no downgrade.
 const UPGRADE: i8 = 1;
-/// It may fall where nothing is lost.
+/// Allows a downgrade that loses no metadata.
 const SAFE_DOWNGRADE: i8 = 2;
-/// It may fall at any price.
+/// Allows a downgrade that may lose metadata.
 const UNSAFE_DOWNGRADE: i8 = 3;
-/// Up to this version the answer names each feature.
+/// Up to this version the response has a result for each feature.
 const RESULTS_UP_TO: i16 = 1;
 
-/// What UpdateFeatures needs to know of the quorum.
+/// The quorum's state that UpdateFeatures depends on.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumFeatures {
     /// The current `kraft.version`.
@@ -43,22 +43,27 @@ impl Controller {
     ) -> Outcome<UpdateFeaturesResponse> {
         let updates = request.feature_updates.iter();
         let updates: BTreeMap<&Str, (i16, i8)> = updates
-            .map(|own| (&own.feature, (own.max_version_level, own.upgrade_type)))
+            .map(|update| {
+                (
+                    &update.feature,
+                    (update.max_version_level, update.upgrade_type),
+                )
+            })
             .collect();
         let mut levels = Vec::new();
-        let mut asked = updates.iter();
-        let metadata_version = asked.find(|(name, _)| **name == features::METADATA_VERSION);
+        let mut requested = updates.iter();
+        let metadata_version = requested.find(|(name, _)| **name == features::METADATA_VERSION);
         let metadata_version = metadata_version.map(|(_, (level, _))| *level);
         let metadata_version = metadata_version.unwrap_or(self.image.metadata_version());
         for (name, (level, upgrade_type)) in updates {
             let checked = self.check_level(name, level, upgrade_type, quorum);
             let checked = checked.and_then(|()| check_dependency(name, level, metadata_version));
-            if let Err(refusal) = checked {
-                let why = refusal.message.unwrap_or_default();
+            if let Err(error) = checked {
+                let why = error.message.unwrap_or_default();
                 return Outcome {
                     records: Vec::new(),
                     response: UpdateFeaturesResponse {
-                        error_code: refusal.code,
+                        error_code: error.code,
                         error_message: Some(Str::sentence(format!(
                             "The update failed for all features since the following feature had an error: {why}"
                         ))),
@@ -67,7 +72,7 @@ impl Controller {
                 };
             }
             if *name == features::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0 {
-                levels.extend(self.one_minimum());
+                levels.extend(self.unify_min_isr());
             }
             if name != features::KRAFT_VERSION {
                 let record = FeatureLevelRecord {
@@ -86,8 +91,8 @@ impl Controller {
             records.extend(self.write(registrations));
         }
         let updated = request.feature_updates.iter();
-        let updated = updated.map(|own| UpdatableFeatureResult {
-            feature: own.feature.clone(),
+        let updated = updated.map(|update| UpdatableFeatureResult {
+            feature: update.feature.clone(),
             error_message: Some("NONE".into()),
             ..Default::default()
         });
@@ -98,7 +103,7 @@ impl Controller {
         Outcome { records, response }
     }
 
-    /// What this node must tell of itself that the metadata version `before` had no room for.
+    /// The records that add the parts of this node's registrations that the metadata version `before` could not hold.
     fn registrations_since(&self, before: i16) -> Vec<MetadataRecord> {
         let Some(me) = &self.me else {
             return Vec::new();
@@ -125,38 +130,38 @@ impl Controller {
         level: i16,
         upgrade_type: i8,
         quorum: &QuorumFeatures,
-    ) -> Result<(), Refusal> {
-        let refuse = |why: &str| {
+    ) -> Result<(), ApiError> {
+        let reject = |why: &str| {
             let why = format!("Invalid update version {level} for feature {name}. {why}");
-            Err(Refusal::new(ErrorCode::INVALID_UPDATE_VERSION, why))
+            Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, why))
         };
         if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&upgrade_type) {
-            return refuse("The controller does not support the given upgrade type.");
+            return reject("The controller does not support the given upgrade type.");
         }
         if level < 0 {
-            return refuse("A feature version cannot be less than 0.");
+            return reject("A feature version cannot be less than 0.");
         }
         if let Some(why) = self.unsupported(name, level, &quorum.voters) {
-            return refuse(&why);
+            return reject(&why);
         }
         let now = match name.as_str() {
             features::KRAFT_VERSION => quorum.kraft_version,
             name => self.image.features.get(name).copied().unwrap_or(0),
         };
         if level < now && upgrade_type == UPGRADE {
-            return refuse(
+            return reject(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
             );
         }
         if level > now && upgrade_type != UPGRADE {
-            return refuse("Can't downgrade to a newer version.");
+            return reject("Can't downgrade to a newer version.");
         }
         match name.as_str() {
             features::KRAFT_VERSION if level < now => {
-                refuse("Can't downgrade the version of this feature.")
+                reject("Can't downgrade the version of this feature.")
             }
             features::KRAFT_VERSION if level > now => {
-                quorum.upgrade_obstacle.as_deref().map_or(Ok(()), refuse)
+                quorum.upgrade_obstacle.as_deref().map_or(Ok(()), reject)
             }
             features::METADATA_VERSION if level < now && features::metadata_changed(level, now) => {
                 let why = match upgrade_type {
@@ -169,52 +174,48 @@ impl Controller {
                 };
                 let why =
                     format!("Unsupported metadata.version downgrade from {now} to {level}. {why}");
-                Err(Refusal::new(ErrorCode::INVALID_UPDATE_VERSION, why))
+                Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, why))
             }
             _ => Ok(()),
         }
     }
 
-    /// Who does not support `level` of the feature `name`, if somebody does not.
+    /// A message that names the first node that does not support `level` of the feature `name`, if there is one.
     fn unsupported(&self, name: &str, level: i16, voters: &[NodeId]) -> Option<String> {
-        let reason = |who: String, least: i16, most: i16| match () {
-            () if (least..=most).contains(&level) => None,
-            () if most == 0 => Some(format!("{who} does not support this feature.")),
-            () => Some(format!("{who} only supports versions {least}-{most}")),
+        let reason = |node: String, min: i16, max: i16| match () {
+            () if (min..=max).contains(&level) => None,
+            () if max == 0 => Some(format!("{node} does not support this feature.")),
+            () => Some(format!("{node} only supports versions {min}-{max}")),
         };
-        let own = features::SUPPORTED.iter().find(|own| own.name == name);
-        let (least, most) = own.map_or((0, 0), |Supported { min, max, .. }| (*min, *max));
+        let range = features::SUPPORTED.iter().find(|range| range.name == name);
+        let (min, max) = range.map_or((0, 0), |Supported { min, max, .. }| (*min, *max));
         let me = format!("Local controller {}", self.file.node_id());
         let brokers = self.image.brokers.values().map(|broker| {
             let mut features = broker.features.iter();
-            let own = features.find(|own| own.name == name);
-            let (least, most) = own.map_or((0, 0), |own| {
-                (own.min_supported_version, own.max_supported_version)
+            let range = features.find(|range| range.name == name);
+            let (min, max) = range.map_or((0, 0), |range| {
+                (range.min_supported_version, range.max_supported_version)
             });
-            (format!("Broker {}", broker.broker_id), least, most)
+            (format!("Broker {}", broker.broker_id), min, max)
         });
         let is_remote = |id: i32| id != self.file.node_id();
         let controllers = self.image.controllers.values();
         let controllers = controllers.filter(|controller| is_remote(controller.controller_id));
         let controllers = controllers.map(|controller| {
             let range = controller.features.iter().find(|range| range.name == name);
-            let (least, most) = range.map_or((0, 0), |range| {
+            let (min, max) = range.map_or((0, 0), |range| {
                 (range.min_supported_version, range.max_supported_version)
             });
-            (
-                format!("Controller {}", controller.controller_id),
-                least,
-                most,
-            )
+            (format!("Controller {}", controller.controller_id), min, max)
         });
         let can_register = self.image.metadata_version() >= features::CONTROLLER_REGISTRATION_FROM;
         let unregistered = voters.iter().find(|id| {
             can_register && is_remote(id.0) && !self.image.controllers.contains_key(&id.0)
         });
-        std::iter::once((me, least, most))
+        std::iter::once((me, min, max))
             .chain(brokers)
             .chain(controllers)
-            .find_map(|(who, least, most)| reason(who, least, most))
+            .find_map(|(node, min, max)| reason(node, min, max))
             .or_else(|| {
                 unregistered.map(|id| {
                     format!("controller {id} has not registered, and may not support this feature")
@@ -223,8 +224,8 @@ impl Controller {
     }
 }
 
-/// Does `metadata_version` have room for what a feature says at `level`?
-fn check_dependency(name: &Str, level: i16, metadata_version: i16) -> Result<(), Refusal> {
+/// Checks that `metadata_version` is high enough for `level` of the feature `name`.
+fn check_dependency(name: &Str, level: i16, metadata_version: i16) -> Result<(), ApiError> {
     let needed = features::needed_metadata_version(name, level);
     if name == features::METADATA_VERSION || metadata_version >= needed {
         return Ok(());
@@ -232,5 +233,5 @@ fn check_dependency(name: &Str, level: i16, metadata_version: i16) -> Result<(),
     let why = format!(
         "Invalid update version {level} for feature {name}. {name} could not be set to {level} because it depends on metadata.version level {needed}"
     );
-    Err(Refusal::new(ErrorCode::INVALID_UPDATE_VERSION, why))
+    Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, why))
 }

@@ -1,8 +1,8 @@
-//! The controller: pure decisions over the metadata. A request gives records and a response; the state is the replay of the
-//! records.
+//! The controller: pure decisions over the metadata. A request yields records and a response; the state is the replay of the records. KIP-500,
+//! KIP-631.
 //!
-//! It may run ahead of what is committed, so the response to a request must wait until its records are. Never writes to a log,
-//! never waits and never answers by itself; KIP-500, KIP-631.
+//! The state includes uncommitted records, so a response must wait until its records are committed. Never writes to a log, never waits, and
+//! never sends a response itself.
 
 mod acls;
 mod alter_partition;
@@ -55,17 +55,17 @@ use crate::mutant::Mutants;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, MetadataRecord, Str};
 
-/// The most records that one request may give. As with Kafka.
+/// The most records that one request may produce, as in Kafka.
 const REQUEST_RECORDS_MAX: usize = 10_000;
 
-/// At most so many partitions of topics that are gone are forgotten in one piece.
-const FORGOTTEN_AT_ONCE: usize = 1_000;
+/// The most partitions of deleted topics that one step removes from the replica counts.
+const FORGOTTEN_PER_STEP: usize = 1_000;
 
 /// A record and the version to write it in.
 pub type VersionedRecord = (MetadataRecord, i16);
 
-/// What a request came to: records to append as one batch (none if nothing changes), and the response to give when they are
-/// committed. A large creation gives its records later ([`Controller::go_on_creating`]), and its response waits for the last of them.
+/// The result of a request: records to append as one batch (none if nothing changes), and the response to send once they are committed. A large
+/// creation produces its records later ([`Controller::resume_creating`]), and its response waits for the last of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome<R> {
     /// Already part of the controller's state.
@@ -74,24 +74,24 @@ pub struct Outcome<R> {
     pub response: R,
 }
 
-/// Why a part of a request is refused.
+/// The error code and message with which a request, or a part of one, is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ApiError {
     pub(crate) code: ErrorCode,
     pub(crate) message: Option<String>,
 }
 
-impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Refusal {
-        Refusal {
+impl ApiError {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> ApiError {
+        ApiError {
             code,
             message: Some(message.into()),
         }
     }
 
-    /// Where Kafka gives a code alone.
-    pub(crate) fn bare(code: ErrorCode) -> Refusal {
-        Refusal {
+    /// An error without a message, for the cases in which Kafka sends none.
+    pub(crate) fn bare(code: ErrorCode) -> ApiError {
+        ApiError {
             code,
             message: None,
         }
@@ -109,31 +109,31 @@ pub struct Controller {
     image: Image,
     /// `server.properties`.
     file: Config,
-    /// The same with dynamic properties over it.
+    /// `file` with the dynamic properties applied.
     config: Config,
-    /// Who this controller is in this life, once it decides.
+    /// This node's registration; `None` unless the controller is active.
     me: Option<Registration>,
     jobs: VecDeque<Job>,
     sessions: brokers::Sessions,
-    /// Brokers that have said something since this controller became active.
-    spoke: BTreeSet<i32>,
-    /// Brokers that wait to register again, each with the epoch of the life that has ended.
+    /// Brokers that have contacted this controller since it became active.
+    contacted: BTreeSet<i32>,
+    /// Restarted brokers that wait to register again, each with the epoch of its previous incarnation.
     restarted: BTreeMap<i32, i64>,
-    /// When leaders are balanced next.
+    /// When the next automatic leader rebalance is due.
     balance_at: Option<Instant>,
-    /// Directories that failed and are not dealt with yet.
+    /// A directory failure that is not fully handled yet.
     lost: Option<LostDirectories>,
-    /// A creation whose records go on in pieces.
+    /// A creation that is being written in chunks.
     creation: Option<Creation>,
     /// The most records of a creation in one batch.
     batch_records: usize,
-    /// How many topic ids were drawn: each gets another number of the keyed randomness.
+    /// The number of topic ids generated so far. It keys the random draw of the next one.
     topic_ids: u64,
     /// Topics whose names have `.` or `_`, by their name with every `.` as `_`: two such names would share metrics.
     collisions: BTreeMap<String, BTreeSet<Str>>,
-    /// How many replicas lie in each log directory.
+    /// The number of replicas in each log directory.
     replicas: BTreeMap<Uuid, u64>,
-    /// Topics that are gone, with the partitions whose replicas are still counted.
+    /// Deleted topics, with the partitions that `replicas` still counts.
     removed: Vec<Topic>,
 }
 
@@ -148,7 +148,7 @@ impl Controller {
             me: None,
             jobs: VecDeque::new(),
             sessions: brokers::Sessions::new(),
-            spoke: BTreeSet::new(),
+            contacted: BTreeSet::new(),
             restarted: BTreeMap::new(),
             balance_at: None,
             lost: None,
@@ -161,12 +161,12 @@ impl Controller {
         }
     }
 
-    /// Writes at most so many records of a creation as one batch. For the simulator.
+    /// Sets the most records of a creation in one batch. For the simulator.
     pub fn resize(&mut self, batch_records: usize) {
         self.batch_records = batch_records;
     }
 
-    /// True while what was decided earlier still goes on in pieces: no request may change the metadata meanwhile.
+    /// True while earlier decisions are still being written in chunks. No request may change the metadata meanwhile.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         self.is_creating() || !self.jobs.is_empty() || self.lost.is_some()
@@ -178,10 +178,10 @@ impl Controller {
         &self.image
     }
 
-    /// Replays a batch of the log that an earlier life wrote.
+    /// Replays a batch of the metadata log that this controller has not written since it became active.
     ///
     /// # Errors
-    /// A record contradicts what came before it.
+    /// A record contradicts the records before it.
     pub fn replay(
         &mut self,
         last: Offset,
@@ -202,10 +202,10 @@ impl Controller {
         self.image.epoch = epoch;
     }
 
-    /// Applies records of our own and gives each its version.
+    /// Applies records that this controller has decided, and gives each its version.
     ///
     /// # Panics
-    /// If a record contradicts the state that it was made from: a broken rule of ours.
+    /// If a record contradicts the state that it was made from, which is a bug in the controller.
     fn write(&mut self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
         let metadata_version = self.image.metadata_version();
         let mut delta = Delta::default();
@@ -224,7 +224,7 @@ impl Controller {
         records.into_iter().map(version).collect()
     }
 
-    /// Brings the indexes to the image after `delta`.
+    /// Updates the derived state for the changes in `delta`.
     fn index(&mut self, delta: Delta) {
         if delta.configures_brokers() {
             let dynamic = self.image.dynamic(self.file.node_id());
@@ -282,13 +282,13 @@ impl Controller {
         }
     }
 
-    /// Takes a piece of the replicas of topics that are gone out of the count: true if there were any.
+    /// Removes one chunk of the deleted topics' replicas from the directory counts. Returns true if there were any.
     pub fn forget_removed(&mut self) -> bool {
         let mut forgotten = 0;
         while let Some(topic) = self
             .removed
             .last_mut()
-            .filter(|_| forgotten < FORGOTTEN_AT_ONCE)
+            .filter(|_| forgotten < FORGOTTEN_PER_STEP)
         {
             forgotten += 1;
             match topic.partitions.pop_first() {

@@ -1,6 +1,6 @@
-//! Names of topics: which are allowed, which would be mistaken for one another.
+//! Topic names: which are valid, and which collide in metric names.
 //!
-//! Knows no topic that exists.
+//! Knows nothing of existing topics.
 
 /// The longest name: with `-` and a partition number it is still a file name.
 const NAME_BYTES_MAX: usize = 249;
@@ -12,13 +12,13 @@ const INTERNAL: [&str; 3] = [
     "__share_group_state",
 ];
 
-/// The topic of the metadata log, which nobody may create.
+/// The topic of the metadata log, which clients may not create.
 pub(super) const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Checks the name of a topic.
+/// Validates a topic name.
 ///
 /// # Errors
-/// Why it may not be, as Kafka says it.
+/// Kafka's message for the invalid name.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
     let why = match name {
         "" => "the empty string is not allowed".to_owned(),
@@ -45,12 +45,12 @@ pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL.contains(&name)
 }
 
-/// Could the name be mistaken for another in the names of metrics?
+/// Whether the name could collide with another in metric names, where `.` becomes `_`.
 pub(super) fn may_collide(name: &str) -> bool {
     name.contains(['.', '_'])
 }
 
-/// What names that could be mistaken for one another have in common.
+/// The normalized form that colliding names share.
 pub(super) fn unified(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -1,11 +1,11 @@
-//! Where replicas go: which brokers can get them, and on each broker the log directory with the fewest replicas.
+//! Replica placement: chooses the brokers, and on each broker the log directory with the fewest replicas.
 //!
 //! Writes nothing.
 
 use std::collections::BTreeMap;
 
 use super::racks::Racks;
-use super::{Controller, Refusal};
+use super::{ApiError, Controller};
 use crate::ids::Uuid;
 use crate::rng::Rng;
 use crate::wire::{ErrorCode, RegisterBrokerRecord};
@@ -18,29 +18,34 @@ pub(super) struct Placed {
 }
 
 impl Controller {
-    /// Places `count` partitions with `factor` replicas each; the first of each is not fenced. `extra` as with
+    /// Places `count` partitions with `factor` replicas each. The first replica of each is unfenced. For `extra`, see
     /// [`in_directories`](Controller::in_directories).
-    pub(super) fn place(
+    pub(super) fn place_partitions(
         &self,
         count: i32,
         factor: i16,
         rng: &Rng,
         extra: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Vec<Placed>, Refusal> {
-        let refuse =
-            |message: String| Err(Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
+    ) -> Result<Vec<Placed>, ApiError> {
+        let reject = |message: String| {
+            Err(ApiError::new(
+                ErrorCode::INVALID_REPLICATION_FACTOR,
+                message,
+            ))
+        };
         if factor <= 0 {
-            return refuse(format!(
+            return reject(format!(
                 "Invalid replication factor {factor}: the replication factor must be positive."
             ));
         }
         let brokers = self.image.brokers.values();
-        let usable = brokers.filter(|own| !own.in_controlled_shutdown && has_open_directory(own));
+        let usable =
+            brokers.filter(|broker| !broker.in_controlled_shutdown && has_open_directory(broker));
         let usable: Vec<(i32, Option<&str>, bool)> = usable
-            .map(|own| (own.broker_id, own.rack.as_deref(), own.fenced))
+            .map(|broker| (broker.broker_id, broker.rack.as_deref(), broker.fenced))
             .collect();
         if usable.iter().all(|(_, _, fenced)| *fenced) {
-            return refuse(
+            return reject(
                 "All brokers are currently fenced, or have all their log directories cordoned."
                     .to_owned(),
             );
@@ -48,17 +53,17 @@ impl Controller {
         let total = usable.len();
         let factor = usize::from(factor.unsigned_abs());
         if factor > total {
-            return refuse(format!(
+            return reject(format!(
                 "The target replication factor of {factor} cannot be reached because only {total} broker(s) are registered or some brokers have all their log directories cordoned."
             ));
         }
         let mut racks = Racks::new(usable.into_iter(), rng, self.topic_ids);
-        let placed = (0..count).map(|_| self.in_directories(racks.place(factor), extra));
+        let placed = (0..count).map(|_| self.in_directories(racks.next_replicas(factor), extra));
         Ok(placed.collect())
     }
 
-    /// Gives each replica the directory of its broker that has the fewest, `extra` being those that this request has placed.
-    /// A broker whose directories take no new replicas, or that is not known, chooses itself: [`Uuid::UNASSIGNED`]. One that tells no
+    /// Assigns each replica to its broker's directory with the fewest replicas. `extra` counts those that this request has already placed. An
+    /// unknown broker, or one whose directories are all cordoned, gets [`Uuid::UNASSIGNED`] and chooses itself. A broker that has registered no
     /// directories gets [`Uuid::ZERO`].
     pub(super) fn in_directories(
         &self,
@@ -95,16 +100,20 @@ impl Controller {
         }
     }
 
-    /// Checks replicas that a request names itself; `factor` is what earlier partitions of the topic have.
+    /// Validates a manual assignment. `factor` is the replication factor of the topic's earlier partitions.
     pub(super) fn check_replicas(
         &self,
         replicas: &[i32],
         factor: Option<usize>,
-    ) -> Result<(), Refusal> {
-        let refuse =
-            |message: String| Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+    ) -> Result<(), ApiError> {
+        let reject = |message: String| {
+            Err(ApiError::new(
+                ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+                message,
+            ))
+        };
         if replicas.is_empty() {
-            return refuse(
+            return reject(
                 "The manual partition assignment includes an empty replica list.".to_owned(),
             );
         }
@@ -112,23 +121,23 @@ impl Controller {
         sorted.sort_unstable();
         for (at, id) in sorted.iter().enumerate() {
             let Some(broker) = self.image.brokers.get(id) else {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes broker {id}, but no such broker is registered."
                 ));
             };
             if !has_open_directory(broker) {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
                 ));
             }
             if at > 0 && sorted[at - 1] == *id {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes the broker {id} more than once."
                 ));
             }
         }
         match factor {
-            Some(factor) if factor != replicas.len() => refuse(format!(
+            Some(factor) if factor != replicas.len() => reject(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with previous partitions, which have {factor} replica(s).",
                 replicas.len()
             )),
@@ -136,7 +145,7 @@ impl Controller {
         }
     }
 
-    /// Those of `replicas` that can be in sync from the start.
+    /// The initial ISR: the `replicas` whose brokers are active.
     pub(super) fn first_isr(&self, replicas: &[i32]) -> Vec<i32> {
         replicas
             .iter()
@@ -146,7 +155,7 @@ impl Controller {
     }
 }
 
-/// Does one of its log directories take new replicas? A broker that tells no directories is taken at its word.
+/// Whether the broker has a log directory that is not cordoned. One that has registered no directories is assumed to.
 fn has_open_directory(broker: &RegisterBrokerRecord) -> bool {
     let cordoned = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
     let mut directories = broker.log_dirs.iter();

@@ -1,19 +1,19 @@
-//! Blocks of producer ids: a broker takes one and gives its ids to producers (KIP-730).
+//! Allocates blocks of producer ids to brokers (KIP-730).
 //!
-//! Gives no single id.
+//! The brokers assign the single ids to producers.
 
 use super::{Controller, Outcome};
 use crate::wire::ProducerIdsRecord;
 
-/// How many ids a block has.
+/// The number of ids in a block.
 pub const PRODUCER_ID_BLOCK: i32 = 1000;
 
-/// Ids that one broker may give away, none of them twice.
+/// A range of ids that one broker may assign, each at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The first.
+    /// The first id.
     pub first: i64,
-    /// How many, never negative.
+    /// The number of ids, never negative.
     pub len: i32,
 }
 

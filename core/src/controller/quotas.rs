@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
 use crate::config::quotas::QuotaKind;
 use crate::metadata::quotas::{self, CLIENT_ID, IP, QuotaEntity, USER};
 use crate::quota::MutationBudget;
@@ -10,7 +10,7 @@ use crate::wire::alter_client_quotas_request::OpData;
 use crate::wire::alter_client_quotas_response::{EntityData, EntryData};
 use crate::wire::{AlterClientQuotasRequest, AlterClientQuotasResponse, ErrorCode, MetadataRecord};
 
-/// A value this close above a whole number counts as whole.
+/// A value that exceeds an integer by at most this much counts as an integer.
 const FRACTION_MAX: f64 = 1e-6;
 
 impl Controller {
@@ -33,7 +33,7 @@ impl Controller {
         if changes.values().flatten().flatten().count() > REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
             for change in changes.values_mut() {
-                *change = Err(Refusal::new(ErrorCode::POLICY_VIOLATION, why));
+                *change = Err(ApiError::new(ErrorCode::POLICY_VIOLATION, why));
             }
         }
         let results = changes.iter();
@@ -55,7 +55,7 @@ impl Controller {
         &self,
         entity: &QuotaEntity,
         operations: &[OpData],
-    ) -> Result<Vec<MetadataRecord>, Refusal> {
+    ) -> Result<Vec<MetadataRecord>, ApiError> {
         let mut values = BTreeMap::new();
         for operation in operations {
             let (key, value) = (
@@ -69,7 +69,9 @@ impl Controller {
         let is_ip = check_entity(entity)?;
         // Apache Kafka may have written a quota for a host name, and it must be possible to remove that.
         let mut existing = self.image.quotas.range((entity.clone(), "".into())..);
-        let exists = existing.next().is_some_and(|((own, _), _)| own == entity);
+        let exists = existing
+            .next()
+            .is_some_and(|((other, _), _)| other == entity);
         if let Some(name) = quotas::host_name(entity)
             && (!exists || values.values().any(Option::is_some))
         {
@@ -91,10 +93,10 @@ impl Controller {
 }
 
 /// Charges the creation or deletion of one topic's `partitions`.
-pub(super) fn spend(budget: &mut MutationBudget, partitions: usize) -> Result<(), Refusal> {
+pub(super) fn spend(budget: &mut MutationBudget, partitions: usize) -> Result<(), ApiError> {
     match budget.spend(partitions) {
         true => Ok(()),
-        false => Err(Refusal::new(
+        false => Err(ApiError::new(
             ErrorCode::THROTTLING_QUOTA_EXCEEDED,
             "The client has exceeded its controller_mutation_rate.",
         )),
@@ -102,7 +104,7 @@ pub(super) fn spend(budget: &mut MutationBudget, partitions: usize) -> Result<()
 }
 
 /// Returns whether the entity is an address.
-fn check_entity(entity: &QuotaEntity) -> Result<bool, Refusal> {
+fn check_entity(entity: &QuotaEntity) -> Result<bool, ApiError> {
     for (kind, name) in entity {
         if ![USER, CLIENT_ID, IP].contains(&kind.as_str()) {
             return Err(invalid(format!("Unknown quota entity type {kind}")));
@@ -120,15 +122,15 @@ fn check_entity(entity: &QuotaEntity) -> Result<bool, Refusal> {
     }
 }
 
-fn check_value(is_ip: bool, key: &str, value: f64) -> Result<(), Refusal> {
+fn check_value(is_ip: bool, key: &str, value: f64) -> Result<(), ApiError> {
     let kind = QuotaKind::from_key(key).filter(|kind| is_ip == (*kind == QuotaKind::Connection));
-    let whole_max = match kind {
+    let integer_max = match kind {
         None => return Err(invalid(format!("Invalid configuration key {key}"))),
         Some(QuotaKind::Produce | QuotaKind::Fetch) => Some(i64::MAX as f64),
         Some(QuotaKind::Connection) => Some(f64::from(i32::MAX)),
         Some(QuotaKind::Request | QuotaKind::Mutation) => None,
     };
-    match whole_max {
+    match integer_max {
         _ if !value.is_finite() || value <= 0.0 => {
             Err(invalid(format!("{key} must be a finite number above 0.")))
         }
@@ -140,11 +142,11 @@ fn check_value(is_ip: bool, key: &str, value: f64) -> Result<(), Refusal> {
     }
 }
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_REQUEST, message)
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
-fn result(entity: &QuotaEntity, error: Option<&Refusal>) -> EntryData {
+fn result(entity: &QuotaEntity, error: Option<&ApiError>) -> EntryData {
     let parts = entity.iter().map(|(kind, name)| EntityData {
         entity_type: kind.clone(),
         entity_name: name.clone(),
@@ -152,7 +154,7 @@ fn result(entity: &QuotaEntity, error: Option<&Refusal>) -> EntryData {
     });
     EntryData {
         error_code: error.map_or(ErrorCode::NONE, |error| error.code),
-        error_message: error.and_then(Refusal::text),
+        error_message: error.and_then(ApiError::text),
         entity: parts.collect(),
         ..Default::default()
     }

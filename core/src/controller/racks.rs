@@ -1,7 +1,7 @@
-//! Which brokers get the replicas of new partitions: racks in turn, and the brokers of each rack in turn. KIP-36.
+//! Rack-aware placement: round-robin over the racks, and over the brokers of each rack. KIP-36.
 //!
-//! The replicas of a partition lie in as many racks as there are, and brokers lead about as many partitions as their neighbours in the rack. A
-//! broker that is fenced gets a replica only where its rack has no other left, and never the first one, which is to lead.
+//! A partition's replicas span as many racks as possible, and the brokers of a rack lead about equally many partitions. A fenced broker gets a
+//! replica only if its rack has no other broker left, and never the first replica, which will lead.
 
 use std::collections::BTreeMap;
 
@@ -12,30 +12,30 @@ pub(super) struct Racks<'a> {
     racks: Vec<Rack>,
     /// The rack that the next partition begins with.
     next: usize,
-    /// Brokers that are not fenced: after so many partitions the order is drawn anew.
+    /// The number of unfenced brokers. The order is shuffled after this many partitions.
     unfenced: usize,
-    /// Partitions since it was.
+    /// Partitions placed since the last shuffle.
     placed: usize,
     draws: Draws<'a>,
 }
 
 #[derive(Default)]
 struct Rack {
-    unfenced: Turns,
-    fenced: Turns,
+    unfenced: RoundRobin,
+    fenced: RoundRobin,
 }
 
-/// Brokers who take turns.
+/// A list of brokers that are chosen round-robin.
 #[derive(Default)]
-struct Turns {
+struct RoundRobin {
     brokers: Vec<i32>,
-    /// Whose turn it is first.
+    /// The index at which the current partition starts, modulo the length.
     first: usize,
-    /// How many have had theirs with this partition.
+    /// The number of brokers chosen for the current partition.
     taken: usize,
 }
 
-/// One random choice after another about the same topic.
+/// The sequence of random choices for one topic.
 struct Draws<'a> {
     rng: &'a Rng,
     topic: u64,
@@ -56,22 +56,22 @@ impl Draws<'_> {
     }
 }
 
-impl Turns {
+impl RoundRobin {
     fn next(&mut self) -> Option<i32> {
         let at = (self.taken < self.brokers.len()).then(|| self.first + self.taken)?;
         self.taken += 1;
         Some(self.brokers[at % self.brokers.len()])
     }
 
-    /// The next partition begins with another broker, if this one had any.
-    fn go_on(&mut self) {
+    /// Moves to the next partition. It starts at the next broker, if the current one used this list.
+    fn advance(&mut self) {
         self.first += usize::from(self.taken > 0);
         self.taken = 0;
     }
 }
 
 impl Rack {
-    fn turns(&mut self) -> [&mut Turns; 2] {
+    fn lists(&mut self) -> [&mut RoundRobin; 2] {
         [&mut self.unfenced, &mut self.fenced]
     }
 
@@ -81,7 +81,7 @@ impl Rack {
 }
 
 impl<'a> Racks<'a> {
-    /// Brokers with their racks, and whether they are fenced; `topic` is what the random choices are about.
+    /// Takes each broker's id, rack and fenced flag. `topic` keys the random choices.
     pub(super) fn new<'b>(
         brokers: impl Iterator<Item = (i32, Option<&'b str>, bool)>,
         rng: &'a Rng,
@@ -89,14 +89,14 @@ impl<'a> Racks<'a> {
     ) -> Racks<'a> {
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         for (id, rack, fenced) in brokers {
-            let [unfenced, others] = racks.entry(rack).or_default().turns();
-            let turns = if fenced { others } else { unfenced };
-            turns.brokers.push(id);
+            let [unfenced, others] = racks.entry(rack).or_default().lists();
+            let list = if fenced { others } else { unfenced };
+            list.brokers.push(id);
         }
         let mut racks: Vec<Rack> = racks.into_values().collect();
         let mut draws = Draws { rng, topic, nth: 0 };
-        for turns in racks.iter_mut().flat_map(Rack::turns) {
-            turns.first = draws.below(turns.brokers.len());
+        for list in racks.iter_mut().flat_map(Rack::lists) {
+            list.first = draws.below(list.brokers.len());
         }
         Racks {
             next: draws.below(racks.len()),
@@ -107,12 +107,12 @@ impl<'a> Racks<'a> {
         }
     }
 
-    /// The brokers of the next partition, who is to lead first. `factor` is no more than there are brokers.
-    pub(super) fn place(&mut self, factor: usize) -> Vec<i32> {
+    /// The replicas of the next partition, the leader first. `factor` must not exceed the number of brokers.
+    pub(super) fn next_replicas(&mut self, factor: usize) -> Vec<i32> {
         if self.placed == self.unfenced {
             self.draws.shuffle(&mut self.racks);
-            for turns in self.racks.iter_mut().flat_map(Rack::turns) {
-                self.draws.shuffle(&mut turns.brokers);
+            for list in self.racks.iter_mut().flat_map(Rack::lists) {
+                self.draws.shuffle(&mut list.brokers);
             }
             self.placed = 0;
         }
@@ -127,7 +127,7 @@ impl<'a> Racks<'a> {
                 break;
             }
         }
-        // The rack of the leader has had its turn in the first round.
+        // The first round skips the leader's rack, which already has a replica.
         for rack in order
             .clone()
             .filter(|rack| first != Some(*rack))
@@ -138,8 +138,8 @@ impl<'a> Racks<'a> {
             }
             replicas.extend(self.racks[rack].next());
         }
-        for turns in self.racks.iter_mut().flat_map(Rack::turns) {
-            turns.go_on();
+        for list in self.racks.iter_mut().flat_map(Rack::lists) {
+            list.advance();
         }
         self.next = (self.next + 1) % count;
         self.placed += 1;
@@ -158,7 +158,9 @@ mod tests {
     fn placed(brokers: &[Broker], partitions: usize, factor: usize, seed: u8) -> Vec<Vec<i32>> {
         let rng = Rng::new([seed; 32]);
         let mut racks = Racks::new(brokers.iter().copied(), &rng, 3);
-        (0..partitions).map(|_| racks.place(factor)).collect()
+        (0..partitions)
+            .map(|_| racks.next_replicas(factor))
+            .collect()
     }
 
     fn leaderships(placed: &[Vec<i32>]) -> BTreeMap<i32, usize> {
@@ -207,7 +209,7 @@ mod tests {
                 assert_eq!(replicas[2], 2);
             }
         }
-        // A rack with nobody else gives its fenced broker, as by Kafka.
+        // As in Kafka, a rack with no other broker contributes its fenced one.
         let brokers = [
             (1, Some("a"), false),
             (2, Some("b"), true),

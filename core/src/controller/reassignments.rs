@@ -1,14 +1,14 @@
-//! AlterPartitionReassignments and ListPartitionReassignments: replicas move to other brokers. KIP-455, KIP-860.
+//! AlterPartitionReassignments and ListPartitionReassignments: moves replicas to other brokers. KIP-455, KIP-860.
 //!
-//! New replicas come first; who is to go stays until they are in sync. The change of the ISR that completes them ends the reassignment
-//! (`election`).
+//! New replicas are added first, and the old ones stay until the new ones are in sync. The ISR change that adds the last of them completes the
+//! reassignment (`election`).
 
 use std::collections::BTreeMap;
 
 use super::changes::UNCLEAN_ELECTION;
 use super::election::RECOVERING;
 use super::topics::timed_out;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
 use crate::config::Value;
 use crate::ids::{NodeId, Uuid};
 use crate::metadata::{Image, Partition, Topic};
@@ -26,34 +26,34 @@ use crate::wire::{
 };
 
 impl Controller {
-    /// Begins, changes or takes back the reassignment of each partition of `request` for which that may be.
+    /// Starts, replaces or cancels the reassignment of each valid partition of `request`.
     pub fn alter_partition_reassignments(
         &mut self,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         if !request.topics.is_empty() && timed_out(request.timeout_ms) {
-            return refused(request, &Refusal::bare(ErrorCode::REQUEST_TIMED_OUT));
+            return rejected(request, &ApiError::bare(ErrorCode::REQUEST_TIMED_OUT));
         }
         let mut placed = BTreeMap::new();
         let mut records: Vec<MetadataRecord> = Vec::new();
         let mut responses = Vec::with_capacity(request.topics.len());
-        for asked in &request.topics {
-            let partitions = asked.partitions.iter().map(|own| {
+        for topic in &request.topics {
+            let partitions = topic.partitions.iter().map(|partition| {
                 let may_resize = request.allow_replication_factor_change;
-                let outcome = self.reassign(&asked.name, own, may_resize, &mut placed);
+                let outcome = self.reassign(&topic.name, partition, may_resize, &mut placed);
                 let outcome =
                     outcome.map(|change| records.extend(change.map(MetadataRecord::from)));
-                result(own.partition_index, outcome.err().as_ref())
+                result(partition.partition_index, outcome.err().as_ref())
             });
             responses.push(ReassignableTopicResponse {
-                name: asked.name.clone(),
+                name: topic.name.clone(),
                 partitions: partitions.collect(),
                 ..Default::default()
             });
         }
         if records.len() > REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
-            return refused(request, &Refusal::new(ErrorCode::POLICY_VIOLATION, why));
+            return rejected(request, &ApiError::new(ErrorCode::POLICY_VIOLATION, why));
         }
         let response = AlterPartitionReassignmentsResponse {
             allow_replication_factor_change: request.allow_replication_factor_change,
@@ -70,21 +70,21 @@ impl Controller {
     fn reassign(
         &self,
         name: &str,
-        asked: &ReassignablePartition,
+        requested: &ReassignablePartition,
         may_resize: bool,
         placed: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Option<PartitionChangeRecord>, Refusal> {
-        let index = asked.partition_index;
-        let unknown = |why: String| Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
+    ) -> Result<Option<PartitionChangeRecord>, ApiError> {
+        let index = requested.partition_index;
+        let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let topic = self.image.topics.by_name(name);
         let topic =
             topic.ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
         let partition = topic.partitions.get(&index);
         let partition = partition
             .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-        let next = match &asked.replicas {
-            Some(replicas) => self.moved(partition, replicas, may_resize, placed)?,
-            None => self.moved_back(topic, index, partition)?,
+        let next = match &requested.replicas {
+            Some(replicas) => self.with_target(partition, replicas, may_resize, placed)?,
+            None => self.reverted(topic, index, partition)?,
         };
         let change = self.reassigned(topic.id, partition, next);
         Ok(change.map(|change| PartitionChangeRecord {
@@ -94,14 +94,14 @@ impl Controller {
         }))
     }
 
-    /// A partition on its way to `target`: with all replicas that it has and is to have.
-    fn moved(
+    /// The partition's state during a reassignment to `target`: it has both the old and the new replicas.
+    fn with_target(
         &self,
         partition: &Partition,
         target: &[i32],
         may_resize: bool,
         placed: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Partition, Refusal> {
+    ) -> Result<Partition, ApiError> {
         self.check_replicas(target, None)?;
         let before = partition.replicas.len() - partition.removing_replicas.len();
         if !may_resize && before != target.len() {
@@ -109,7 +109,7 @@ impl Controller {
                 "The replication factor is changed from {before} to {}",
                 target.len()
             );
-            return Err(Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
+            return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
         }
         let beyond = |some: &[i32], others: &[i32]| {
             let mut beyond: Vec<i32> = some.to_vec();
@@ -117,7 +117,7 @@ impl Controller {
             beyond.sort_unstable();
             beyond
         };
-        // What another reassignment was adding has never belonged to it. It goes at once, unless no other replica has all committed records.
+        // Replicas that a previous reassignment was still adding are removed at once, unless no other replica has all committed records.
         let former = beyond(&partition.replicas, &partition.adding_replicas);
         let stays = |id: &i32| target.contains(id) || former.contains(id);
         let present = match keeps_committed(partition, stays) {
@@ -143,15 +143,15 @@ impl Controller {
         })
     }
 
-    /// A partition as it was before its reassignment began.
-    fn moved_back(
+    /// The partition's state after its reassignment is cancelled.
+    fn reverted(
         &self,
         topic: &Topic,
         index: i32,
         partition: &Partition,
-    ) -> Result<Partition, Refusal> {
+    ) -> Result<Partition, ApiError> {
         if !is_reassigned(partition) {
-            return Err(Refusal::bare(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
+            return Err(ApiError::bare(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS));
         }
         let stays = |id: &i32| !partition.adding_replicas.contains(id);
         let mut next = partition.clone();
@@ -163,13 +163,13 @@ impl Controller {
         next.adding_replicas.clear();
         next.removing_replicas.clear();
         if !keeps_committed(partition, stays) {
-            // All that is in sync is new: one of the former replicas would lead without what came since.
+            // Only new replicas are in sync, so an original replica would lead without the latest committed records.
             if self.topic_property(topic.id, UNCLEAN_ELECTION) != Value::Boolean(true) {
                 let why = format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader election.",
                     topic.name
                 );
-                return Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+                return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
             }
             next.isr.extend(next.replicas.first());
             next.leader_recovery_state = RECOVERING;
@@ -178,26 +178,26 @@ impl Controller {
     }
 }
 
-/// Does a replica stay that has all committed records? Where the ISR is empty, those are in the ELR, or else with the last known leader.
+/// Whether a replica with all committed records remains. If the ISR is empty, those replicas are the ELR, or else the last known leader.
 fn keeps_committed(partition: &Partition, stays: impl Fn(&i32) -> bool) -> bool {
     let sets = [&partition.isr, &partition.elr, &partition.last_known_elr];
     let complete = sets.into_iter().find(|set| !set.is_empty());
     complete.is_none_or(|set| set.iter().any(stays))
 }
 
-/// The reassignments that go on, of all topics or of those that `request` names.
+/// The ongoing reassignments of the topics that `request` names, or of all topics.
 #[must_use]
 pub fn list_partition_reassignments(
     image: &Image,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let told = |topic: &Topic, partitions: &mut dyn Iterator<Item = (&i32, &Partition)>| {
-        let ongoing = partitions.filter(|(_, own)| is_reassigned(own));
-        let ongoing = ongoing.map(|(index, own)| OngoingPartitionReassignment {
+    let describe = |topic: &Topic, partitions: &mut dyn Iterator<Item = (&i32, &Partition)>| {
+        let ongoing = partitions.filter(|(_, partition)| is_reassigned(partition));
+        let ongoing = ongoing.map(|(index, partition)| OngoingPartitionReassignment {
             partition_index: *index,
-            replicas: own.replicas.clone(),
-            adding_replicas: own.adding_replicas.clone(),
-            removing_replicas: own.removing_replicas.clone(),
+            replicas: partition.replicas.clone(),
+            adding_replicas: partition.adding_replicas.clone(),
+            removing_replicas: partition.removing_replicas.clone(),
             ..Default::default()
         });
         let partitions: Vec<_> = ongoing.collect();
@@ -210,16 +210,16 @@ pub fn list_partition_reassignments(
     let topics = match &request.topics {
         None => {
             let all = image.topics.iter();
-            all.filter_map(|topic| told(topic, &mut topic.partitions.iter()))
+            all.filter_map(|topic| describe(topic, &mut topic.partitions.iter()))
                 .collect()
         }
         Some(named) => {
-            let named = named.iter().filter_map(|asked| {
-                let topic = image.topics.by_name(&asked.name)?;
-                let indexes = asked.partition_indexes.iter();
+            let named = named.iter().filter_map(|requested| {
+                let topic = image.topics.by_name(&requested.name)?;
+                let indexes = requested.partition_indexes.iter();
                 let mut partitions =
                     indexes.filter_map(|index| Some((index, topic.partitions.get(index)?)));
-                told(topic, &mut partitions)
+                describe(topic, &mut partitions)
             });
             named.collect()
         }
@@ -234,25 +234,25 @@ fn is_reassigned(partition: &Partition) -> bool {
     !(partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty())
 }
 
-fn result(partition_index: i32, refusal: Option<&Refusal>) -> ReassignablePartitionResponse {
+fn result(partition_index: i32, error: Option<&ApiError>) -> ReassignablePartitionResponse {
     ReassignablePartitionResponse {
         partition_index,
-        error_code: refusal.map_or(ErrorCode::NONE, |own| own.code),
-        error_message: refusal.and_then(Refusal::text),
+        error_code: error.map_or(ErrorCode::NONE, |error| error.code),
+        error_message: error.and_then(ApiError::text),
         ..Default::default()
     }
 }
 
-/// Nothing is reassigned, and every partition has the same reason.
-fn refused(
+/// Reassigns nothing, and returns the same error for every partition of `request`.
+fn rejected(
     request: &AlterPartitionReassignmentsRequest,
-    refusal: &Refusal,
+    error: &ApiError,
 ) -> Outcome<AlterPartitionReassignmentsResponse> {
-    let responses = request.topics.iter().map(|asked| {
-        let partitions = asked.partitions.iter();
-        let partitions = partitions.map(|own| result(own.partition_index, Some(refusal)));
+    let responses = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter();
+        let partitions = partitions.map(|partition| result(partition.partition_index, Some(error)));
         ReassignableTopicResponse {
-            name: asked.name.clone(),
+            name: topic.name.clone(),
             partitions: partitions.collect(),
             ..Default::default()
         }
@@ -260,8 +260,8 @@ fn refused(
     Outcome {
         records: Vec::new(),
         response: AlterPartitionReassignmentsResponse {
-            error_code: refusal.code,
-            error_message: refusal.text(),
+            error_code: error.code,
+            error_message: error.text(),
             responses: responses.collect(),
             ..Default::default()
         },

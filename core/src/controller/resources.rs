@@ -1,10 +1,10 @@
-//! What the properties of a topic, a broker, a group or a client-metrics subscription may be, all of one resource together.
+//! Validates the complete set of properties of a topic, a broker, a group or a client-metrics subscription.
 //!
-//! Looks at no other resource and writes no record.
+//! Reads no other resource, and writes no record.
 
 use std::collections::BTreeMap;
 
-use super::{Refusal, check_topic_name};
+use super::{ApiError, check_topic_name};
 use crate::config::log::{check_topic, inherited};
 use crate::config::table::{self, Property};
 use crate::config::{Config, Value};
@@ -15,7 +15,7 @@ type Properties = BTreeMap<String, String>;
 
 /// Time between two pushes of a client's metrics, in ms.
 const PUSH_INTERVAL: std::ops::RangeInclusive<i64> = 100..=3_600_000;
-/// What a client-metrics subscription can tell clients by.
+/// The client attributes that a client-metrics subscription can match on.
 const MATCHED: [&str; 6] = [
     "client_id",
     "client_instance_id",
@@ -25,7 +25,8 @@ const MATCHED: [&str; 6] = [
     "client_source_port",
 ];
 
-/// Properties of a group and the broker's properties that bound them. The order is Kafka's: the first that is broken is told.
+/// Group properties, each with the broker properties for its minimum and maximum. They are checked in Kafka's order, and the first error is
+/// returned.
 const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
     (
         "consumer.heartbeat.interval.ms",
@@ -94,12 +95,12 @@ const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
     ),
 ];
 
-/// May `properties` be everything that is set for `resource`?
+/// Validates `properties` as the complete set of overrides of `resource`.
 pub(super) fn check(
     config: &Config,
     resource: &Resource,
     properties: &Properties,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let name = resource.name.as_str();
     match resource.kind {
         Resource::TOPIC if name.is_empty() => {
@@ -107,7 +108,7 @@ pub(super) fn check(
         }
         Resource::TOPIC => {
             check_topic_name(name)
-                .map_err(|why| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
+                .map_err(|why| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
             check_topic(config, properties).map_err(|error| invalid(error.message))
         }
         Resource::BROKER if name.is_empty() => Ok(()),
@@ -131,15 +132,15 @@ pub(super) fn check(
     }
 }
 
-fn malformed(why: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_REQUEST, why)
+fn malformed(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, why)
 }
 
-fn invalid(why: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_CONFIG, why)
+fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_CONFIG, why)
 }
 
-fn check_client_metrics(properties: &Properties) -> Result<(), Refusal> {
+fn check_client_metrics(properties: &Properties) -> Result<(), ApiError> {
     let row = |name: &str| {
         table::position(&table::CLIENT_METRICS, name).map(|at| &table::CLIENT_METRICS[at])
     };
@@ -167,7 +168,7 @@ fn check_client_metrics(properties: &Properties) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Is it `client_id=PATTERN` or the like? Whether the pattern is a regular expression shows when clients are matched.
+/// Whether `text` has a form such as `client_id=PATTERN`. The regular expression itself is not validated here.
 fn is_match(text: &str) -> bool {
     let mut parts = text.trim_end_matches('=').split('=');
     let what = parts
@@ -176,7 +177,7 @@ fn is_match(text: &str) -> bool {
     what && parts.next().is_some() && parts.next().is_none()
 }
 
-fn check_group(config: &Config, properties: &Properties) -> Result<(), Refusal> {
+fn check_group(config: &Config, properties: &Properties) -> Result<(), ApiError> {
     let row = |name: &str| table::position(&table::GROUP, name).map(|at| &table::GROUP[at]);
     if let Some(name) = properties.keys().find(|name| row(name).is_none()) {
         return Err(invalid(format!("Unknown group config name: {name}")));
@@ -193,16 +194,16 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), Refusal> 
             values.insert(row.name, number);
         }
     }
-    for (name, least, most) in GROUP_BOUNDS {
+    for (name, min, max) in GROUP_BOUNDS {
         let Some(value) = values.get(name) else {
             continue;
         };
-        if let Some(least) = least.filter(|least| *value < config.int(least)) {
-            let why = format!("{name} must be greater than or equal to {least}");
+        if let Some(min) = min.filter(|min| *value < config.int(min)) {
+            let why = format!("{name} must be greater than or equal to {min}");
             return Err(invalid(why));
         }
-        if *value > config.int(most) {
-            let why = format!("{name} must be less than or equal to {most}");
+        if *value > config.int(max) {
+            let why = format!("{name} must be less than or equal to {max}");
             return Err(invalid(why));
         }
     }
@@ -218,7 +219,7 @@ fn check_group(config: &Config, properties: &Properties) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// The row of a property of topics or brokers, whose lists can be appended to.
+/// The definition of a topic or broker property. Only these resources support APPEND and SUBTRACT.
 pub(super) fn row(kind: i8, name: &str) -> Option<&'static Property> {
     let rows = match kind {
         Resource::TOPIC => &table::TOPIC,

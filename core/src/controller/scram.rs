@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use trialog_sasl::scram::{Hash, ITERATIONS};
 
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
 use crate::metadata::features::SCRAM_FROM;
 use crate::metadata::{Image, scram_record};
 use crate::wire::alter_user_scram_credentials_request::{
@@ -82,9 +82,9 @@ impl Controller {
     ) -> Outcome<AlterUserScramCredentialsResponse> {
         let is_too_large = request.deletions.len() + request.upsertions.len() > REQUEST_RECORDS_MAX;
         let is_supported = self.image.metadata_version() >= SCRAM_FROM;
-        let mut changes: BTreeMap<&Str, Result<MetadataRecord, Refusal>> = BTreeMap::new();
-        let mut decide = |user, change: &dyn Fn() -> Result<MetadataRecord, Refusal>| {
-            let reject = |code, why| Err(Refusal::new(code, why));
+        let mut changes: BTreeMap<&Str, Result<MetadataRecord, ApiError>> = BTreeMap::new();
+        let mut decide = |user, change: &dyn Fn() -> Result<MetadataRecord, ApiError>| {
+            let reject = |code, why| Err(ApiError::new(code, why));
             match changes.entry(user) {
                 Entry::Occupied(mut earlier) if earlier.get().is_ok() => {
                     let why = "A user credential cannot be altered twice in the same request";
@@ -133,12 +133,12 @@ impl Controller {
     }
 }
 
-fn delete(image: &Image, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, Refusal> {
+fn delete(image: &Image, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
     let hash = check(&deletion.name, deletion.mechanism)?;
     let key = (deletion.name.detached(), hash.code());
     if !image.scram.contains_key(&key) {
         let why = "Attempt to delete a user credential that does not exist";
-        return Err(Refusal::new(ErrorCode::RESOURCE_NOT_FOUND, why));
+        return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, why));
     }
     let record = RemoveUserScramCredentialRecord {
         name: key.0,
@@ -148,7 +148,7 @@ fn delete(image: &Image, deletion: &ScramCredentialDeletion) -> Result<MetadataR
     Ok(record.into())
 }
 
-fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, Refusal> {
+fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
     let hash = check(&upsertion.name, upsertion.mechanism)?;
     let (salted, salt) = (&upsertion.salted_password, &upsertion.salt);
     let why = if upsertion.iterations < *ITERATIONS.start() {
@@ -161,15 +161,15 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, Refusa
         let credential = hash.credential(salted, salt, upsertion.iterations);
         return Ok(scram_record(upsertion.name.detached(), hash, credential).into());
     };
-    Err(Refusal::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why))
+    Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why))
 }
 
-fn check(user: &str, mechanism: i8) -> Result<Hash, Refusal> {
+fn check(user: &str, mechanism: i8) -> Result<Hash, ApiError> {
     if user.is_empty() {
         let why = "Username must not be empty";
-        return Err(Refusal::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
+        return Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
     }
     let why = "Unknown SCRAM mechanism";
     Hash::from_code(mechanism)
-        .ok_or_else(|| Refusal::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, why))
+        .ok_or_else(|| ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, why))
 }

@@ -1,6 +1,6 @@
-//! Controlled shutdown: a broker stops when others lead what it has led, and every broker knows. KIP-631.
+//! Controlled shutdown: a broker may stop once its leaderships have moved, and every active broker has that metadata. KIP-631.
 //!
-//! Owns nothing: how far a broker has come stands in its session, and a new controller begins again.
+//! The progress is kept only in the broker's session, so a new controller starts over.
 
 use std::collections::BTreeSet;
 
@@ -9,28 +9,28 @@ use super::changes::Leaving;
 use super::startup::Job;
 use crate::ids::Offset;
 
-/// How far a broker has come that wants to stop.
+/// The progress of a broker's controlled shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// It does not want to.
+pub(super) enum ShutdownState {
+    /// The broker has not requested a shutdown.
     #[default]
-    No,
-    /// Others are elected for what it leads.
-    HandsOver,
-    /// It leads nothing: that is in the metadata up to this offset.
-    HandedOver(Offset),
+    NotRequested,
+    /// Its leaderships are being moved.
+    MovingLeaders,
+    /// It leads no partition, as of this metadata offset.
+    LeadersMoved(Offset),
 }
 
 impl Controller {
-    /// Broker `id` wants to stop: may it?
+    /// Advances the controlled shutdown of broker `id`. Returns true once it may stop.
     pub(super) fn shut_down(&mut self, id: i32) -> bool {
         let (is_settled, last) = (self.is_settled(), self.image.offset);
         let Some(session) = self.sessions.get_mut(&id) else {
             return false;
         };
-        match session.stop {
-            Stop::No => {
-                session.stop = Stop::HandsOver;
+        match session.shutdown {
+            ShutdownState::NotRequested => {
+                session.shutdown = ShutdownState::MovingLeaders;
                 let leaving = Leaving {
                     brokers: BTreeSet::from([id]),
                     ..Leaving::default()
@@ -39,21 +39,23 @@ impl Controller {
                 self.jobs.push_back(Job::StepDown(leaving, None));
                 return false;
             }
-            // Nobody elects a broker that shuts down.
-            Stop::HandsOver if is_settled => session.stop = Stop::HandedOver(last),
-            Stop::HandsOver | Stop::HandedOver(_) => {}
+            // A broker in controlled shutdown is never elected, so it gains no new leadership.
+            ShutdownState::MovingLeaders if is_settled => {
+                session.shutdown = ShutdownState::LeadersMoved(last)
+            }
+            ShutdownState::MovingLeaders | ShutdownState::LeadersMoved(_) => {}
         }
-        let Stop::HandedOver(last) = session.stop else {
+        let ShutdownState::LeadersMoved(last) = session.shutdown else {
             return false;
         };
         let mut others = self.image.brokers.keys();
-        let everybody_knows = others.all(|other| {
+        let all_caught_up = others.all(|other| {
             let session = self.sessions.get(other);
-            !self.image.is_active(*other) || session.is_some_and(|own| own.offset >= last)
+            !self.image.is_active(*other) || session.is_some_and(|session| session.offset >= last)
         });
-        if everybody_knows {
+        if all_caught_up {
             self.fence(BTreeSet::from([id]));
         }
-        everybody_knows
+        all_caught_up
     }
 }

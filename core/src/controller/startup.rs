@@ -1,7 +1,7 @@
-//! From the replayed log to brokers that lead: bootstrap records, registrations, fencing and unfencing, elections.
+//! The controller's activation and its job queue: bootstrap records, registrations, fencing, unfencing and elections.
 //!
-//! Goes on in pieces of at most [`STARTUP_RECORDS_MAX`] records, so that a step stays short with many partitions. Decides by the
-//! replayed state alone, so whoever takes over in the middle starts over and ends the same.
+//! Jobs run in chunks of at most [`STARTUP_RECORDS_MAX`] records, so that a step stays short with many partitions. They depend only on the
+//! replayed state, so a controller that takes over midway starts again and reaches the same result.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,69 +20,68 @@ use crate::wire::{
     RegisterBrokerRecord, Str, register_broker_record,
 };
 
-/// The most records that one piece writes.
+/// The most records that one chunk of a job writes.
 pub const STARTUP_RECORDS_MAX: usize = 1_000;
 
-/// Who registers: this node in this life.
+/// The registration data of one incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     /// `node.id`.
     pub node_id: NodeId,
-    /// Another in each life.
+    /// A new id for each start of the process.
     pub incarnation: Uuid,
-    /// What clients are told, with the ports really bound.
+    /// The advertised listeners, with the ports that are actually bound.
     pub broker_listeners: Vec<Listener>,
     /// The controller's listeners.
     pub controller_listeners: Vec<Listener>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// The ids of the log directories that work.
+    /// The ids of the online log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Each feature that it knows, with its least and greatest level.
+    /// Each supported feature, with its minimum and maximum level.
     pub features: Vec<(Str, i16, i16)>,
 }
 
-/// What the active controller still has to write, in pieces of at most [`STARTUP_RECORDS_MAX`] records. No request changes the metadata
-/// meanwhile.
+/// Work that the active controller still has to write, in chunks of at most [`STARTUP_RECORDS_MAX`] records. No request changes the metadata
+/// meanwhile. A job that scans partitions holds the last one that it has scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Job {
-    /// The records that an empty cluster starts with, or the end of what an earlier life left open.
+    /// Writes the bootstrap records of an empty cluster, and aborts a transaction that a previous controller left open.
     Activate(Vec<MetadataRecord>),
-    /// This controller registers.
+    /// Registers this controller.
     RegisterController(Box<Registration>),
-    /// Brokers leave the ISRs, and what they lead; partitions up to this one were looked at. As with Kafka, this comes before the new registration of a
-    /// broker, and before the record that fences it.
+    /// Removes brokers from ISRs and leaderships. As in Kafka, this precedes a broker's new registration, and the record that fences it.
     StepDown(Leaving, Option<(Uuid, i32)>),
-    /// A broker registers, fenced.
+    /// Registers a broker, as fenced.
     RegisterBroker(Box<Registration>),
-    /// A broker may lead from now on.
+    /// Unfences a broker.
     Unfence(NodeId),
-    /// Brokers may not lead any more.
+    /// Fences brokers.
     Fence(BTreeSet<i32>),
-    /// A broker's cordoned directories change.
+    /// Changes a broker's cordoned directories.
     Cordon(super::cordons::Cordon),
-    /// A broker shuts down: it is elected no more.
+    /// Marks a broker as in controlled shutdown, so that it is no longer elected.
     ShutDown(i32),
-    /// The first replicas lead again that can; partitions up to this one were looked at.
+    /// Elects the preferred leaders where possible.
     Balance(Option<(Uuid, i32)>),
-    /// Partitions without a leader get one; those up to this one were looked at.
+    /// Elects leaders for the partitions that have none.
     Elect(Option<(Uuid, i32)>),
 }
 
 impl Controller {
-    /// From now on this controller decides, and `me` is who it is. `bootstrap` is what `bootstrap.checkpoint` holds; a directory without one starts at the
-    /// latest level, as with Kafka.
+    /// Makes this controller the active one, with the registration `me`. `bootstrap` has the records of `bootstrap.checkpoint`. Without any, a
+    /// new cluster starts at the latest `metadata.version`, as in Kafka.
     pub fn activate(&mut self, me: &Registration, bootstrap: &[MetadataRecord]) {
         self.me = Some(me.clone());
         self.jobs = VecDeque::from([
             Job::Activate(bootstrap.to_vec()),
             Job::RegisterController(Box::new(me.clone())),
-            // The controller before may have unfenced a broker, and died before it elected anybody.
+            // The previous controller may have unfenced a broker, and failed before the elections.
             Job::Elect(None),
         ]);
     }
 
-    /// Another controller decides. What this one wrote and is not committed may be gone: its state is the committed `image` again.
+    /// Makes this controller a standby. Its uncommitted records may be lost, so its state is reset to the committed `image`.
     pub fn deactivate(&mut self, image: &Image, mutants: &mut Mutants) {
         if mutants.has(Mutant::KeepUncommittedDecisions) {
             self.me = None;
@@ -96,13 +95,13 @@ impl Controller {
         *self = fresh;
     }
 
-    /// Does this controller decide?
+    /// Whether this is the active controller.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.me.is_some()
     }
 
-    /// A broker begins a new life; `is_clean`: with everything that it had synced in the one before.
+    /// Queues the registration of a broker's new incarnation. `is_clean` means that it still has every record that the previous one had synced.
     pub fn register(&mut self, broker: Registration, is_clean: bool) {
         let known = self.image.brokers.get(&broker.node_id.0);
         let known = known.map(|known| &known.log_dirs);
@@ -116,9 +115,9 @@ impl Controller {
         self.jobs.push_back(Job::RegisterBroker(Box::new(broker)));
     }
 
-    /// A broker has opened all its logs: it may lead.
+    /// Queues the unfencing of a broker that has opened all its logs, and the elections that this allows.
     pub fn unfence(&mut self, broker: NodeId) {
-        // A broker asks until it has happened.
+        // A broker repeats the request in each heartbeat until it is unfenced.
         if self.jobs.contains(&Job::Unfence(broker)) {
             return;
         }
@@ -126,7 +125,7 @@ impl Controller {
         self.jobs.push_back(Job::Elect(None));
     }
 
-    /// Brokers are gone: others lead in their place where they can.
+    /// Queues the fencing of brokers. Their leaderships move to other replicas where possible.
     pub fn fence(&mut self, brokers: BTreeSet<i32>) {
         let leaving = Leaving {
             brokers: brokers.clone(),
@@ -136,20 +135,20 @@ impl Controller {
         self.jobs.push_back(Job::Fence(brokers));
     }
 
-    /// Somebody may be able to lead where nobody could.
+    /// Queues an election for the partitions without a leader.
     pub(super) fn elect(&mut self) {
         if self.jobs.back() != Some(&Job::Elect(None)) {
             self.jobs.push_back(Job::Elect(None));
         }
     }
 
-    /// Has everything been written that a change of controllers and brokers asks for?
+    /// Whether all queued jobs have been written.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.jobs.is_empty()
     }
 
-    /// What a lone node writes when it starts, piece by piece; `logs_open`: the broker is done with its logs.
+    /// The next chunk of the records that a single node writes at startup. `logs_open` means that the broker has opened its logs.
     #[cfg(test)]
     pub(crate) fn startup(
         &mut self,
@@ -163,31 +162,33 @@ impl Controller {
             self.activate(me, bootstrap);
             self.register(me.clone(), false);
         }
-        let piece = self.go_on(next, mutants)?;
-        if piece.is_none() && logs_open && !self.image.is_unfenced(me.node_id.0) {
+        let chunk = self.resume(next, mutants)?;
+        if chunk.is_none() && logs_open && !self.image.is_unfenced(me.node_id.0) {
             self.unfence(me.node_id);
-            return self.go_on(next, mutants);
+            return self.resume(next, mutants);
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
-    /// The records of the next piece, which belong at offset `next` and after; none if a piece has nothing to change, `None` when nothing is left.
+    /// The records of the next chunk of the queued jobs, to be appended at offset `next`. A chunk may be empty. `None` if no job can run.
     ///
     /// # Errors
-    /// The cluster has finalized something that this release lacks: a sentence that names it.
-    pub fn go_on(
+    /// A message that names the finalized features that this release lacks.
+    pub fn resume(
         &mut self,
         next: Offset,
         mutants: &mut Mutants,
     ) -> Result<Option<Vec<VersionedRecord>>, String> {
-        // Inside a metadata transaction nobody would see a change before the next one is decided on.
+        // Inside a metadata transaction a change is not visible in the image, so the next decision would miss it.
         if self.is_creating() && self.image.in_transaction() {
             return Ok(None);
         }
         while let Some(job) = self.jobs.pop_front() {
             let (records, more) = match job {
                 Job::Activate(bootstrap) => (self.activation(&bootstrap, mutants)?, None),
-                Job::RegisterController(own) => (self.controller_registration(&own), None),
+                Job::RegisterController(registration) => {
+                    (self.controller_registration(&registration), None)
+                }
                 Job::StepDown(leaving, from) => {
                     let rule = Mutant::TrustUncleanStart;
                     let trusted = Leaving {
@@ -238,12 +239,16 @@ impl Controller {
                     (records, last.map(|last| Job::Balance(Some(last))))
                 }
                 Job::Elect(from) => {
-                    let nobody = Leaving::default();
+                    let none_leaving = Leaving::default();
                     let rule = Mutant::ElectOutsideIsr;
                     let (records, last) = self.partition_changes(from, |topic, partition| {
                         let elected = || {
                             let unclean = || self.elected(topic, partition, Election::Unclean);
-                            mutants.instead(rule, self.without(topic, partition, &nobody), unclean)
+                            mutants.instead(
+                                rule,
+                                self.without(topic, partition, &none_leaving),
+                                unclean,
+                            )
                         };
                         let leaderless = partition.leader == NodeId::NONE;
                         leaderless.then(elected).flatten()
@@ -251,11 +256,11 @@ impl Controller {
                     (records, last.map(|last| Job::Elect(Some(last))))
                 }
             };
-            let is_piece = more.is_some();
+            let has_more = more.is_some();
             if let Some(more) = more {
                 self.jobs.push_front(more);
             }
-            if is_piece || !records.is_empty() {
+            if has_more || !records.is_empty() {
                 return Ok(Some(self.write(records)));
             }
         }
@@ -273,7 +278,8 @@ impl Controller {
                 reason: Some("Controller failover".into()),
                 ..Default::default()
             };
-            // What an earlier life began and did not end was never acknowledged, and a part of it is no state that anyone asked for.
+            // A transaction that a previous controller left open was never acknowledged, and a part of it is not a state that any client
+            // requested.
             records.push(if mutants.has(Mutant::EndOpenTransaction) {
                 EndTransactionRecord::default().into()
             } else {
@@ -281,7 +287,7 @@ impl Controller {
             });
         }
         if self.image.metadata_version() > 0 {
-            refuse_missing(
+            check_implemented(
                 &self.image,
                 "Start the cluster with a release that supports them, and run: kafka-features.sh downgrade",
             )?;
@@ -305,7 +311,7 @@ impl Controller {
                     .to_owned(),
             );
         }
-        refuse_missing(
+        check_implemented(
             &image,
             "Nothing was started from this directory yet: format it again, with kafka-storage.sh format or trialog format, and",
         )?;
@@ -322,7 +328,7 @@ impl Controller {
         records.extend_from_slice(bootstrap);
         let elr = features::ELIGIBLE_LEADER_REPLICAS_VERSION;
         if image.features.contains_key(elr) {
-            records.extend(self.one_minimum());
+            records.extend(self.unify_min_isr());
         }
         if in_transaction {
             records.push(EndTransactionRecord::default().into());
@@ -330,7 +336,7 @@ impl Controller {
         Ok(records)
     }
 
-    /// None under a metadata version that does not know it.
+    /// The record that registers this controller; none if the metadata version does not support it.
     pub(super) fn controller_registration(&self, me: &Registration) -> Vec<MetadataRecord> {
         if self.image.metadata_version() < features::CONTROLLER_REGISTRATION_FROM {
             return Vec::new();
@@ -427,15 +433,14 @@ impl Controller {
         unfenced.map(|broker| change(broker).into()).collect()
     }
 
-    /// The changes that `decide` wants of the partitions after `from`, at most a piece of them, and where to go on if there may
-    /// be more.
+    /// Applies `decide` to one chunk of the partitions after `from`. Returns the changes, and the last partition scanned if more may follow.
     pub(super) fn partition_changes(
         &self,
         from: Option<(Uuid, i32)>,
         mut decide: impl FnMut(Uuid, &Partition) -> Option<PartitionChangeRecord>,
     ) -> (Vec<MetadataRecord>, Option<(Uuid, i32)>) {
         let mut records = Vec::new();
-        for (looked_at, (topic_id, index, partition)) in
+        for (scanned, (topic_id, index, partition)) in
             self.image.topics.partitions_after(from).enumerate()
         {
             if let Some(change) = decide(topic_id, partition) {
@@ -446,7 +451,7 @@ impl Controller {
                 };
                 records.push(change.into());
             }
-            if looked_at + 1 == STARTUP_RECORDS_MAX {
+            if scanned + 1 == STARTUP_RECORDS_MAX {
                 return (records, Some((topic_id, index)));
             }
         }
@@ -454,7 +459,7 @@ impl Controller {
     }
 }
 
-/// The level of a cluster that nobody chose one for.
+/// The `metadata.version` of a cluster that was formatted without one.
 fn latest_level() -> FeatureLevelRecord {
     FeatureLevelRecord {
         name: features::METADATA_VERSION.into(),
@@ -463,14 +468,14 @@ fn latest_level() -> FeatureLevelRecord {
     }
 }
 
-/// A cluster that relies on what this release lacks must not be served by it. `then` says how to come to levels that are served, which
-/// follow it as flags.
-fn refuse_missing(image: &Image, then: &str) -> Result<(), String> {
+/// Fails if the cluster has finalized features that this release lacks. The message has the advice `then`, followed by the supported levels as
+/// flags.
+fn check_implemented(image: &Image, then: &str) -> Result<(), String> {
     let missing = features::missing(image.features.iter());
     if missing.is_empty() {
         return Ok(());
     }
-    let flags: Vec<String> = features::served_instead(image.features.iter())
+    let flags: Vec<String> = features::nearest_supported(image.features.iter())
         .map(|(name, level)| format!("--feature {name}={level}"))
         .collect();
     Err(format!(

@@ -1,4 +1,4 @@
-//! Stories of the controller: requests in, records and responses out, and a model that replays beside it. Writes no log.
+//! Tests of the controller: requests in, records and responses out, and a model that replays the records. Writes no log.
 
 mod configs;
 mod elections;
@@ -132,7 +132,7 @@ impl World {
             .map(|(record, version)| {
                 let value = record
                     .encode_value(*version)
-                    .expect("the version has room for it");
+                    .expect("the version has every field");
                 MetadataRecord::decode_value(value)
                     .expect("what was encoded")
                     .0
@@ -152,9 +152,9 @@ impl World {
         self.log.push(decoded);
     }
 
-    /// What is left of a large creation.
-    fn create_further(&mut self) {
-        while let Some(records) = self.controller.go_on_creating() {
+    /// Writes the remainder of a large creation.
+    fn finish_creation(&mut self) {
+        while let Some(records) = self.controller.resume_creating() {
             self.append(records);
         }
     }
@@ -178,7 +178,7 @@ impl World {
 
     fn create(&mut self, topics: Vec<CreatableTopic>) -> Vec<(String, ErrorCode, Option<String>)> {
         let response = self.begin_to_create(topics);
-        self.create_further();
+        self.finish_creation();
         let line = |topic: &crate::wire::create_topics_response::CreatableTopicResult| {
             (
                 topic.name.to_string(),
@@ -289,10 +289,10 @@ enum Step {
         value: usize,
     },
     Restart,
-    /// The node dies when so many pieces of a creation are in the log.
-    Cut {
+    /// The node crashes after this many chunks of a creation are in the log.
+    Crash {
         partitions: i32,
-        pieces: usize,
+        chunks: usize,
     },
 }
 
@@ -306,7 +306,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::ProducerIds),
         2 => (any::<bool>(), 0..5_i8, 0..3_usize).prop_map(|(broker, operation, value)| Step::Alter { broker, operation, value }),
         1 => Just(Step::Restart),
-        1 => (1..9, 0..6_usize).prop_map(|(partitions, pieces)| Step::Cut { partitions, pieces }),
+        1 => (1..9, 0..6_usize).prop_map(|(partitions, chunks)| Step::Crash { partitions, chunks }),
     ]
 }
 
@@ -329,7 +329,7 @@ proptest! {
                     let request = CreatePartitionsRequest { topics: vec![CreatePartitionsTopic { name: NAMES[name].into(), count, ..Default::default() }], timeout_ms: 1000, ..Default::default() };
                     let outcome = world.controller.create_partitions(&request, &world.rng, &mut MutationBudget::unlimited());
                     world.append(outcome.records);
-                    world.create_further();
+                    world.finish_creation();
                 }
                 Step::ProducerIds => {
                     let outcome = world.controller.allocate_producer_ids(1, 4);
@@ -347,17 +347,17 @@ proptest! {
                     world.append(outcome.records);
                 }
                 Step::Restart => world.restart(nth as u8 + 2),
-                Step::Cut { partitions, pieces } => {
+                Step::Crash { partitions, chunks } => {
                     world.begin_to_create(vec![topic("cut", partitions)]);
-                    for _ in 0..pieces {
-                        if let Some(records) = world.controller.go_on_creating() {
+                    for _ in 0..chunks {
+                        if let Some(records) = world.controller.resume_creating() {
                             world.append(records);
                         }
                     }
-                    let whole = !world.controller.is_creating();
+                    let is_complete = !world.controller.is_creating();
                     world.restart(nth as u8 + 2);
                     let there = world.committed.topics.by_name("cut").map(|topic| topic.partitions.len() as i32);
-                    prop_assert_eq!(there, whole.then_some(partitions));
+                    prop_assert_eq!(there, is_complete.then_some(partitions));
                     world.delete(&["cut"]);
                 }
             }

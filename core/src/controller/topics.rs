@@ -1,13 +1,13 @@
-//! CreateTopics and DeleteTopics: which topics may come and go, and the records that say so.
+//! CreateTopics and DeleteTopics: validates the requests, and produces their records.
 //!
 //! Decides nothing about logs on disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::creation::Growth;
+use super::creation::NewPartitions;
 use super::names::{self, CLUSTER_METADATA};
 use super::placement::Placed;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal, VersionedRecord, configs, quotas};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX, VersionedRecord, configs, quotas};
 use crate::config::log::{self, describe_topic};
 use crate::ids::{LeaderEpoch, NodeId, Uuid};
 use crate::metadata::{Partition, Resource, features};
@@ -26,18 +26,18 @@ const PARTITIONS_MAX: i64 = 10_000;
 /// From this version the response carries the new topic's properties.
 const CONFIGS_FROM: i16 = 5;
 
-/// What comes once, and what comes more often.
+/// The items that appear once, and those that appear more than once.
 type OnceAndMore<'a, T> = (BTreeSet<&'a T>, BTreeSet<&'a T>);
 
-/// A topic that may be created.
+/// A validated new topic.
 struct NewTopic {
-    growth: Growth,
+    partitions: NewPartitions,
     factor: usize,
     configs: BTreeMap<String, String>,
 }
 
 impl Controller {
-    /// Creates the topics of `request`, all that may be; says of each why not.
+    /// Creates each valid topic of `request`, and returns an error for each other one.
     pub fn create_topics(
         &mut self,
         request: &CreateTopicsRequest,
@@ -46,55 +46,57 @@ impl Controller {
         budget: &mut MutationBudget,
     ) -> Outcome<CreateTopicsResponse> {
         let (once, twice) = names_once_and_more(request.topics.iter().map(|topic| &topic.name));
-        let wanted: Vec<&CreatableTopic> = request
+        let requested: Vec<&CreatableTopic> = request
             .topics
             .iter()
             .filter(|topic| once.contains(&topic.name) && topic.name != CLUSTER_METADATA)
             .collect();
-        if timed_out(request.timeout_ms) && !wanted.is_empty() {
-            return refused(request, &Refusal::bare(ErrorCode::REQUEST_TIMED_OUT));
+        if timed_out(request.timeout_ms) && !requested.is_empty() {
+            return rejected(request, &ApiError::bare(ErrorCode::REQUEST_TIMED_OUT));
         }
         let default_partitions = self.config.int("num.partitions");
-        let total: i64 = wanted
+        let total: i64 = requested
             .iter()
-            .map(|topic| partitions_asked(topic, default_partitions))
+            .map(|topic| requested_partitions(topic, default_partitions))
             .sum();
         if total > PARTITIONS_MAX {
             let why = "Excessively large number of partitions per request.";
             return excessive(request, why);
         }
         let mut results = Vec::with_capacity(request.topics.len());
-        let mut created: Vec<Growth> = Vec::new();
+        let mut created: Vec<NewPartitions> = Vec::new();
         let mut placed = BTreeMap::new();
         let mut plain = None;
         // Two new names of one request do not collide with each other, as with Kafka: all are checked before one is created.
-        let checked: Vec<_> = wanted
+        let checked: Vec<_> = requested
             .into_iter()
             .map(|topic| (topic, self.check_new_name(&topic.name)))
             .collect();
         for (topic, name) in checked {
             let new = name.and_then(|()| self.new_topic(topic, rng, &mut placed));
-            match new.and_then(|new| quotas::spend(budget, new.growth.placed.len()).map(|()| new)) {
+            match new
+                .and_then(|new| quotas::spend(budget, new.partitions.placed.len()).map(|()| new))
+            {
                 Ok(new) => {
                     results.push(self.created(topic, &new, version, &mut plain));
-                    created.push(new.growth);
+                    created.push(new.partitions);
                 }
-                Err(refusal) => results.push(not_created(&topic.name, &refusal)),
+                Err(error) => results.push(not_created(&topic.name, &error)),
             }
         }
-        if created.iter().map(Growth::records).sum::<usize>() > REQUEST_RECORDS_MAX {
+        if created.iter().map(NewPartitions::records).sum::<usize>() > REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
             return excessive(request, why);
         }
         let records = if request.validate_only {
             Vec::new()
         } else {
-            self.grow(created)
+            self.write_new_partitions(created)
         };
-        let duplicate = Refusal::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
+        let duplicate = ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
         results.extend(twice.iter().map(|name| not_created(name, &duplicate)));
         if once.iter().any(|name| *name == CLUSTER_METADATA) {
-            let prohibited = Refusal::new(
+            let prohibited = ApiError::new(
                 ErrorCode::INVALID_REQUEST,
                 format!("Creation of internal topic {CLUSTER_METADATA} is prohibited."),
             );
@@ -118,7 +120,7 @@ impl Controller {
         budget: &mut MutationBudget,
     ) -> Outcome<DeleteTopicsResponse> {
         if !self.config.flag("delete.topic.enable") {
-            // Before version 3 clients do not know the code that says it.
+            // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
             let code = if version < 3 {
                 ErrorCode::INVALID_REQUEST
             } else {
@@ -126,7 +128,7 @@ impl Controller {
             };
             return none_deleted(request, code);
         }
-        let ((names, _), (ids, _)) = asked_to_delete(request);
+        let ((names, _), (ids, _)) = names_and_ids(request);
         let nothing_to_find = names.is_empty() && ids.is_empty();
         if timed_out(request.timeout_ms) && !nothing_to_find {
             return none_deleted(request, ErrorCode::REQUEST_TIMED_OUT);
@@ -136,15 +138,15 @@ impl Controller {
         for (id, name) in known {
             let topic = self.image.topics.by_id(id);
             let allowed = match records.len() {
-                REQUEST_RECORDS_MAX => Err(Refusal::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
+                REQUEST_RECORDS_MAX => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
                 _ => quotas::spend(budget, topic.map_or(0, |topic| topic.partitions.len())),
             };
-            if let Err(refusal) = allowed {
+            if let Err(error) = allowed {
                 results.push(DeletableTopicResult {
                     name: Some(name),
                     topic_id: id,
-                    error_code: refusal.code,
-                    error_message: refusal.text(),
+                    error_code: error.code,
+                    error_message: error.text(),
                     ..Default::default()
                 });
                 continue;
@@ -167,15 +169,15 @@ impl Controller {
         Outcome { records, response }
     }
 
-    /// A topic that may be created; `extra` counts the replicas in each directory that the request has placed.
+    /// Validates and places a new topic. `extra` counts the replicas that the request has already placed in each directory.
     fn new_topic(
         &mut self,
         topic: &CreatableTopic,
         rng: &Rng,
         extra: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<NewTopic, Refusal> {
+    ) -> Result<NewTopic, ApiError> {
         let configs = self.new_configs(topic)?;
-        let placed = self.place_new(topic, rng, extra)?;
+        let placed = self.assign_replicas(topic, rng, extra)?;
         let factor = placed.first().map_or(0, |placed| placed.replicas.len());
         let id = self.next_topic_id(rng);
         // Nothing that outlives the request may hold its frame.
@@ -196,33 +198,33 @@ impl Controller {
             };
             record.into()
         }));
-        let growth = Growth {
+        let partitions = NewPartitions {
             id,
             head,
             next: 0,
             placed: placed.into(),
         };
         Ok(NewTopic {
-            growth,
+            partitions,
             factor,
             configs,
         })
     }
 
-    fn check_new_name(&self, name: &str) -> Result<(), Refusal> {
+    fn check_new_name(&self, name: &str) -> Result<(), ApiError> {
         if self.image.topics.id(name).is_some() {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::TOPIC_ALREADY_EXISTS,
                 format!("Topic '{name}' already exists."),
             ));
         }
         names::check_topic_name(name)
-            .map_err(|why| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
+            .map_err(|why| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
         let colliding = names::may_collide(name)
             .then(|| self.collisions.get(&names::unified(name))?.first())
             .flatten();
         match colliding {
-            Some(other) => Err(Refusal::new(
+            Some(other) => Err(ApiError::new(
                 ErrorCode::INVALID_TOPIC_EXCEPTION,
                 format!("Topic '{name}' collides with existing topic: {other}"),
             )),
@@ -230,8 +232,8 @@ impl Controller {
         }
     }
 
-    fn new_configs(&self, topic: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
-        let refuse = |message: String| Err(Refusal::new(ErrorCode::INVALID_CONFIG, message));
+    fn new_configs(&self, topic: &CreatableTopic) -> Result<BTreeMap<String, String>, ApiError> {
+        let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
         let nulls: Vec<&str> = topic
             .configs
             .iter()
@@ -239,13 +241,13 @@ impl Controller {
             .map(|config| config.name.as_str())
             .collect();
         if !nulls.is_empty() {
-            return refuse(format!(
+            return reject(format!(
                 "Null value not supported for topic configs: {}",
                 nulls.join(",")
             ));
         }
         if topic.configs.is_empty() {
-            // What the broker is configured with holds, whatever it is.
+            // The topic inherits the broker's configuration, which is not validated here.
             return Ok(BTreeMap::new());
         }
         let set = topic.configs.iter().filter_map(|config| {
@@ -260,36 +262,36 @@ impl Controller {
         }
         match log::check_topic(&self.config, &configs) {
             Ok(()) => Ok(configs),
-            Err(error) => refuse(error.message),
+            Err(error) => reject(error.message),
         }
     }
 
-    fn place_new(
+    fn assign_replicas(
         &self,
         topic: &CreatableTopic,
         rng: &Rng,
         extra: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Vec<Placed>, Refusal> {
+    ) -> Result<Vec<Placed>, ApiError> {
         if !topic.assignments.is_empty() {
-            return self.place_as_assigned(topic, extra);
+            return self.assign_manually(topic, extra);
         }
         if topic.replication_factor < -1 || topic.replication_factor == 0 {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             ));
         }
         if topic.num_partitions < -1 || topic.num_partitions == 0 {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::INVALID_PARTITIONS,
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
-        let or_default = |asked: i64, property: &str| {
-            if asked == -1 {
+        let or_default = |requested: i64, property: &str| {
+            if requested == -1 {
                 self.config.int(property)
             } else {
-                asked
+                requested
             }
         };
         let partitions = or_default(i64::from(topic.num_partitions), "num.partitions");
@@ -301,14 +303,14 @@ impl Controller {
         let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
         let factor = i16::try_from(factor).unwrap_or(i16::MAX);
         let unable = |why: &str| {
-            Refusal::new(
+            ApiError::new(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 format!("Unable to replicate the partition {factor} time(s): {why}"),
             )
         };
         let placed = self
-            .place(partitions, factor, rng, extra)
-            .map_err(|refusal| unable(refusal.message.as_deref().unwrap_or_default()))?;
+            .place_partitions(partitions, factor, rng, extra)
+            .map_err(|error| unable(error.message.as_deref().unwrap_or_default()))?;
         if placed
             .iter()
             .any(|placed| self.first_isr(&placed.replicas).is_empty())
@@ -320,21 +322,25 @@ impl Controller {
         Ok(placed)
     }
 
-    fn place_as_assigned(
+    fn assign_manually(
         &self,
         topic: &CreatableTopic,
         extra: &mut BTreeMap<Uuid, u64>,
-    ) -> Result<Vec<Placed>, Refusal> {
+    ) -> Result<Vec<Placed>, ApiError> {
         let invalid = |what: &str| {
-            Err(Refusal::new(
+            Err(ApiError::new(
                 ErrorCode::INVALID_REQUEST,
                 format!(
                     "A manual partition assignment was specified, but {what} was not set to -1."
                 ),
             ))
         };
-        let refuse =
-            |message: String| Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
+        let reject = |message: String| {
+            Err(ApiError::new(
+                ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+                message,
+            ))
+        };
         if topic.replication_factor != -1 {
             return invalid("replication factor");
         }
@@ -346,14 +352,14 @@ impl Controller {
         for assignment in &topic.assignments {
             let index = assignment.partition_index;
             if placed.contains_key(&index) {
-                return refuse(format!(
+                return reject(format!(
                     "Found multiple manual partition assignments for partition {index}"
                 ));
             }
             self.check_replicas(&assignment.broker_ids, factor)?;
             factor = Some(assignment.broker_ids.len());
             if self.first_isr(&assignment.broker_ids).is_empty() {
-                return refuse(format!(
+                return reject(format!(
                     "All brokers specified in the manual partition assignment for partition {index} are fenced or in controlled shutdown."
                 ));
             }
@@ -363,7 +369,7 @@ impl Controller {
             );
         }
         if !placed.keys().copied().eq(0..placed.len() as i32) {
-            return refuse(
+            return reject(
                 "partitions should be a consecutive 0-based integer sequence".to_owned(),
             );
         }
@@ -390,12 +396,12 @@ impl Controller {
         partition.record(id, index, directories).into()
     }
 
-    /// A new id: never one that means something else, never one that is taken.
+    /// A new topic id that is neither reserved nor in use.
     fn next_topic_id(&mut self, rng: &Rng) -> Uuid {
         loop {
             let nth = self.topic_ids;
             self.topic_ids += 1;
-            // Another start of the node draws from the same key: the offset tells the draws apart.
+            // A restarted node uses the same random key, so the offset keeps its draws distinct.
             let subject = self.image.offset.0.unsigned_abs();
             let id = Uuid::random_from(rng.bits(Purpose::TopicId, subject, nth));
             let reserved = id == Uuid::ZERO || id == Uuid::METADATA_TOPIC;
@@ -405,7 +411,7 @@ impl Controller {
         }
     }
 
-    /// The answer about a new topic. `plain` is what all have that set no property of their own.
+    /// The result for a new topic. `plain` caches the described properties of topics without overrides.
     fn created(
         &self,
         topic: &CreatableTopic,
@@ -428,9 +434,9 @@ impl Controller {
         };
         CreatableTopicResult {
             name: topic.name.clone(),
-            topic_id: new.growth.id,
+            topic_id: new.partitions.id,
             error_message: None,
-            num_partitions: i32::try_from(new.growth.placed.len()).unwrap_or(i32::MAX),
+            num_partitions: i32::try_from(new.partitions.placed.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(new.factor).unwrap_or(i16::MAX),
             configs: Some(if version < CONFIGS_FROM {
                 Vec::new()
@@ -443,13 +449,13 @@ impl Controller {
         }
     }
 
-    /// The topics that `request` names once and that exist, and what to say of the others.
+    /// The existing topics that `request` names exactly once, and the error results of the others.
     fn topics_to_delete(
         &self,
         request: &DeleteTopicsRequest,
     ) -> (BTreeMap<Uuid, Str>, Vec<DeletableTopicResult>) {
         let mut results = Vec::new();
-        let mut refuse = |name: Option<&Str>, id: Uuid, code: ErrorCode, message: &str| {
+        let mut reject = |name: Option<&Str>, id: Uuid, code: ErrorCode, message: &str| {
             let error_message = Some(Str::from(message.to_owned()));
             results.push(DeletableTopicResult {
                 name: name.cloned(),
@@ -462,7 +468,7 @@ impl Controller {
         for topic in &request.topics {
             match &topic.name {
                 None if topic.topic_id == Uuid::ZERO => {
-                    refuse(
+                    reject(
                         None,
                         Uuid::ZERO,
                         ErrorCode::INVALID_REQUEST,
@@ -470,7 +476,7 @@ impl Controller {
                     );
                 }
                 Some(name) if topic.topic_id != Uuid::ZERO => {
-                    refuse(
+                    reject(
                         Some(name),
                         topic.topic_id,
                         ErrorCode::INVALID_REQUEST,
@@ -480,9 +486,9 @@ impl Controller {
                 _ => {}
             }
         }
-        let ((names, names_twice), (ids, ids_twice)) = asked_to_delete(request);
+        let ((names, names_twice), (ids, ids_twice)) = names_and_ids(request);
         for name in names_twice {
-            refuse(
+            reject(
                 Some(name),
                 Uuid::ZERO,
                 ErrorCode::INVALID_REQUEST,
@@ -490,7 +496,7 @@ impl Controller {
             );
         }
         for id in &ids_twice {
-            refuse(
+            reject(
                 None,
                 **id,
                 ErrorCode::INVALID_REQUEST,
@@ -503,7 +509,7 @@ impl Controller {
                 Some(topic) => {
                     known.insert(*id, topic.name.clone());
                 }
-                None => refuse(
+                None => reject(
                     None,
                     *id,
                     ErrorCode::UNKNOWN_TOPIC_ID,
@@ -513,7 +519,7 @@ impl Controller {
         }
         for name in names {
             let Some(topic) = self.image.topics.by_name(name) else {
-                refuse(
+                reject(
                     Some(name),
                     Uuid::ZERO,
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -523,7 +529,7 @@ impl Controller {
             };
             let by_both = known.remove(&topic.id).is_some() || ids_twice.contains(&topic.id);
             if by_both {
-                refuse(
+                reject(
                     Some(name),
                     topic.id,
                     ErrorCode::INVALID_REQUEST,
@@ -537,14 +543,14 @@ impl Controller {
     }
 }
 
-/// Has a client that waits so long given up before the controller can begin? As with Kafka, whose queue lets nothing begin after its
-/// deadline, it does nothing then.
+/// Whether a request with this timeout has expired before the controller starts on it. As in Kafka, whose event queue starts nothing after its
+/// deadline, such a request has no effect.
 pub(super) fn timed_out(timeout_ms: i32) -> bool {
     timeout_ms <= 0
 }
 
-/// The names and the ids of topics that `request` names by one of both alone.
-fn asked_to_delete(request: &DeleteTopicsRequest) -> (OnceAndMore<'_, Str>, OnceAndMore<'_, Uuid>) {
+/// The names and ids in `request`, without the entries that have both or neither.
+fn names_and_ids(request: &DeleteTopicsRequest) -> (OnceAndMore<'_, Str>, OnceAndMore<'_, Uuid>) {
     let named = request
         .topics
         .iter()
@@ -577,7 +583,7 @@ pub(super) fn names_once_and_more<'a, T: Ord>(
     (once, more)
 }
 
-fn partitions_asked(topic: &CreatableTopic, default: i64) -> i64 {
+fn requested_partitions(topic: &CreatableTopic, default: i64) -> i64 {
     match (topic.assignments.len(), topic.num_partitions) {
         (0, -1) => default,
         (0, count) => i64::from(count.max(0)),
@@ -585,25 +591,25 @@ fn partitions_asked(topic: &CreatableTopic, default: i64) -> i64 {
     }
 }
 
-fn not_created(name: &Str, refusal: &Refusal) -> CreatableTopicResult {
+fn not_created(name: &Str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.clone(),
-        error_code: refusal.code,
-        error_message: refusal.text(),
+        error_code: error.code,
+        error_message: error.text(),
         ..Default::default()
     }
 }
 
 fn excessive(request: &CreateTopicsRequest, why: &str) -> Outcome<CreateTopicsResponse> {
-    refused(request, &Refusal::new(ErrorCode::POLICY_VIOLATION, why))
+    rejected(request, &ApiError::new(ErrorCode::POLICY_VIOLATION, why))
 }
 
-/// Every topic of `request` is refused for the same reason.
-fn refused(request: &CreateTopicsRequest, refusal: &Refusal) -> Outcome<CreateTopicsResponse> {
+/// Rejects every topic of `request` with the same error.
+fn rejected(request: &CreateTopicsRequest, error: &ApiError) -> Outcome<CreateTopicsResponse> {
     let topics = request
         .topics
         .iter()
-        .map(|topic| not_created(&topic.name, refusal))
+        .map(|topic| not_created(&topic.name, error))
         .collect();
     Outcome {
         records: Vec::new(),
@@ -614,9 +620,9 @@ fn refused(request: &CreateTopicsRequest, refusal: &Refusal) -> Outcome<CreateTo
     }
 }
 
-/// Every topic of `request` is refused for the same reason.
+/// Rejects every topic of `request` with the same error.
 fn none_deleted(request: &DeleteTopicsRequest, code: ErrorCode) -> Outcome<DeleteTopicsResponse> {
-    let refused = |name: Option<Str>, topic_id| DeletableTopicResult {
+    let rejected = |name: Option<Str>, topic_id| DeletableTopicResult {
         name,
         topic_id,
         error_code: code,
@@ -625,11 +631,11 @@ fn none_deleted(request: &DeleteTopicsRequest, code: ErrorCode) -> Outcome<Delet
     let by_name = request
         .topic_names
         .iter()
-        .map(|name| refused(Some(name.clone()), Uuid::ZERO));
+        .map(|name| rejected(Some(name.clone()), Uuid::ZERO));
     let topics = request
         .topics
         .iter()
-        .map(|topic| refused(topic.name.clone(), topic.topic_id));
+        .map(|topic| rejected(topic.name.clone(), topic.topic_id));
     let responses = by_name.chain(topics).collect();
     Outcome {
         records: Vec::new(),

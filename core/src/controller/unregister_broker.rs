@@ -1,25 +1,30 @@
-//! UnregisterBroker: a broker that will not come back is forgotten. KIP-631.
+//! UnregisterBroker: removes the registration of a broker that will not return. KIP-631.
 //!
-//! Moves no replica: those that it had stay assigned to it until they are reassigned.
+//! Moves no replica: the broker's replicas stay assigned to it until they are reassigned.
 
 use std::collections::BTreeSet;
 
 use super::changes::Leaving;
-use super::{Controller, Outcome, REQUEST_RECORDS_MAX, Refusal};
+use super::{ApiError, Controller, Outcome, REQUEST_RECORDS_MAX};
 use crate::wire::{
     ErrorCode, UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
 impl Controller {
-    /// Takes a broker out of every ISR, and forgets it.
+    /// Removes a broker from every ISR and ELR, and deletes its registration.
     pub fn unregister_broker(
         &mut self,
         request: &UnregisterBrokerRequest,
     ) -> Outcome<UnregisterBrokerResponse> {
         let id = request.broker_id;
-        let Some(broker_epoch) = self.image.brokers.get(&id).map(|own| own.broker_epoch) else {
+        let Some(broker_epoch) = self
+            .image
+            .brokers
+            .get(&id)
+            .map(|broker| broker.broker_epoch)
+        else {
             let why = format!("Broker ID {id} is not currently registered");
-            return refused(&Refusal::new(ErrorCode::BROKER_ID_NOT_REGISTERED, why));
+            return rejected(&ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, why));
         };
         let leaving = Leaving {
             brokers: BTreeSet::from([id]),
@@ -40,7 +45,7 @@ impl Controller {
         }
         if records.len() >= REQUEST_RECORDS_MAX {
             let why = "Unable to perform excessively large batch operation.";
-            return refused(&Refusal::new(ErrorCode::POLICY_VIOLATION, why));
+            return rejected(&ApiError::new(ErrorCode::POLICY_VIOLATION, why));
         }
         let record = UnregisterBrokerRecord {
             broker_id: id,
@@ -56,12 +61,12 @@ impl Controller {
     }
 }
 
-fn refused(refusal: &Refusal) -> Outcome<UnregisterBrokerResponse> {
+fn rejected(error: &ApiError) -> Outcome<UnregisterBrokerResponse> {
     Outcome {
         records: Vec::new(),
         response: UnregisterBrokerResponse {
-            error_code: refusal.code,
-            error_message: refusal.text(),
+            error_code: error.code,
+            error_message: error.text(),
             ..Default::default()
         },
     }

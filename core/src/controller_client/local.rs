@@ -5,7 +5,7 @@ use crate::controller::Outcome;
 use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
 use crate::mutant::Mutant;
-use crate::peer::{Answer, Ask};
+use crate::peer::{PeerRequest, PeerResponse};
 use crate::quota::MutationBudget;
 use crate::wire::{ApiKey, Message, response_frame};
 
@@ -16,11 +16,11 @@ pub(super) struct LocalCalls<T>(Vec<(T, Call)>);
 #[derive(Clone, Debug)]
 enum Call {
     /// The controller has not seen the request yet.
-    Queued(Box<Ask>),
+    Queued(Box<PeerRequest>),
     /// The controller is writing the registration of this broker.
     Registering(NodeId),
     /// The response is released once the image reaches the offset, or at once without one.
-    Decided(Option<Answer>, Option<Offset>),
+    Decided(Option<PeerResponse>, Option<Offset>),
 }
 
 impl<T> LocalCalls<T> {
@@ -28,7 +28,7 @@ impl<T> LocalCalls<T> {
         LocalCalls(Vec::new())
     }
 
-    pub fn push(&mut self, tag: T, request: Ask) {
+    pub fn push(&mut self, tag: T, request: PeerRequest) {
         self.0.push((tag, Call::Queued(Box::new(request))));
     }
 
@@ -38,7 +38,7 @@ impl<T> LocalCalls<T> {
         cx: &mut Cx,
         writer: &mut MetadataWriter,
         committed: Offset,
-        mut reply: impl FnMut(T, Option<Answer>),
+        mut reply: impl FnMut(T, Option<PeerResponse>),
     ) -> bool {
         let mut has_advanced = false;
         let finished = self.0.extract_if(.., |(_, call)| {
@@ -78,14 +78,14 @@ impl Call {
     }
 }
 
-fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &Ask) -> Option<Call> {
+fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &PeerRequest) -> Option<Call> {
     let (api, is_busy) = (request.api(), writer.controller.is_busy());
     Some(match request {
-        Ask::BrokerRegistration(request) => match writer.start_registration(cx, request) {
+        PeerRequest::BrokerRegistration(request) => match writer.start_registration(cx, request) {
             Some(rejection) => Call::Decided(encode(api, &rejection), None),
             None => Call::Registering(NodeId(request.broker_id)),
         },
-        Ask::BrokerHeartbeat(request) => {
+        PeerRequest::BrokerHeartbeat(request) => {
             let response = writer.controller.heartbeat(request, cx.now.mono);
             let last = writer.controller.image().offset;
             Call::Decided(
@@ -94,9 +94,9 @@ fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &Ask) -> Option<Call> 
             )
         }
         // A delayed automatic creation could undo a deletion that was requested after it.
-        Ask::CreateTopics(_) if is_busy => Call::FAILED,
+        PeerRequest::CreateTopics(_) if is_busy => Call::FAILED,
         _ if is_busy => return None,
-        Ask::CreateTopics(request) => {
+        PeerRequest::CreateTopics(request) => {
             let outcome = writer.controller.create_topics(
                 request,
                 api.latest_stable_version(),
@@ -105,15 +105,15 @@ fn run(cx: &mut Cx, writer: &mut MetadataWriter, request: &Ask) -> Option<Call> 
             );
             commit(cx, writer, api, &outcome)
         }
-        Ask::AlterPartition(request) => {
+        PeerRequest::AlterPartition(request) => {
             let outcome = writer.controller.alter_partition(request, cx.mutants);
             commit(cx, writer, api, &outcome)
         }
-        Ask::AssignReplicasToDirs(request) => {
+        PeerRequest::AssignReplicasToDirs(request) => {
             let outcome = writer.controller.assign_directories(request);
             commit(cx, writer, api, &outcome)
         }
-        Ask::AllocateProducerIds(request) => {
+        PeerRequest::AllocateProducerIds(request) => {
             let outcome = writer.allocate_producer_ids(request);
             match commit(cx, writer, api, &outcome) {
                 Call::Decided(response, _) if cx.mutants.has(Mutant::AnswerUncommittedMetadata) => {
@@ -141,11 +141,11 @@ fn commit<M: Message>(
 }
 
 /// The response as a remote controller would have sent it.
-fn encode<M: Message>(api: ApiKey, response: &M) -> Option<Answer> {
+fn encode<M: Message>(api: ApiKey, response: &M) -> Option<PeerResponse> {
     let version = api.latest_stable_version();
     let frame = response_frame(api, version, 0, response)
         .ok()?
         .to_bytes()
         .slice(4..);
-    Some(Answer { version, frame })
+    Some(PeerResponse { version, frame })
 }

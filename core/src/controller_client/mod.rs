@@ -17,8 +17,8 @@ pub use writer::MetadataWriter;
 use crate::config::Config;
 use crate::controller::Controller;
 use crate::ids::{NodeId, Offset};
-use crate::io::{Cx, Room};
-use crate::peer::{Answer, Ask, Peers, SetupTimeout};
+use crate::io::{Component, Cx};
+use crate::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
 use crate::quorum::Quorum;
 use crate::wire::Request;
 
@@ -33,7 +33,7 @@ pub struct ControllerClient<T> {
     /// The active controller, as of the last [`ControllerClient::locate`].
     active: Option<NodeId>,
     /// Requests with their timeouts, which the next [`ControllerClient::poll`] sends.
-    unsent: Vec<(T, Ask, Duration)>,
+    unsent: Vec<(T, PeerRequest, Duration)>,
     local: LocalCalls<T>,
     /// The replies that did not come through `peers`.
     replies: VecDeque<(T, Reply)>,
@@ -41,7 +41,7 @@ pub struct ControllerClient<T> {
 
 /// The controller's response, or the lack of one.
 #[derive(Clone, Debug)]
-pub struct Reply(Option<Answer>);
+pub struct Reply(Option<PeerResponse>);
 
 impl Reply {
     /// The response to a request of type `R`; `None` if the request failed.
@@ -52,7 +52,7 @@ impl Reply {
 
 impl<T> ControllerClient<T> {
     /// `owner` marks the tokens of its connection attempts.
-    pub fn new(config: &Config, owner: Room) -> ControllerClient<T> {
+    pub fn new(config: &Config, owner: Component) -> ControllerClient<T> {
         let node = NodeId(config.node_id());
         ControllerClient {
             peers: Peers::new(owner, format!("broker-{node}"), SetupTimeout::of(config))
@@ -84,12 +84,12 @@ impl<T> ControllerClient<T> {
         if std::mem::replace(&mut self.active, active) != active
             && let Some(active) = active
         {
-            self.peers.turn_to(cx, active);
+            self.peers.keep_only(cx, active);
         }
     }
 
     /// Queues a request. The timeout applies to the network: a local controller either commits or resigns.
-    pub fn send(&mut self, tag: T, request: impl Into<Ask>, timeout: Duration) {
+    pub fn send(&mut self, tag: T, request: impl Into<PeerRequest>, timeout: Duration) {
         self.unsent.push((tag, request.into(), timeout));
     }
 
@@ -102,9 +102,9 @@ impl<T> ControllerClient<T> {
                 Some(active) if active == self.node => self.local.push(tag, request),
                 Some(active) => {
                     if let Some((host, port)) = writer.quorum.address(active) {
-                        self.peers.place(cx, active, host, port);
+                        self.peers.set_address(cx, active, host, port);
                     }
-                    self.peers.ask(cx, active, request, timeout, tag);
+                    self.peers.send(cx, active, request, timeout, tag);
                 }
             }
         }

@@ -51,8 +51,8 @@ impl<M: Machine> Coordinator<M> {
                 shard.machine.next_timer(),
                 "{topic}-{index}: the next timer is not scheduled"
             );
-            // While a comparison is due, the log may already belong to a follower.
-            if let Some(view) = store.view(shard.log).filter(|_| !self.compare) {
+            // Until the pending reconciliation, the log may already belong to a follower.
+            if let Some(view) = store.view(shard.log).filter(|_| !self.needs_reconcile) {
                 assert!(
                     view.start <= shard.end,
                     "{topic}-{index}: the log starts after the state"

@@ -1,47 +1,49 @@
-//! Loading a machine: its partition is read from the first record to the last that this leader found, a piece at a time.
+//! Loads a state machine: reads its partition in chunks, from the log start to the log end, and replays the records.
 //!
-//! Only committed records are read, and the machine serves when the high watermark has passed the end that this leader found: what an
-//! earlier leader appended may otherwise still be missing from its state.
+//! Only committed records are read, and the machine serves requests only once the high watermark has reached the log end. Otherwise its state
+//! could lack records that an earlier leader appended.
 
 use std::collections::VecDeque;
 
-use super::{Cause, Committed, Coordinator, Machine, Record, TRY_AGAIN, TraceEvent, note};
+use super::{
+    Cause, Committed, Coordinator, LOAD_RETRY_BACKOFF, Machine, Record, TraceEvent, log_error,
+};
 use crate::ids::{LogId, Offset, PartitionIndex};
 use crate::io::{Cx, Effect, Token};
 use crate::log::{ReadError, ReadId, ReadOutcome, Records};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
-use crate::partition::read::{Ask, Isolation, read};
+use crate::partition::read::{Isolation, ReadRequest, read};
 use crate::partition::{Acks, LocalLogs, Waiter};
-use crate::work::{Facts, Job, UnpackedBatch};
+use crate::work::{Job, JobResult, UnpackedBatch};
 
-/// Bytes that are read at a time.
-const PIECE_BYTES: i64 = 128 * 1024;
-/// So many records are replayed in one step, and what is left of the batch of the last.
-const RECORDS: usize = 1_000;
+/// The size of one read.
+const CHUNK_BYTES: i64 = 128 * 1024;
+/// One step replays this many records, plus the remainder of the last batch.
+const RECORDS_PER_STEP: usize = 1_000;
 
-/// What a machine that does not serve yet waits for.
+/// The stage of a load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// Nothing is read yet.
+    /// The load has not started.
     First,
-    /// For its turn to read the next piece.
+    /// Ready to read the next chunk.
     Next,
-    /// For the disk.
+    /// Waiting for a disk read.
     Reading(ReadId),
-    /// For the records to be taken apart.
+    /// Waiting for the job that unpacks the records.
     Unpacking(Token),
-    /// For its turn to replay.
+    /// Ready to replay these batches.
     Replaying(VecDeque<UnpackedBatch>),
-    /// Until everything that this leader found is committed.
+    /// Waiting for the high watermark to pass the next offset to read.
     AwaitingCommit,
-    /// Until it is tried again.
+    /// Waiting for the retry timer.
     Failed,
 }
 
 impl<M: Machine> Coordinator<M> {
-    /// Does a piece of loading: true if there was any.
-    pub fn go_on_loading(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
+    /// Does one bounded step of a load. Returns false if no load was ready to continue.
+    pub fn resume_loading(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
         let Some(index) = self.loading.pop_first() else {
             return false;
         };
@@ -55,14 +57,14 @@ impl<M: Machine> Coordinator<M> {
                 shard.load = Some(Load::Next);
                 self.loading.insert(index);
             }
-            Some(Load::Next) => self.read_piece(cx, world, index),
-            Some(Load::Replaying(batches)) => self.replay_piece(cx, index, batches),
+            Some(Load::Next) => self.read_chunk(cx, world, index),
+            Some(Load::Replaying(batches)) => self.replay_chunk(cx, index, batches),
             other => shard.load = other,
         }
         true
     }
 
-    fn read_piece(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+    fn read_chunk(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
@@ -86,17 +88,17 @@ impl<M: Machine> Coordinator<M> {
             shard.load = Some(Load::AwaitingCommit);
             return;
         }
-        let ask = Ask {
-            room: self.room,
+        let request = ReadRequest {
+            component: self.component,
             from: shard.end,
-            max_bytes: PIECE_BYTES,
+            max_bytes: CHUNK_BYTES,
             at_least_one: true,
             current_epoch: Some(shard.epoch),
             last_epoch: None,
             isolation: Isolation::HighWatermark,
             any_replica: false,
         };
-        let found = read(cx, world.store, world.partitions, shard.log, ask);
+        let found = read(cx, world.store, world.partitions, shard.log, request);
         match found.map(|found| (found.outcome, found.high_watermark)) {
             Ok((ReadOutcome::Ready(records), committed)) if records.parts.is_empty() => {
                 // Compaction has left nothing from here to the high watermark.
@@ -123,12 +125,12 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// A read of the disk has ended.
+    /// Handles the completion of a disk read.
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {
         let Some(index) = self.reads.remove(&read) else {
             return;
         };
-        // One that was asked for before loading began anew would leave out everything before it.
+        // Ignore a read from before the load restarted: using it would skip all earlier records.
         let shard = self.shards.get(&index);
         if shard.is_none_or(|shard| shard.load != Some(Load::Reading(read))) {
             return;
@@ -142,15 +144,15 @@ impl<M: Machine> Coordinator<M> {
                 }
             }
             Ok(records) => self.unpack(cx, index, &records),
-            // A stop in the middle: there is nothing left to load for.
+            // The node is shutting down, so the load is abandoned.
             Err(ReadError::Stopping) => {}
             Err(error) => self.fail_load(cx, index, &format!("{error:?}")),
         }
     }
 
-    /// Records were taken apart.
-    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, facts: Facts) {
-        let Facts::Unpacked(unpacked) = facts else {
+    /// Handles the result of an unpack job.
+    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, result: JobResult) {
+        let JobResult::Unpacked(unpacked) = result else {
             return;
         };
         let Some(log) = self.jobs.complete(token, cx.mutants) else {
@@ -176,7 +178,7 @@ impl<M: Machine> Coordinator<M> {
         (shard.load == Some(Load::Unpacking(token))).then_some(index)
     }
 
-    fn replay_piece(
+    fn replay_chunk(
         &mut self,
         cx: &mut Cx,
         index: PartitionIndex,
@@ -186,11 +188,11 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         let mut replayed = 0;
-        while replayed < RECORDS
+        while replayed < RECORDS_PER_STEP
             && let Some(batch) = batches.pop_front()
         {
             replayed += batch.records.len();
-            // A piece may begin with a batch that was replayed before.
+            // A chunk may begin with a batch that was already replayed.
             if batch.last < shard.end {
                 continue;
             }
@@ -219,15 +221,15 @@ impl<M: Machine> Coordinator<M> {
             return;
         };
         shard.load = Some(Load::Failed);
-        self.timers.set(index, cx.now.mono + TRY_AGAIN);
+        self.timers.set(index, cx.now.mono + LOAD_RETRY_BACKOFF);
         let message = format!(
             "cannot load {}-{index}, so its coordinator is unavailable until a retry succeeds: {why}",
             self.topic
         );
-        note(cx, message);
+        log_error(cx, message);
     }
 
-    /// Everything is replayed.
+    /// Completes the load: all records are replayed, and the machine starts to serve requests.
     fn serve(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
@@ -247,10 +249,10 @@ impl<M: Machine> Coordinator<M> {
             }
         });
         let removed = std::mem::take(&mut shard.removed);
-        self.turn(cx, world, index, Cause::Loaded, |machine, turn| {
-            machine.resume(turn);
-            if !removed.is_empty() && !turn.mutants.has(Mutant::ForgetDeletionWhileLoading) {
-                machine.on_topics(turn, &[], &removed);
+        self.run_machine(cx, world, index, Cause::Loaded, |machine, ctx| {
+            machine.resume(ctx);
+            if !removed.is_empty() && !ctx.mutants.has(Mutant::ForgetDeletionWhileLoading) {
+                machine.on_topics(ctx, &[], &removed);
             }
         });
     }

@@ -1,19 +1,19 @@
-//! The frame around a coordinator: one state machine for each partition of an internal topic, whose state is the replay of that partition.
+//! The coordinator runtime: one state machine for each partition of an internal topic, whose state is the replay of that partition.
 //!
-//! Owns the life of each machine: it is loaded when this node begins to lead the partition and released when it no longer does; its
-//! records are appended, its answers are held until they are committed, and it is loaded anew if an append is lost. Goes on in
-//! bounded pieces. Knows nothing of what a machine decides on: groups and transactions use it.
+//! Loads a machine when this node becomes the partition's leader, and unloads it when the node loses leadership. Appends its records, holds its
+//! responses until those are committed, and reloads it if an append is lost. The work in one step is bounded. The runtime knows nothing of a
+//! machine's logic: groups and transactions both use it.
 //!
-//! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait:
-//! they use the committed state.
+//! A held response fails after `offsets.commit.timeout.ms`. Its records stay in the log and may still be committed. Reads never wait: they use
+//! the committed state.
 
 mod committed;
+mod context;
 mod id_map;
 mod invariants;
 mod load;
 mod timers;
 mod trace;
-mod turn;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId};
-use crate::io::{Cx, Room, Wake};
+use crate::io::{Component, Cx, Wake};
 use crate::log::{AppendError, Origin, ReadId};
 use crate::mutant::Mutant;
-use crate::partition::append::{Refusal, append};
+use crate::partition::append::{AppendRejection, append};
 use crate::partition::{Acks, LocalLogs, Partition};
 use crate::pending::Pending;
 use crate::time::Instant;
@@ -33,97 +33,107 @@ use crate::wire::{ErrorCode, Str};
 use crate::work::ValidBatch;
 
 use committed::{Committed, Write};
+pub use context::{CoordinatorContext, Record, Waiter};
 pub(crate) use id_map::IdMap;
 pub use id_map::Usage;
 use load::Load;
 pub use timers::Timers;
 pub use trace::{Cause, Trace, TraceEvent};
-pub use turn::{Record, Turn, Waiter};
 
-/// So many things that are due a machine does in one step.
-const DUE_AT_ONCE: usize = 100;
-/// A partition that cannot be read is tried again after so long.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// The most timers that a machine handles in one step.
+const TIMERS_PER_STEP: usize = 100;
+/// The delay before a failed load is retried.
+const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The context of one call of the machine `M`.
-pub type TurnOf<'a, M> = Turn<'a, <M as Machine>::Response, <M as Machine>::Action>;
+pub type ContextOf<'a, M> =
+    CoordinatorContext<'a, <M as Machine>::Response, <M as Machine>::Action>;
 
-/// What decides: the state of one partition, and what is asked of it.
+/// A coordinator's state machine: holds the state of one partition, and handles the requests for it.
 pub trait Machine: Clone + Debug + Default + PartialEq {
-    /// What is asked.
+    /// The requests that the machine handles.
     type Request: Clone + Debug;
-    /// Who asks.
-    type Asked: Clone + Debug;
-    /// What is answered.
+    /// Identifies the client and the request that a response belongs to.
+    type RequestContext: Clone + Debug;
+    /// The responses that the machine returns.
     type Response: Clone + Debug + PartialEq;
-    /// What the node does for the machine after a commit. See [`Turn::actions`].
+    /// Work that the node does for the machine after a commit. See [`CoordinatorContext::actions`].
     type Action: Clone + Debug + PartialEq;
 
-    /// Answers a request, at once or in a later turn.
-    fn handle(&mut self, turn: &mut TurnOf<Self>, asked: Self::Asked, request: Self::Request);
+    /// Handles a request. The response may come in this call or a later one.
+    fn handle(
+        &mut self,
+        ctx: &mut ContextOf<Self>,
+        context: Self::RequestContext,
+        request: Self::Request,
+    );
     /// Whether [`Machine::read`] serves the request.
     fn is_read(request: &Self::Request) -> bool;
     /// Responds at once from `self`, the committed state. `latest` also has the uncommitted writes, and state that is never written.
     fn read(
         &self,
         latest: &Self,
-        turn: &mut TurnOf<Self>,
-        asked: Self::Asked,
+        ctx: &mut ContextOf<Self>,
+        context: Self::RequestContext,
         request: Self::Request,
     );
-    /// For the trace: responses that describe the state that `request` is about, or all state.
-    fn inspect(&self, turn: &TurnOf<Self>, request: Option<&Self::Request>) -> Vec<Self::Response>;
+    /// For the trace: responses that describe the state that `request` concerns, or all state.
+    fn inspect(
+        &self,
+        ctx: &ContextOf<Self>,
+        request: Option<&Self::Request>,
+    ) -> Vec<Self::Response>;
     /// Panics if an invariant of the state is violated.
     fn check(&self);
     /// Replaces a response whose records were not committed in time.
     fn time_out(response: Self::Response) -> Self::Response;
-    /// The answer that says `error` and nothing else.
-    fn refuse(request: &Self::Request, error: ErrorCode) -> Self::Response;
-    /// What became of an answer whose records are lost.
+    /// The response that rejects `request` with `error`.
+    fn reject(request: &Self::Request, error: ErrorCode) -> Self::Response;
+    /// Replaces a response whose records were lost, or may have been.
     fn fail(response: Self::Response, error: ErrorCode) -> Self::Response;
-    /// Brings a record of the partition into the state; one of a transaction counts when that is committed.
+    /// Applies a record of the partition to the state. A transactional record takes effect when its transaction commits.
     ///
     /// # Errors
-    /// It cannot be read; the sentence says why.
+    /// A message that says why the record cannot be decoded.
     fn replay(&mut self, record: &Record, producer: Option<ProducerId>) -> Result<(), String>;
-    /// A transaction has ended in the partition.
+    /// Applies a transaction marker of the partition.
     fn end_transaction(&mut self, producer: ProducerId, commit: bool);
-    /// The state is loaded: from now on the machine is asked.
-    fn resume(&mut self, turn: &mut TurnOf<Self>);
-    /// The machine ends here: whoever waits for an answer gets `error`.
-    fn release(&mut self, turn: &mut TurnOf<Self>, error: ErrorCode);
-    /// When something is due.
+    /// Called when the load is complete, before the first request.
+    fn resume(&mut self, ctx: &mut ContextOf<Self>);
+    /// Called before the machine is unloaded. Fails every waiting request with `error`.
+    fn release(&mut self, ctx: &mut ContextOf<Self>, error: ErrorCode);
+    /// The deadline of the earliest timer.
     fn next_timer(&self) -> Option<Instant>;
-    /// Does the next thing that is due; false if nothing is.
-    fn on_timer(&mut self, turn: &mut TurnOf<Self>) -> bool;
-    /// Committed metadata has topics that are new or changed, and others that are gone.
-    fn on_topics(&mut self, turn: &mut TurnOf<Self>, changed: &[Str], removed: &[Str]);
+    /// Handles one expired timer. Returns false if there is none.
+    fn on_timer(&mut self, ctx: &mut ContextOf<Self>) -> bool;
+    /// Called when committed metadata has created or changed the topics in `changed`, and deleted those in `removed`.
+    fn on_topics(&mut self, ctx: &mut ContextOf<Self>, changed: &[Str], removed: &[Str]);
 }
 
-/// Every machine of one internal topic whose partition this node leads.
+/// The state machines of all partitions of one internal topic that this node leads.
 #[derive(Clone, Debug)]
 pub struct Coordinator<M: Machine> {
     topic: &'static str,
-    room: Room,
+    component: Component,
     shards: BTreeMap<PartitionIndex, Shard<M>>,
     by_log: BTreeMap<LogId, PartitionIndex>,
     reads: BTreeMap<ReadId, PartitionIndex>,
-    /// Records that are being unpacked.
+    /// The unpack jobs in flight.
     jobs: Pending<LogId>,
-    /// Shards that can go on loading now.
+    /// Shards whose load can continue now.
     loading: BTreeSet<PartitionIndex>,
     timers: Timers<PartitionIndex>,
     /// The deadline of the oldest held response of each shard.
     write_timeouts: Timers<PartitionIndex>,
     trace: Trace<M>,
-    /// Answers that may leave.
-    answers: VecDeque<(Waiter, M::Response)>,
+    /// Responses that are ready to be sent.
+    responses: VecDeque<(Waiter, M::Response)>,
     /// Actions whose records are committed, with the partition and leader epoch of their machine.
     actions: VecDeque<((PartitionIndex, LeaderEpoch), M::Action)>,
-    /// How many random ids were drawn.
-    drawn: u64,
-    /// Partitions may have changed hands since they were last compared with the shards.
-    compare: bool,
+    /// The number of random ids generated so far.
+    ids_generated: u64,
+    /// Set if leadership may have changed since the shards were last reconciled with the partitions.
+    needs_reconcile: bool,
     stopped: bool,
 }
 
@@ -131,24 +141,24 @@ pub struct Coordinator<M: Machine> {
 #[derive(Clone, Debug, PartialEq)]
 struct Shard<M: Machine> {
     log: LogId,
-    /// The epoch in which this node leads.
+    /// The leader epoch in which this node leads the partition.
     epoch: LeaderEpoch,
-    /// How far it is loaded; `None`: it serves.
+    /// The stage of the load; `None` once the machine serves requests.
     load: Option<Load>,
     machine: M,
     /// `None` until the first load ends. Serves reads during a reload, which may wait for replication.
     committed: Option<Committed<M>>,
-    /// One past the last record that the state holds.
+    /// The offset after the last record that `machine` has applied.
     end: Offset,
-    /// Answers that wait until everything below an offset is committed, in that order.
+    /// Responses that wait for the high watermark, in offset order.
     held: VecDeque<Held<M::Response>>,
-    /// Actions that wait until everything below an offset is committed, in that order. They never time out.
+    /// Actions that wait for the high watermark to reach their offset, in offset order. They never time out.
     held_actions: VecDeque<(Offset, M::Action)>,
-    /// Topics that went while the state was loading.
+    /// Topics that were deleted during the load.
     removed: Vec<Str>,
 }
 
-/// The responses of one turn, which wait until the high watermark reaches `end`.
+/// The responses of one call of the machine, which wait until the high watermark reaches `end`.
 #[derive(Clone, Debug, PartialEq)]
 struct Held<R> {
     end: Offset,
@@ -157,35 +167,35 @@ struct Held<R> {
 }
 
 impl<M: Machine> Coordinator<M> {
-    /// No partition of `topic` is led yet; `room` is where completions go.
+    /// A coordinator for `topic` that leads no partition yet. Completions of its reads and jobs are routed to `component`.
     #[must_use]
-    pub fn new(topic: &'static str, room: Room) -> Coordinator<M> {
+    pub fn new(topic: &'static str, component: Component) -> Coordinator<M> {
         Coordinator {
             topic,
-            room,
+            component,
             shards: BTreeMap::new(),
             by_log: BTreeMap::new(),
             reads: BTreeMap::new(),
-            jobs: Pending::new(room),
+            jobs: Pending::new(component),
             loading: BTreeSet::new(),
             timers: Timers::default(),
             write_timeouts: Timers::default(),
             trace: Trace::default(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             actions: VecDeque::new(),
-            drawn: 0,
-            compare: false,
+            ids_generated: 0,
+            needs_reconcile: false,
             stopped: false,
         }
     }
 
-    /// Asks the machine of a partition. The answer comes from [`Coordinator::next_answer`].
-    pub fn ask(
+    /// Passes a request to the machine of a partition. [`Coordinator::next_response`] returns the response.
+    pub fn submit(
         &mut self,
         cx: &mut Cx,
         world: &mut LocalLogs,
         (partition, waiter): (PartitionIndex, Waiter),
-        asked: M::Asked,
+        context: M::RequestContext,
         request: M::Request,
     ) {
         let shard = self.shards.get_mut(&partition);
@@ -197,7 +207,7 @@ impl<M: Machine> Coordinator<M> {
         self.trace.push(|| TraceEvent::Request {
             partition,
             high_watermark,
-            context: asked.clone(),
+            context: context.clone(),
             request: request.clone(),
         });
         if let Some(shard) = shard
@@ -213,17 +223,17 @@ impl<M: Machine> Coordinator<M> {
                 None => &shard.machine,
                 Some(_) => &committed.machine,
             };
-            let mut turn = Turn::new(
+            let mut ctx = CoordinatorContext::new(
                 cx.now,
                 world.image,
                 world.config,
                 cx.mutants,
                 cx.out,
                 cx.rng,
-                &mut self.drawn,
+                &mut self.ids_generated,
             );
-            committed.machine.read(latest, &mut turn, asked, request);
-            return self.answers.extend(turn.replies);
+            committed.machine.read(latest, &mut ctx, context, request);
+            return self.responses.extend(ctx.replies);
         }
         let error = match self.shards.get(&partition) {
             Some(shard) if shard.load.is_none() => None,
@@ -232,18 +242,20 @@ impl<M: Machine> Coordinator<M> {
             None => Some(ErrorCode::NOT_COORDINATOR),
         };
         match error {
-            Some(error) => self.answers.push_back((waiter, M::refuse(&request, error))),
-            None => self.turn(cx, world, partition, Cause::Request, |machine, turn| {
-                machine.handle(turn, asked, request);
+            Some(error) => self
+                .responses
+                .push_back((waiter, M::reject(&request, error))),
+            None => self.run_machine(cx, world, partition, Cause::Request, |machine, ctx| {
+                machine.handle(ctx, context, request);
             }),
         }
     }
 
-    /// The next answer that may leave.
-    pub fn next_answer(&mut self) -> Option<(Waiter, M::Response)> {
-        let Some((waiter, response)) = self.answers.pop_front() else {
+    /// The next response that is ready to be sent.
+    pub fn next_response(&mut self) -> Option<(Waiter, M::Response)> {
+        let Some((waiter, response)) = self.responses.pop_front() else {
             // A request for very many groups must not leave its memory behind.
-            self.answers.shrink_to(1024);
+            self.responses.shrink_to(1024);
             return None;
         };
         self.trace
@@ -262,10 +274,10 @@ impl<M: Machine> Coordinator<M> {
         cx: &mut Cx,
         world: &mut LocalLogs,
         index: PartitionIndex,
-        act: impl FnOnce(&mut M, &mut TurnOf<M>),
+        act: impl FnOnce(&mut M, &mut ContextOf<M>),
     ) {
         if self.is_serving(index) {
-            self.turn(cx, world, index, Cause::Action, act);
+            self.run_machine(cx, world, index, Cause::Action, act);
         }
     }
 
@@ -287,49 +299,49 @@ impl<M: Machine> Coordinator<M> {
         &mut self.trace
     }
 
-    /// The partitions whose machines serve or load.
+    /// The partitions that are loaded or loading.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionIndex> {
         self.shards.keys().copied()
     }
 
-    /// The machines that serve, each with its partition and one past the last record that its state holds.
+    /// The loaded machines, each with its partition and the offset after the last record that it has applied.
     pub fn machines(&self) -> impl Iterator<Item = (PartitionIndex, Offset, &M)> {
         let serving = self.shards.iter().filter(|(_, shard)| shard.load.is_none());
         serving.map(|(index, shard)| (*index, shard.end, &shard.machine))
     }
 
-    /// Does a machine wait for a commit, or is one being loaded?
+    /// Whether any partition is loading, or has responses that wait for a commit.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         let mut shards = self.shards.values();
         shards.any(|shard| shard.load.is_some() || !shard.held.is_empty())
     }
 
-    /// Lets a machine decide, then appends its records and holds its answers.
-    fn turn(
+    /// Calls `act` on a machine, then appends its records and holds its responses until they are committed.
+    fn run_machine(
         &mut self,
         cx: &mut Cx,
         world: &mut LocalLogs,
         index: PartitionIndex,
         cause: Cause,
-        act: impl FnOnce(&mut M, &mut TurnOf<M>),
+        act: impl FnOnce(&mut M, &mut ContextOf<M>),
     ) {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
-        let mut turn = Turn::new(
+        let mut ctx = CoordinatorContext::new(
             cx.now,
             world.image,
             world.config,
             cx.mutants,
             cx.out,
             cx.rng,
-            &mut self.drawn,
+            &mut self.ids_generated,
         );
-        act(&mut shard.machine, &mut turn);
+        act(&mut shard.machine, &mut ctx);
         self.trace
-            .push_decision(index, cause, &shard.machine, &mut turn);
-        let (write, replies, actions) = ((turn.records, turn.producer), turn.replies, turn.actions);
+            .push_decision(index, cause, &shard.machine, &mut ctx);
+        let (write, replies, actions) = ((ctx.records, ctx.producer), ctx.replies, ctx.actions);
         match shard.machine.next_timer() {
             Some(due) => self.timers.set(index, due),
             None => {
@@ -372,17 +384,18 @@ impl<M: Machine> Coordinator<M> {
                         end,
                     });
                 }
-                Err(refusal) => {
+                Err(rejection) => {
                     self.trace.push(|| TraceEvent::AppendFailed {
                         partition: index,
                         from: shard.end,
                     });
-                    let error = refused(&refusal);
+                    let error = append_error_code(&rejection);
                     let replies = replies.into_iter();
-                    let failed = replies.map(|(waiter, own)| (waiter, M::fail(own, error)));
-                    self.answers.extend(failed);
+                    let failed =
+                        replies.map(|(waiter, response)| (waiter, M::fail(response, error)));
+                    self.responses.extend(failed);
                     if !cx.mutants.has(Mutant::KeepRefusedState) {
-                        self.load_anew(cx, world, index);
+                        self.reload(cx, world, index);
                     }
                     return;
                 }
@@ -400,7 +413,7 @@ impl<M: Machine> Coordinator<M> {
             }
         }
         if replies.is_empty() {
-            // Nobody waits.
+            // No response to hold.
         } else if waits && !cx.mutants.has(Mutant::AnswerBeforeCommit) {
             let timeout_ms = world.config.int("offsets.commit.timeout.ms");
             let deadline = cx.now.mono + Duration::from_millis(timeout_ms.unsigned_abs());
@@ -411,7 +424,7 @@ impl<M: Machine> Coordinator<M> {
             });
             self.schedule_write_timeout(index);
         } else {
-            self.answers.extend(replies);
+            self.responses.extend(replies);
         }
     }
 
@@ -436,14 +449,15 @@ impl<M: Machine> Coordinator<M> {
                 }
             } else if let Some(held) = shard.held.pop_front() {
                 let replies = held.replies.into_iter();
-                self.answers
+                self.responses
                     .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));
             }
             self.schedule_write_timeout(index);
         }
     }
 
-    /// The marker of a transaction was appended to a log, which ends at `end` now. A machine that is being loaded comes to it by itself.
+    /// Applies a transaction marker that was appended to a log, which now ends at `end`. A loading machine reads the marker from the log
+    /// instead.
     pub fn transaction_ended(
         &mut self,
         cx: &mut Cx,
@@ -482,7 +496,7 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// The high watermark of a log has moved: answers that waited for it may leave, and loading may go on.
+    /// Handles an advance of the high watermark: releases the responses and actions that waited for it, and resumes a waiting load.
     pub fn on_committed(&mut self, cx: &mut Cx, partition: &Partition) {
         let Some(index) = self.by_log.get(&partition.log) else {
             return;
@@ -498,10 +512,10 @@ impl<M: Machine> Coordinator<M> {
                 shard.held.push_front(held);
                 break;
             }
-            self.answers.extend(held.replies);
+            self.responses.extend(held.replies);
             let next = shard.held.front();
-            let may_leave = next.is_some_and(|held| held.end <= partition.high_watermark());
-            if may_leave && cx.mutants.has(Mutant::AnswerOneAtATime) {
+            let is_ready = next.is_some_and(|held| held.end <= partition.high_watermark());
+            if is_ready && cx.mutants.has(Mutant::AnswerOneAtATime) {
                 break;
             }
         }
@@ -518,7 +532,7 @@ impl<M: Machine> Coordinator<M> {
         self.schedule_write_timeout(*index);
     }
 
-    /// Appends to a log from `from` on are lost: their answers fail, and the state is what the log says.
+    /// Handles the loss of the appends at and after `from`: fails their responses, and reloads the state from the log.
     pub fn on_lost(&mut self, cx: &mut Cx, world: &mut LocalLogs, log: LogId, from: Offset) {
         let Some(index) = self.by_log.get(&log).copied() else {
             return;
@@ -538,13 +552,13 @@ impl<M: Machine> Coordinator<M> {
         self.schedule_write_timeout(index);
         let error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
         let failed = lost.into_iter().flat_map(|held| held.replies);
-        self.answers
-            .extend(failed.map(|(waiter, own)| (waiter, M::fail(own, error))));
-        self.load_anew(cx, world, index);
+        self.responses
+            .extend(failed.map(|(waiter, response)| (waiter, M::fail(response, error))));
+        self.reload(cx, world, index);
     }
 
-    /// The machine ends, and begins again with what the log holds.
-    fn load_anew(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+    /// Discards the machine's state, and loads it again from the log.
+    fn reload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         self.release(cx, world, index, ErrorCode::NOT_COORDINATOR);
         if let Some(shard) = self.shards.get_mut(&index) {
             shard.machine = M::default();
@@ -554,7 +568,7 @@ impl<M: Machine> Coordinator<M> {
         }
     }
 
-    /// Whoever waits for a decision of this machine is sent away.
+    /// Fails the requests that wait inside the machine with `error`, and cancels its timer.
     fn release(
         &mut self,
         cx: &mut Cx,
@@ -566,27 +580,27 @@ impl<M: Machine> Coordinator<M> {
         let Some(shard) = self.shards.get_mut(&index) else {
             return;
         };
-        let mut turn = Turn::new(
+        let mut ctx = CoordinatorContext::new(
             cx.now,
             world.image,
             world.config,
             cx.mutants,
             cx.out,
             cx.rng,
-            &mut self.drawn,
+            &mut self.ids_generated,
         );
-        shard.machine.release(&mut turn, error);
-        self.answers.extend(turn.replies);
+        shard.machine.release(&mut ctx, error);
+        self.responses.extend(ctx.replies);
     }
 
-    /// A partition may have another leader, or a log that is open or gone.
-    pub fn note(&mut self) {
-        self.compare = true;
+    /// Notes that a partition's leader may have changed, or that its log was opened or removed.
+    pub fn mark_stale(&mut self) {
+        self.needs_reconcile = true;
     }
 
-    /// Begins and ends machines as this node leads their partitions. Returns true if anything changed.
-    pub fn follow(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
-        if !std::mem::take(&mut self.compare) || self.stopped {
+    /// Loads the partitions that this node now leads, and unloads those that it no longer leads. Returns true if anything changed.
+    pub fn reconcile(&mut self, cx: &mut Cx, world: &mut LocalLogs) -> bool {
+        if !std::mem::take(&mut self.needs_reconcile) || self.stopped {
             return false;
         }
         let topic = world.image.topics.by_name(self.topic);
@@ -594,7 +608,7 @@ impl<M: Machine> Coordinator<M> {
         for index in topic.iter().flat_map(|topic| topic.partitions.keys()) {
             let index = PartitionIndex(*index);
             let partition = topic.and_then(|topic| world.partitions.find(topic.id, index));
-            if let Some(partition) = partition.filter(|own| own.usable(None).is_ok()) {
+            if let Some(partition) = partition.filter(|partition| partition.usable(None).is_ok()) {
                 led.insert(index, (partition.log, partition.assignment().leader_epoch));
             }
         }
@@ -605,7 +619,7 @@ impl<M: Machine> Coordinator<M> {
         let ended: Vec<PartitionIndex> = ended.map(|(index, _)| *index).collect();
         let mut changed = !ended.is_empty();
         for index in ended {
-            self.end(cx, world, index);
+            self.unload(cx, world, index);
         }
         for (index, (log, epoch)) in led {
             if self.shards.contains_key(&index) {
@@ -636,8 +650,8 @@ impl<M: Machine> Coordinator<M> {
         changed
     }
 
-    /// This node no longer leads the partition: everybody who waits is sent to find out who does.
-    fn end(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
+    /// Unloads a partition that this node no longer leads. Its waiting requests fail with NOT_COORDINATOR.
+    fn unload(&mut self, cx: &mut Cx, world: &mut LocalLogs, index: PartitionIndex) {
         let error = ErrorCode::NOT_COORDINATOR;
         self.release(cx, world, index, error);
         self.loading.remove(&index);
@@ -647,20 +661,20 @@ impl<M: Machine> Coordinator<M> {
         if let Some(shard) = self.shards.remove(&index) {
             self.by_log.remove(&shard.log);
             let held = shard.held.into_iter().flat_map(|held| held.replies);
-            self.answers
-                .extend(held.map(|(waiter, own)| (waiter, M::fail(own, error))));
+            self.responses
+                .extend(held.map(|(waiter, response)| (waiter, M::fail(response, error))));
         }
     }
 
-    /// The node stops: nobody is asked any more.
+    /// Unloads all partitions for a shutdown. None is loaded afterwards.
     pub fn stop(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.stopped = true;
         while let Some(index) = self.shards.keys().next().copied() {
-            self.end(cx, world, index);
+            self.unload(cx, world, index);
         }
     }
 
-    /// Committed metadata has changed.
+    /// Notifies the machines of the topics that committed metadata has changed or removed.
     pub fn on_topics(
         &mut self,
         cx: &mut Cx,
@@ -676,19 +690,19 @@ impl<M: Machine> Coordinator<M> {
         for index in all {
             match self.shards.get_mut(&index) {
                 Some(shard) if shard.load.is_some() => shard.removed.extend_from_slice(removed),
-                Some(_) => self.turn(cx, world, index, Cause::Topics, |machine, turn| {
-                    machine.on_topics(turn, changed, removed);
+                Some(_) => self.run_machine(cx, world, index, Cause::Topics, |machine, ctx| {
+                    machine.on_topics(ctx, changed, removed);
                 }),
                 None => {}
             }
         }
     }
 
-    /// When a machine wants to be woken.
+    /// When [`Coordinator::on_wakeup`] is due.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
         // A shutdown fails the waiting requests at the very end of a step.
-        if !self.answers.is_empty() || !self.actions.is_empty() {
+        if !self.responses.is_empty() || !self.actions.is_empty() {
             return Some((Instant(0), Wake::Groups));
         }
         let due = self
@@ -699,7 +713,7 @@ impl<M: Machine> Coordinator<M> {
         due.min().map(|due| (due, Wake::Groups))
     }
 
-    /// Lets machines do what is due.
+    /// Times out held responses, retries failed loads, and runs the machines' expired timers.
     pub fn on_wakeup(&mut self, cx: &mut Cx, world: &mut LocalLogs) {
         self.time_out_writes(cx);
         while let Some(index) = self.timers.take_due(cx.now.mono) {
@@ -710,13 +724,13 @@ impl<M: Machine> Coordinator<M> {
                     self.loading.insert(index);
                 }
                 Some(shard) if shard.load.is_none() => {
-                    self.turn(cx, world, index, Cause::Timer, |machine, turn| {
-                        let mut left = DUE_AT_ONCE;
-                        while left > 0 && machine.on_timer(turn) {
+                    self.run_machine(cx, world, index, Cause::Timer, |machine, ctx| {
+                        let mut left = TIMERS_PER_STEP;
+                        while left > 0 && machine.on_timer(ctx) {
                             left -= 1;
                         }
                     });
-                    // What is left is due at once: the next step goes on.
+                    // More timers have expired than one step may handle: the next step continues.
                     if self
                         .timers
                         .when(&index)
@@ -731,7 +745,7 @@ impl<M: Machine> Coordinator<M> {
     }
 }
 
-/// Which partition of an internal topic is responsible for `key`: Kafka goes by the hash of Java's strings.
+/// The partition of an internal topic that owns `key`. As in Kafka, it follows from Java's `String.hashCode`.
 #[must_use]
 pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
     let hash = key.encode_utf16().fold(0_i32, |hash, unit| {
@@ -762,21 +776,23 @@ fn batch(records: &[Record], producer: Option<(ProducerId, i16)>, timestamp: i64
     ValidBatch::trusted(&batch).unwrap_or_else(|| panic!("our own batch cannot be read"))
 }
 
-/// What cannot be: a batch of our own needs no check that could fail.
+/// The validation error of a batch that the coordinator built itself, which is never invalid.
 enum Never {}
 
-/// What Kafka says of records that could not be appended.
-fn refused(refusal: &Refusal<Never>) -> ErrorCode {
-    match refusal {
-        Refusal::Unusable(_) => ErrorCode::NOT_COORDINATOR,
-        // Whoever tries again gets nowhere.
-        Refusal::Log(AppendError::TooLarge { .. }) => ErrorCode::UNKNOWN_SERVER_ERROR,
-        Refusal::TooFewReplicas | Refusal::Log(_) => ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        Refusal::Batch(never) => match *never {},
+/// The error code that Kafka returns for a coordinator's failed append.
+fn append_error_code(rejection: &AppendRejection<Never>) -> ErrorCode {
+    match rejection {
+        AppendRejection::Unusable(_) => ErrorCode::NOT_COORDINATOR,
+        // A retry would fail too, so the error is not retriable.
+        AppendRejection::Log(AppendError::TooLarge { .. }) => ErrorCode::UNKNOWN_SERVER_ERROR,
+        AppendRejection::TooFewReplicas | AppendRejection::Log(_) => {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE
+        }
+        AppendRejection::Batch(never) => match *never {},
     }
 }
 
-fn note(cx: &mut Cx, message: String) {
+fn log_error(cx: &mut Cx, message: String) {
     let level = Level::Error;
     cx.out.event(Event::Note { level, message });
 }
@@ -786,11 +802,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_go_where_kafka_looks_for_them() {
+    fn keys_map_to_the_same_partitions_as_in_kafka() {
         // Java: "group".hashCode() = 98629247.
         assert_eq!(partition_for("group", 50), PartitionIndex(47));
         assert_eq!(partition_for("", 50), PartitionIndex(0));
-        // Java: "polygenelubricants".hashCode() is the least int, which has no positive counterpart.
+        // Java: "polygenelubricants".hashCode() is Integer.MIN_VALUE, which has no absolute value.
         assert_eq!(partition_for("polygenelubricants", 50), PartitionIndex(0));
     }
 }

@@ -1,10 +1,10 @@
-//! Timers by what they are for: setting one again moves it.
+//! Timers identified by a key. Setting a key again moves its deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::time::Instant;
 
-/// What is due when. Each key has one moment at most.
+/// A set of deadlines, at most one for each key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timers<K> {
     due: BTreeSet<(Instant, K)>,
@@ -21,7 +21,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Clone + Ord> Timers<K> {
-    /// `key` is due at `at`, and at no other moment.
+    /// Sets the deadline of `key` to `at`, replacing any earlier setting.
     pub fn set(&mut self, key: K, at: Instant) {
         if let Some(before) = self.at.insert(key.clone(), at) {
             self.due.remove(&(before, key.clone()));
@@ -29,7 +29,7 @@ impl<K: Clone + Ord> Timers<K> {
         self.due.insert((at, key));
     }
 
-    /// `key` is due no longer. True if it was.
+    /// Cancels the timer of `key`. Returns true if it was set.
     pub fn cancel(&mut self, key: &K) -> bool {
         let at = self.at.remove(key);
         at.is_some_and(|at| self.due.remove(&(at, key.clone())))
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_due_once_at_the_moment_that_was_set_last() {
+    fn a_key_expires_once_at_its_latest_setting() {
         let mut timers = Timers::default();
         timers.set("a", Instant(5));
         timers.set("b", Instant(6));

@@ -39,7 +39,7 @@ pub enum TraceEvent<M: Machine> {
     Request {
         partition: PartitionIndex,
         high_watermark: Offset,
-        context: M::Asked,
+        context: M::RequestContext,
         request: M::Request,
     },
     /// The state machine ran. `state` is the result of [`Machine::inspect`] afterwards.
@@ -64,7 +64,7 @@ pub enum TraceEvent<M: Machine> {
         producer: ProducerId,
         commit: bool,
     },
-    /// A response left.
+    /// A response was released for sending.
     Response(Waiter, M::Response),
 }
 
@@ -121,9 +121,9 @@ impl<M: Machine> Trace<M> {
         partition: PartitionIndex,
         cause: Cause,
         machine: &M,
-        turn: &mut super::TurnOf<M>,
+        ctx: &mut super::ContextOf<M>,
     ) {
-        self.push_image(turn.image);
+        self.push_image(ctx.image);
         let Some(events) = &mut self.events else {
             return;
         };
@@ -131,12 +131,12 @@ impl<M: Machine> Trace<M> {
             Some(TraceEvent::Request { request, .. }) if cause == Cause::Request => Some(request),
             _ => None,
         };
-        let state = machine.inspect(turn, request);
+        let state = machine.inspect(ctx, request);
         events.push(TraceEvent::Decided {
             partition,
             cause,
-            records: turn.records.clone(),
-            responses: turn.replies.clone(),
+            records: ctx.records.clone(),
+            responses: ctx.replies.clone(),
             state,
         });
     }

@@ -69,7 +69,7 @@ pub enum ClusterEvent {
     QuorumUnavailable {
         /// For how long.
         seconds: u64,
-        /// What this node can see of the cause, and what the operator can do, in complete sentences.
+        /// The visible cause and the advice for the operator, in complete sentences.
         cause: String,
     },
     /// A connection to another node failed while a request needed it.
@@ -78,7 +78,7 @@ pub enum ClusterEvent {
         peer: NodeId,
         /// `host:port`.
         address: String,
-        /// What went wrong.
+        /// The failure.
         cause: PeerFailure,
         /// Consecutive failures of this connection, including this one.
         failures: u32,

@@ -1,6 +1,6 @@
-//! Fetches: sessions (KIP-227) and the words that a fetch and its answer are made of.
+//! Fetch sessions (KIP-227), and the per-partition types of a fetch request and its response.
 //!
-//! Owns what a consumer has told in earlier requests. Never reads a log: `api` carries asks to partitions and their answers here.
+//! Owns the state that fetchers have sent in earlier requests. Never reads a log: `api` reads the partitions, and passes the results here.
 
 pub mod session;
 
@@ -20,25 +20,25 @@ pub enum TopicRef {
     Name(Str),
 }
 
-/// A partition as a fetch names it. Two keys are equal if they name the same partition in the same way.
+/// A partition as a fetch request names it. A key by topic id never equals a key by topic name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FetchKey {
-    /// Its number. It comes first in the order of keys: a long name that many partitions share is seldom looked at.
+    /// The partition index. Keys compare it first, so that a long topic name that many partitions share is seldom compared.
     pub partition: PartitionIndex,
-    /// Its topic.
+    /// The topic.
     pub topic: TopicRef,
 }
 
-/// Makes keys that hold no frame alive, for what outlives its request. The partitions of a topic share one copy of its name: a
-/// request may name a million of them behind a name of 32 KiB.
+/// Copies keys that outlive their request, so that they do not keep its frame alive. The partitions of a topic share one copy of its name: a
+/// request may list a million partitions under a name of 32 KiB.
 #[derive(Debug, Default)]
 pub struct DetachedKeys {
-    /// As they came, and their copies.
+    /// Each topic name of the request, with its copy.
     names: BTreeMap<Str, Str>,
 }
 
 impl DetachedKeys {
-    /// The same key.
+    /// A copy of `key` that does not refer to the request's frame.
     pub fn key(&mut self, key: &FetchKey) -> FetchKey {
         let topic = match &key.topic {
             TopicRef::Id(id) => TopicRef::Id(*id),
@@ -53,7 +53,7 @@ impl DetachedKeys {
 }
 
 impl FetchKey {
-    /// Tells which partition it names, and how.
+    /// Adds the topic and the partition index to `out`.
     pub fn describe(&self, out: &mut Situation) {
         match &self.topic {
             TopicRef::Id(id) => out.bytes(&id.0),
@@ -63,29 +63,29 @@ impl FetchKey {
     }
 }
 
-/// What a fetch asks of one partition.
+/// A fetcher's position and limits in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FetchAsk {
-    /// First offset wanted.
+pub struct FetchPosition {
+    /// The fetch offset.
     pub offset: Offset,
-    /// At most so many bytes; may be negative on the wire, which asks for nothing but progress.
+    /// The most bytes to return. It may be negative on the wire; then only the batch that guarantees progress is returned.
     pub max_bytes: i32,
-    /// The leader epoch that the client knows, if it tells (KIP-320).
+    /// The leader epoch that the client knows, if it sent one (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record that the client has, if it tells (KIP-595).
+    /// The epoch of the client's last record, if it sent one (KIP-595).
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Where the copy of a follower starts; -1 from a consumer.
+    /// A follower's log start offset; -1 from a consumer.
     pub log_start: Offset,
 }
 
-/// What one partition answers.
+/// The result of a fetch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchResult {
-    /// Which partition.
+    /// The partition.
     pub key: FetchKey,
-    /// What was asked.
-    pub ask: FetchAsk,
-    /// NONE, or why there is nothing.
+    /// The position that was requested.
+    pub position: FetchPosition,
+    /// The partition's error code. A result with an error has no records.
     pub error: ErrorCode,
     /// High watermark; -1 with an error.
     pub high_watermark: Offset,
@@ -93,11 +93,11 @@ pub struct FetchResult {
     pub last_stable_offset: Offset,
     /// Log start offset; -1 with an error.
     pub log_start: Offset,
-    /// Where the client's log ends being a prefix of ours: the epoch and its end offset.
+    /// Set if the client's log has diverged from this one: the last common epoch and its end offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// Whole batches.
+    /// Complete record batches.
     pub records: Parts,
-    /// For a reader of committed transactions: the aborted ones among `records`, by producer and first offset.
+    /// For `read_committed`: the aborted transactions in `records`, each with its producer and first offset.
     pub aborted: Vec<(ProducerId, Offset)>,
     /// There is, or may be, more to read than `records`.
     pub more: bool,
@@ -106,12 +106,12 @@ pub struct FetchResult {
 }
 
 impl FetchResult {
-    /// An answer that is an error and nothing else.
+    /// A result that holds only an error.
     #[must_use]
-    pub fn failed(key: FetchKey, ask: FetchAsk, error: ErrorCode) -> FetchResult {
+    pub fn failed(key: FetchKey, position: FetchPosition, error: ErrorCode) -> FetchResult {
         FetchResult {
             key,
-            ask,
+            position,
             error,
             high_watermark: Offset(-1),
             last_stable_offset: Offset(-1),
@@ -124,10 +124,10 @@ impl FetchResult {
         }
     }
 
-    /// True if the same question has no other answer before the partition moves.
+    /// True if there is nothing to return, and the same fetch would return nothing until the partition changes.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
-        let told = self.error == ErrorCode::NONE && self.diverging.is_none();
-        told && self.records.is_empty() && !self.more && self.preferred_replica.is_none()
+        let is_ok = self.error == ErrorCode::NONE && self.diverging.is_none();
+        is_ok && self.records.is_empty() && !self.more && self.preferred_replica.is_none()
     }
 }

@@ -1,10 +1,11 @@
-//! Fetch sessions: what a fetcher asked before, so that it names only what changes (KIP-227).
+//! Fetch sessions: the broker caches a fetcher's partitions and positions, so that requests and responses list only changes (KIP-227).
 //!
-//! Owns the cache of sessions; `capacity` has its limits and evictions. Never waits, never reads. The epoch of a session
-//! counts its requests: two answers to one request, or one that was lost, are told apart by it.
+//! Owns the cache of sessions; `capacity` has its limits and evictions. Never waits, and never reads a log. A session's epoch counts its
+//! requests, which detects a repeated request or a lost response.
 //!
-//! A request costs what has moved, not what its session holds: a partition with nothing to tell leaves the set of those that are due
-//! until it moves ([`Sessions::mark_due`]) or is asked for anew. A request takes [`LOOKED_AT`] of them at most; the next takes the rest.
+//! The cost of a request depends on the partitions that changed, not on the size of its session. Only *due* partitions are read. A partition
+//! with nothing to return stops being due until it changes ([`Sessions::mark_due`]) or a request lists it again. One request takes at most
+//! [`PARTITIONS_PER_FETCH`] due partitions, and leaves the others to the next.
 
 mod capacity;
 
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use capacity::{BYTES_MAX, bytes_of, bytes_of_all};
 
-use super::{DetachedKeys, FetchAsk, FetchKey, FetchResult, TopicRef};
+use super::{DetachedKeys, FetchKey, FetchPosition, FetchResult, TopicRef};
 use crate::ids::{Offset, PartitionIndex, Uuid};
 use crate::metadata::Topics;
 use crate::rng::{Purpose, Rng};
@@ -20,55 +21,55 @@ use crate::situation::Situation;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, Str};
 
-/// "No session".
+/// The session id that means no session.
 pub const NO_SESSION: i32 = 0;
-/// The epoch that asks for a new session.
+/// The epoch that requests a new session.
 const INITIAL_EPOCH: i32 = 0;
-/// The epoch that asks for no session, and ends the one that is named.
+/// The epoch that requests a fetch without a session, and closes the session that the request names.
 const FINAL_EPOCH: i32 = -1;
-/// So many partitions of a session are looked at for one request.
-pub const LOOKED_AT: usize = 1_000;
+/// The most partitions of a session that one request reads.
+pub const PARTITIONS_PER_FETCH: usize = 1_000;
 
-/// What a fetch says of its session.
+/// The session fields of a fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionRequest {
-    /// Its id; 0 is none.
+    /// The session id; 0 for none.
     pub id: i32,
-    /// Its epoch; 0 asks for a new session, -1 for none.
+    /// The session epoch; 0 requests a new session, -1 no session.
     pub epoch: i32,
-    /// Does the request name topics by id? A session never changes that.
+    /// Whether the request names topics by id. This is fixed for the lifetime of a session.
     pub uses_topic_ids: bool,
     /// The sender is a follower with ClusterAction. Its session takes precedence over those of consumers.
     pub is_follower: bool,
-    /// The partitions that the request names. A later mention of a partition replaces an earlier one.
-    pub asks: Vec<(FetchKey, FetchAsk)>,
+    /// The partitions that the request lists. A later entry for a partition replaces an earlier one.
+    pub positions: Vec<(FetchKey, FetchPosition)>,
     /// The partitions to drop.
     pub forgotten: Vec<FetchKey>,
 }
 
-/// How a fetch is to be answered.
+/// The kind of a fetch, which determines the contents of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchContext {
-    /// Everything that was asked, and no session.
+    /// The response has all requested partitions, and no session.
     Sessionless,
-    /// Everything that was asked, and a new session if there is room.
+    /// The response has all requested partitions, and a new session if the cache has space.
     Full {
-        /// Does the request name topics by id?
+        /// Whether the request names topics by id.
         uses_topic_ids: bool,
         /// See [`SessionRequest::is_follower`].
         is_follower: bool,
     },
-    /// What changed.
+    /// The response has only the partitions that changed.
     Incremental {
-        /// The session.
+        /// The session id.
         id: i32,
-        /// The epoch that it must still have when the answer leaves.
+        /// The epoch that the session must still have when the response is built.
         epoch: i32,
     },
 }
 
 impl FetchContext {
-    /// The session that the fetch goes on with.
+    /// The id of the existing session that the fetch belongs to.
     #[must_use]
     pub fn session(self) -> Option<i32> {
         match self {
@@ -90,11 +91,11 @@ struct Session {
     /// The number of partitions and the bytes under which the cache counts the session.
     size: usize,
     counted_bytes: usize,
-    /// In the order in which they are served: who got records goes to the end.
+    /// The partitions by rank, which is the order in which they are served. A partition that returns records moves to the end.
     order: BTreeMap<u64, FetchKey>,
     partitions: BTreeMap<FetchKey, Cached>,
-    next_place: u64,
-    /// The places of those to look at next. One that a request in work looks at is not among them, unless it moved since.
+    next_rank: u64,
+    /// The ranks of the partitions to read next. A partition that a request in progress has taken is absent, unless it has changed since.
     due: BTreeSet<u64>,
     /// [`Sessions::generation`] at its last request.
     generation: u64,
@@ -102,10 +103,10 @@ struct Session {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Cached {
-    /// What the topic was called when it was last known, of a session that names topics by id.
+    /// In a session that uses topic ids: the topic's name, once it is known.
     name: Option<Str>,
-    place: u64,
-    ask: FetchAsk,
+    rank: u64,
+    position: FetchPosition,
     high_watermark: Offset,
     log_start: Offset,
 }
@@ -119,25 +120,31 @@ fn learnt_high_watermark(result: &FetchResult) -> Offset {
 }
 
 impl Session {
-    fn put(&mut self, key: FetchKey, ask: FetchAsk, high_watermark: Offset, log_start: Offset) {
+    fn put(
+        &mut self,
+        key: FetchKey,
+        position: FetchPosition,
+        high_watermark: Offset,
+        log_start: Offset,
+    ) {
         if let Some(cached) = self.partitions.get_mut(&key) {
-            // A follower drops a response to its former epoch, so it is told again.
-            if cached.ask.current_leader_epoch != ask.current_leader_epoch {
+            // A follower drops a response to a fetch of its previous leader epoch, so the high watermark is reported again.
+            if cached.position.current_leader_epoch != position.current_leader_epoch {
                 cached.high_watermark = Offset(-1);
             }
-            cached.ask = ask;
-            self.due.insert(cached.place);
+            cached.position = position;
+            self.due.insert(cached.rank);
             return;
         }
-        let place = self.next_place;
-        self.next_place += 1;
+        let rank = self.next_rank;
+        self.next_rank += 1;
         self.bytes += bytes_of(&key);
-        self.due.insert(place);
-        self.order.insert(place, key.clone());
+        self.due.insert(rank);
+        self.order.insert(rank, key.clone());
         let cached = Cached {
             name: None,
-            place,
-            ask,
+            rank,
+            position,
             high_watermark,
             log_start,
         };
@@ -148,26 +155,26 @@ impl Session {
     fn forget(&mut self, key: &FetchKey) -> Option<FetchKey> {
         let cached = self.partitions.remove(key)?;
         self.bytes -= bytes_of(key);
-        self.due.remove(&cached.place);
-        self.order.remove(&cached.place)
+        self.due.remove(&cached.rank);
+        self.order.remove(&cached.rank)
     }
 
-    /// Takes the first of those that are due.
-    fn take_due(&mut self) -> Vec<(FetchKey, FetchAsk)> {
-        let mut asks = Vec::new();
-        while asks.len() < LOOKED_AT
-            && let Some(place) = self.due.pop_first()
+    /// Takes the first due partitions, at most [`PARTITIONS_PER_FETCH`].
+    fn take_due(&mut self) -> Vec<(FetchKey, FetchPosition)> {
+        let mut positions = Vec::new();
+        while positions.len() < PARTITIONS_PER_FETCH
+            && let Some(rank) = self.due.pop_first()
         {
-            if let Some(key) = self.order.get(&place)
+            if let Some(key) = self.order.get(&rank)
                 && let Some(cached) = self.partitions.get(key)
             {
-                asks.push((key.clone(), cached.ask));
+                positions.push((key.clone(), cached.position));
             }
         }
-        asks
+        positions
     }
 
-    /// Learns the names of a topic that was not known before.
+    /// Caches the topic's name, if it was not known before.
     fn learn_name(&mut self, key: &FetchKey, topics: &Topics) {
         if let TopicRef::Id(id) = &key.topic
             && let Some(cached) = self.partitions.get_mut(key)
@@ -177,13 +184,13 @@ impl Session {
         }
     }
 
-    /// Notes what the fetcher is about to learn; false if it learns nothing and the partition can be left out.
-    fn note(&mut self, result: &FetchResult) -> bool {
+    /// Records the result that the fetcher is about to receive. Returns false if it has nothing new, and can be left out of the response.
+    fn record_result(&mut self, result: &FetchResult) -> bool {
         let Some(cached) = self.partitions.get_mut(&result.key) else {
             return false;
         };
         let failed = result.error != ErrorCode::NONE;
-        let news = failed
+        let has_changed = failed
             || !result.records.is_empty()
             || cached.high_watermark != result.high_watermark
             || cached.log_start != result.log_start
@@ -191,23 +198,23 @@ impl Session {
             || result.diverging.is_some();
         cached.high_watermark = learnt_high_watermark(result);
         cached.log_start = result.log_start;
-        // Those that keep failing do not keep the others from their turn.
+        // A failing partition moves to the end too, so that it cannot starve the others.
         let yields = failed && !self.due.is_empty();
         if !result.records.is_empty() || yields {
-            let place = std::mem::replace(&mut cached.place, self.next_place);
-            self.next_place += 1;
-            let to = cached.place;
-            if let Some(key) = self.order.remove(&place) {
+            let rank = std::mem::replace(&mut cached.rank, self.next_rank);
+            self.next_rank += 1;
+            let to = cached.rank;
+            if let Some(key) = self.order.remove(&rank) {
                 self.order.insert(to, key);
             }
-            if self.due.remove(&place) {
+            if self.due.remove(&rank) {
                 self.due.insert(to);
             }
         }
         if !result.is_quiet() {
-            self.due.insert(cached.place);
+            self.due.insert(cached.rank);
         }
-        news
+        has_changed
     }
 }
 
@@ -224,20 +231,20 @@ pub struct Sessions {
     consumers: BTreeSet<(usize, i32)>,
     /// The sessions that are old enough to yield to a larger one: consumers before followers, then by size.
     evictable: BTreeSet<((bool, usize), i32)>,
-    /// Sessions that are gone, with the partitions that do not know it yet.
+    /// Removed sessions, with the partitions that still have to be unsubscribed from them.
     retired: Vec<(i32, Session)>,
-    /// Partitions that a session has dropped and that do not know it yet.
+    /// Partitions that have left a session, and still have to be unsubscribed from it.
     dropped: Vec<(i32, FetchKey)>,
     /// The bytes of the partitions in `retired` and `dropped`.
     leaving_bytes: usize,
-    /// How many ids were drawn.
-    drawn: u64,
+    /// The number of session ids generated so far.
+    ids_generated: u64,
     /// Counts the calls of [`Sessions::make_all_due`].
     generation: u64,
 }
 
 impl Sessions {
-    /// No sessions yet, and room for `slots`.
+    /// An empty cache for at most `slots` sessions.
     #[must_use]
     pub fn new(slots: usize) -> Sessions {
         Sessions {
@@ -251,21 +258,22 @@ impl Sessions {
             retired: Vec::new(),
             dropped: Vec::new(),
             leaving_bytes: 0,
-            drawn: 0,
+            ids_generated: 0,
             generation: 0,
         }
     }
 
-    /// Applies what a request says of its session and tells what is to be looked at for it, in the order to serve. Of a session, that
-    /// goes back with [`Sessions::answer`] or [`Sessions::give_back`].
+    /// Applies a request to its session, and returns the partitions to read, in serving order. Partitions of a session must be returned to it
+    /// with [`Sessions::complete`] or [`Sessions::restore_due`].
     ///
     /// # Errors
-    /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR; the session is as before.
+    /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR. The session is unchanged, unless it outgrew the
+    /// cache and was removed.
     pub fn open(
         &mut self,
         now: Instant,
         request: SessionRequest,
-    ) -> Result<(FetchContext, Vec<(FetchKey, FetchAsk)>), ErrorCode> {
+    ) -> Result<(FetchContext, Vec<(FetchKey, FetchPosition)>), ErrorCode> {
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             self.remove(request.id);
             let context = if request.epoch == FINAL_EPOCH {
@@ -276,7 +284,7 @@ impl Sessions {
                     is_follower: request.is_follower,
                 }
             };
-            return Ok((context, last_mentions(request.asks)));
+            return Ok((context, deduplicate(request.positions)));
         }
         let session = self.sessions.get(&request.id);
         let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
@@ -294,8 +302,8 @@ impl Sessions {
         let session = self.sessions.get_mut(&request.id);
         let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let mut detached = DetachedKeys::default();
-        for (key, ask) in &request.asks {
-            session.put(detached.key(key), *ask, Offset(-1), Offset(-1));
+        for (key, position) in &request.positions {
+            session.put(detached.key(key), *position, Offset(-1), Offset(-1));
         }
         for key in request
             .forgotten
@@ -307,7 +315,7 @@ impl Sessions {
         }
         if session.partitions.is_empty() {
             self.remove(request.id);
-            return Ok((FetchContext::Sessionless, last_mentions(request.asks)));
+            return Ok((FetchContext::Sessionless, deduplicate(request.positions)));
         }
         session.epoch = next_epoch(session.epoch);
         let context = FetchContext::Incremental {
@@ -317,14 +325,14 @@ impl Sessions {
         if std::mem::replace(&mut session.generation, self.generation) != self.generation {
             session.due = session.order.keys().copied().collect();
         }
-        let asks = session.take_due();
+        let positions = session.take_due();
         self.touch(now, request.id);
-        Ok((context, asks))
+        Ok((context, positions))
     }
 
     /// Frees the bytes for the partitions that `request` adds to its session. False if they do not fit.
     fn reserve_growth(&mut self, now: Instant, request: &SessionRequest) -> bool {
-        let keys = || request.asks.iter().map(|(key, _)| key);
+        let keys = || request.positions.iter().map(|(key, _)| key);
         // Assuming that every partition is new saves the lookups.
         if bytes_of_all(keys()).is_some_and(|bytes| self.has_free_bytes(bytes)) {
             return true;
@@ -337,11 +345,12 @@ impl Sessions {
         added.is_some_and(|bytes| bytes == 0 || self.free_bytes(now, bytes, is_follower))
     }
 
-    /// Settles the session for an answer of `results`, drops from them what the fetcher knows already, and returns the session's id.
+    /// Creates or updates the session for a response of `results`, removes the results that the fetcher already knows, and returns the session
+    /// id.
     ///
     /// # Errors
-    /// INVALID_FETCH_SESSION_EPOCH if the session went on while the answer was made; the answer then carries nothing.
-    pub fn answer(
+    /// INVALID_FETCH_SESSION_EPOCH if the session was removed or got a later request meanwhile. The response then has no partitions.
+    pub fn complete(
         &mut self,
         now: Instant,
         rng: &Rng,
@@ -372,13 +381,13 @@ impl Sessions {
                 for result in &*results {
                     session.learn_name(&result.key, topics);
                 }
-                results.retain(|result| session.note(result));
+                results.retain(|result| session.record_result(result));
                 Ok(id)
             }
         }
     }
 
-    /// The partition has moved: it is due in session `id`, under the name that is returned. `None` if the session does not have it.
+    /// Makes a changed partition due in session `id`, and returns its key there. `None` if the session does not have it.
     pub fn mark_due(
         &mut self,
         id: i32,
@@ -393,8 +402,8 @@ impl Sessions {
             TopicRef::Name(topic.clone())
         };
         let key = FetchKey { topic, partition };
-        let place = session.partitions.get(&key)?.place;
-        session.due.insert(place);
+        let rank = session.partitions.get(&key)?.rank;
+        session.due.insert(rank);
         Some(key)
     }
 
@@ -412,15 +421,15 @@ impl Sessions {
     }
 
     /// Takes one partition of a session, as [`Sessions::open`] does with those that are due.
-    pub fn take(&mut self, id: i32, key: &FetchKey) -> Option<FetchAsk> {
+    pub fn take(&mut self, id: i32, key: &FetchKey) -> Option<FetchPosition> {
         let session = self.sessions.get_mut(&id)?;
         let cached = session.partitions.get(key)?;
-        session.due.remove(&cached.place);
-        Some(cached.ask)
+        session.due.remove(&cached.rank);
+        Some(cached.position)
     }
 
-    /// What was taken for a request that is not answered is due again.
-    pub fn give_back<'a>(
+    /// Makes partitions due again that were taken for a request, but will not be in its response.
+    pub fn restore_due<'a>(
         &mut self,
         context: FetchContext,
         keys: impl Iterator<Item = &'a FetchKey>,
@@ -431,7 +440,7 @@ impl Sessions {
         };
         for key in keys {
             if let Some(cached) = session.partitions.get(key) {
-                session.due.insert(cached.place);
+                session.due.insert(cached.rank);
             }
         }
     }
@@ -445,8 +454,8 @@ impl Sessions {
         })
     }
 
-    /// A partition that need not tell session `id` of its moves any more.
-    pub fn next_left(&mut self) -> Option<(i32, FetchKey)> {
+    /// The next partition to unsubscribe from a session that no longer has it, with that session's id.
+    pub fn next_dropped(&mut self) -> Option<(i32, FetchKey)> {
         loop {
             if let Some((id, key)) = self.dropped.pop() {
                 self.leaving_bytes -= bytes_of(&key);
@@ -458,9 +467,9 @@ impl Sessions {
             }
             let (id, session) = self.retired.last_mut()?;
             let id = *id;
-            if let Some((place, key)) = session.order.pop_first() {
+            if let Some((rank, key)) = session.order.pop_first() {
                 session.partitions.remove(&key);
-                session.due.remove(&place);
+                session.due.remove(&rank);
                 self.dropped.push((id, key));
             } else {
                 self.retired.pop();
@@ -468,7 +477,7 @@ impl Sessions {
         }
     }
 
-    /// What the topic of a partition was called when the session of `context` last knew it.
+    /// The name of the partition's topic, as cached by the session of `context`.
     #[must_use]
     pub fn name_of(&self, context: FetchContext, key: &FetchKey) -> Option<&Str> {
         let cached = self
@@ -500,7 +509,7 @@ impl Sessions {
             counted_bytes: 0,
             order: BTreeMap::new(),
             partitions: BTreeMap::new(),
-            next_place: 0,
+            next_rank: 0,
             due: BTreeSet::new(),
             generation: self.generation,
         };
@@ -508,7 +517,7 @@ impl Sessions {
         for result in results {
             session.put(
                 detached.key(&result.key),
-                result.ask,
+                result.position,
                 learnt_high_watermark(result),
                 result.log_start,
             );
@@ -522,8 +531,13 @@ impl Sessions {
     /// A positive id that no present session has.
     fn draw_id(&mut self, rng: &Rng) -> i32 {
         loop {
-            let draw = rng.below(i32::MAX as u64, Purpose::FetchSession, 0, self.drawn);
-            self.drawn += 1;
+            let draw = rng.below(
+                i32::MAX as u64,
+                Purpose::FetchSession,
+                0,
+                self.ids_generated,
+            );
+            self.ids_generated += 1;
             let id = i32::try_from(draw).unwrap_or(0).max(1);
             if !self.sessions.contains_key(&id) {
                 return id;
@@ -531,7 +545,7 @@ impl Sessions {
         }
     }
 
-    /// Tells what each session knows, the one that was used first first.
+    /// Adds the state of each session to `out`, the least recently used first.
     pub fn describe(&self, out: &mut Situation) {
         out.count(self.sessions.len());
         for (used, id) in &self.by_use {
@@ -544,12 +558,12 @@ impl Sessions {
             out.number(i64::from(session.epoch));
             out.flag(session.uses_topic_ids);
             out.flag(session.is_follower);
-            for (place, key) in &session.order {
+            for (rank, key) in &session.order {
                 key.describe(out);
-                out.flag(session.due.contains(place));
+                out.flag(session.due.contains(rank));
                 if let Some(cached) = session.partitions.get(key) {
-                    out.number(cached.ask.offset.0);
-                    out.number(i64::from(cached.ask.max_bytes));
+                    out.number(cached.position.offset.0);
+                    out.number(i64::from(cached.position.max_bytes));
                     out.number(cached.high_watermark.0);
                     out.number(cached.log_start.0);
                 }
@@ -557,7 +571,7 @@ impl Sessions {
         }
     }
 
-    /// Asserts that the orders name exactly the sessions that there are.
+    /// Asserts that the indexes match the sessions and their partitions.
     pub fn check(&self) {
         self.check_capacity();
         for session in self.sessions.values() {
@@ -566,29 +580,29 @@ impl Sessions {
                 session
                     .due
                     .iter()
-                    .all(|place| session.order.contains_key(place))
+                    .all(|rank| session.order.contains_key(rank))
             );
         }
     }
 }
 
-/// The epoch of the next request; 0 is never met again.
+/// The epoch of the next request. It wraps to 1, because 0 requests a new session.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// Each partition once, where it was mentioned first, with what was asked last.
-fn last_mentions(asks: Vec<(FetchKey, FetchAsk)>) -> Vec<(FetchKey, FetchAsk)> {
-    if asks.len() < 2 {
-        return asks;
+/// Removes duplicate partitions. Each keeps the index of its first entry, and the position of its last.
+fn deduplicate(positions: Vec<(FetchKey, FetchPosition)>) -> Vec<(FetchKey, FetchPosition)> {
+    if positions.len() < 2 {
+        return positions;
     }
-    let mut places = BTreeMap::new();
-    let mut once: Vec<(FetchKey, FetchAsk)> = Vec::with_capacity(asks.len());
-    for (key, ask) in asks {
-        let place = *places.entry(key.clone()).or_insert(once.len());
-        match once.get_mut(place) {
-            Some(earlier) => earlier.1 = ask,
-            None => once.push((key, ask)),
+    let mut indexes = BTreeMap::new();
+    let mut once: Vec<(FetchKey, FetchPosition)> = Vec::with_capacity(positions.len());
+    for (key, position) in positions {
+        let index = *indexes.entry(key.clone()).or_insert(once.len());
+        match once.get_mut(index) {
+            Some(earlier) => earlier.1 = position,
+            None => once.push((key, position)),
         }
     }
     once

@@ -1,10 +1,10 @@
-//! Share and streams groups that Apache Kafka left in this partition. They are not served, and their records are kept for a way back.
+//! Share and streams groups that Apache Kafka left in this partition. They are not served; their records are kept for a rollback to Kafka.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Groups, Turn};
+use super::{CoordinatorContext, Groups};
 use crate::coordinator::Record;
 use crate::event::{Event, Level};
 
@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 5;
 
 impl Groups {
     /// Logs an error if the partition has share or streams groups.
-    pub(super) fn report_foreign_groups(&self, turn: &mut Turn) {
+    pub(super) fn report_foreign_groups(&self, ctx: &mut CoordinatorContext) {
         for (record_type, kind) in GROUP_RECORDS {
             let keys = self.foreign_keys(record_type.to_be_bytes().to_vec());
             let names = keys.iter().take(NAMED_MAX);
@@ -33,7 +33,7 @@ impl Groups {
                     keys.len(),
                     Vec::from_iter(names)
                 );
-                turn.out.event(Event::Note {
+                ctx.out.event(Event::Note {
                     level: Level::Error,
                     message,
                 });
@@ -42,12 +42,12 @@ impl Groups {
     }
 
     /// Frees `id` for a member that joins. Kafka cannot load a partition in which a consumer group has the id of such a group.
-    pub(super) fn replace_foreign_group(&mut self, turn: &mut Turn, id: &str) {
-        if self.delete_foreign_group(turn, id) {
+    pub(super) fn replace_foreign_group(&mut self, ctx: &mut CoordinatorContext, id: &str) {
+        if self.delete_foreign_group(ctx, id) {
             let message = format!(
                 "A consumer has taken over the id of the share or streams group {id:?}. That group is deleted, and its committed offsets are kept."
             );
-            turn.out.event(Event::Note {
+            ctx.out.event(Event::Note {
                 level: Level::Warn,
                 message,
             });
@@ -55,7 +55,7 @@ impl Groups {
     }
 
     /// Deletes the share or streams group `id`, but not its committed offsets. True if there was one.
-    pub(super) fn delete_foreign_group(&mut self, turn: &mut Turn, id: &str) -> bool {
+    pub(super) fn delete_foreign_group(&mut self, ctx: &mut CoordinatorContext, id: &str) -> bool {
         let (Ok(length), false) = (i16::try_from(id.len()), self.foreign.is_empty()) else {
             return false;
         };
@@ -88,7 +88,7 @@ impl Groups {
                 {
                     let key = Bytes::from(key(record_type, suffix));
                     self.foreign.remove(&key);
-                    turn.records.push(Record { key, value: None });
+                    ctx.records.push(Record { key, value: None });
                 }
             }
         }
@@ -171,7 +171,7 @@ mod tests {
         assert_eq!(bench.groups.foreign.len(), 2, "app2 stays");
 
         let Response::DeleteGroup(result) =
-            bench.answer("admin", 2, Request::DeleteGroup("app2".into()))
+            bench.call("admin", 2, Request::DeleteGroup("app2".into()))
         else {
             panic!("a response of another type");
         };

@@ -1,6 +1,6 @@
 //! Decides whether a request may create a group. Existing groups, and the replay of records, are never limited.
 
-use super::{Groups, Turn};
+use super::{CoordinatorContext, Groups};
 use crate::config::Config;
 use crate::config::limits::Limit;
 use crate::coordinator::Usage;
@@ -10,7 +10,7 @@ use crate::mutant::Mutant;
 use crate::wire::Str;
 
 impl Groups {
-    /// How much of its share of each limit this partition uses.
+    /// This partition's usage of its part of each limit.
     pub(crate) fn usage(&self, config: &Config, image: &Image) -> [(Limit, Usage); 2] {
         [
             (Limit::Groups, self.groups.weight()),
@@ -25,14 +25,14 @@ impl Groups {
     }
 
     /// Succeeds if the group exists or may be created. Otherwise it reports the limit, and the caller must reject the request.
-    pub(super) fn check_limits(&self, turn: &mut Turn, id: &Str) -> Result<(), Limit> {
+    pub(super) fn check_limits(&self, ctx: &mut CoordinatorContext, id: &Str) -> Result<(), Limit> {
         if self.groups.contains_key(id) {
             return Ok(());
         }
-        let mut usage = self.usage(turn.config, turn.image).into_iter();
+        let mut usage = self.usage(ctx.config, ctx.image).into_iter();
         match usage.find(|(_, usage)| !usage.fits(id)) {
-            Some((limit, _)) if !turn.mutants.has(Mutant::ExceedGroupLimit) => {
-                turn.out.event(Event::LimitReached {
+            Some((limit, _)) if !ctx.mutants.has(Mutant::ExceedGroupLimit) => {
+                ctx.out.event(Event::LimitReached {
                     property: limit.property(),
                     resource: id.clone(),
                 });

@@ -1,17 +1,17 @@
-//! Groups of consumers: who is a member, who reads which partition, and how far each group has read.
+//! The group coordinator: membership, partition assignment and committed offsets.
 //!
-//! [`Groups`] is the state machine of one partition of `__consumer_offsets`. Everything that must outlive the node is in the records
-//! that it writes; replaying them gives the same persistent state. KIP-62, KIP-345, KIP-848.
+//! [`Groups`] is the state machine of one partition of `__consumer_offsets`. All state that must survive a restart is in the records that it
+//! writes; replaying them gives the same persistent state. KIP-62, KIP-345, KIP-848.
 
 mod admin;
 pub mod classic;
 pub mod consumer;
+pub mod errors;
 mod foreign;
 mod gauges;
 mod limits;
 pub mod offsets;
 mod reads;
-pub mod refused;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -41,13 +41,13 @@ use classic::ClassicGroup;
 use consumer::ConsumerGroup;
 use offsets::Offsets;
 
-/// One turn of the machine.
-pub type Turn<'a> = crate::coordinator::Turn<'a, Response>;
+/// The coordinator context for one call of the group state machine.
+pub type CoordinatorContext<'a> = crate::coordinator::CoordinatorContext<'a, Response>;
 
-/// Who asks.
+/// The client and version of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
-    /// Whom to answer.
+pub struct RequestContext {
+    /// Identifies the request, or the part of it, to respond to.
     pub waiter: Waiter,
     /// The version of the request.
     pub version: i16,
@@ -59,7 +59,7 @@ pub struct Asked {
     pub user: Str,
 }
 
-/// What is asked of one group. The connection's frame is not kept: what outlives the request is detached from it.
+/// A request to one group. Data that outlives the request must be copied out of its frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Versions 0 to 9.
@@ -81,14 +81,14 @@ pub enum Request {
         /// The producer id and epoch.
         producer: (ProducerId, i16),
     },
-    /// One group of an OffsetFetch of any version, in the form that version 8 brought.
+    /// One group of an OffsetFetch of any version, in the form of version 8.
     OffsetFetch {
-        /// Which.
+        /// The group and its requested partitions.
         group: OffsetFetchRequestGroup,
-        /// Offsets of open transactions are an error.
+        /// Return UNSTABLE_OFFSET_COMMIT for partitions with pending transactional offsets.
         require_stable: bool,
     },
-    /// Forget offsets.
+    /// Deletes committed offsets.
     OffsetDelete(OffsetDeleteRequest),
     /// One group of DescribeGroups.
     DescribeGroup(Str),
@@ -96,16 +96,16 @@ pub enum Request {
     ConsumerGroupDescribe(Str),
     /// One group of DeleteGroups.
     DeleteGroup(Str),
-    /// Every group of this partition that passes both filters; an empty one lets everything pass.
+    /// Lists the groups of this partition that match both filters. An empty filter matches every group.
     ListGroups {
-        /// States, as Kafka writes them, in any case.
+        /// Kafka's state names, case-insensitive.
         states: Vec<Str>,
-        /// Types, as Kafka writes them, in any case.
+        /// Kafka's type names, case-insensitive.
         types: Vec<Str>,
     },
 }
 
-/// The answer to a [`Request`] of the same name.
+/// The response to the [`Request`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "as the requests")]
 pub enum Response {
@@ -126,20 +126,20 @@ pub enum Response {
 /// A group of any type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// JoinGroup and SyncGroup, or nothing but offsets.
+    /// A group that uses JoinGroup and SyncGroup, or a simple group, which only has offsets.
     Classic(ClassicGroup),
     /// KIP-848.
     Consumer(ConsumerGroup),
 }
 
-/// What is due.
+/// A timer of the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Of a classic group.
+    /// A timer of a classic group.
     Classic(classic::Timer),
-    /// Of a consumer group.
+    /// A timer of a consumer group.
     Consumer(consumer::Timer),
-    /// Offsets are looked through for those that have expired.
+    /// The next scan for expired offsets and offsets of deleted topics.
     ExpireOffsets,
 }
 
@@ -149,47 +149,52 @@ pub struct Groups {
     groups: IdMap<Group>,
     offsets: Offsets,
     timers: Timers<Timer>,
-    /// Records of group types that this release does not know, as they are: whoever does finds them again.
+    /// Records of group types that this release does not serve, kept unchanged for a broker that does.
     foreign: BTreeMap<Bytes, Bytes>,
 }
 
 impl Groups {
-    /// Answers a request, at once or later.
-    pub fn handle(&mut self, turn: &mut Turn, asked: Asked, request: Request) {
+    /// Handles a request. A JoinGroup or SyncGroup may get its response in a later call.
+    pub fn handle(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        request: Request,
+    ) {
         if let Request::JoinGroup(JoinGroupRequest { group_id, .. })
         | Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest { group_id, .. }) =
             &request
         {
-            self.replace_foreign_group(turn, group_id);
+            self.replace_foreign_group(ctx, group_id);
         }
         match request {
-            Request::JoinGroup(request) => self.join_group(turn, asked, request),
-            Request::SyncGroup(request) => self.sync_group(turn, asked, request),
-            Request::Heartbeat(request) => self.heartbeat(turn, asked, request),
-            Request::LeaveGroup(request) => self.leave_group(turn, asked, request),
+            Request::JoinGroup(request) => self.join_group(ctx, request_ctx, request),
+            Request::SyncGroup(request) => self.sync_group(ctx, request_ctx, request),
+            Request::Heartbeat(request) => self.heartbeat(ctx, request_ctx, request),
+            Request::LeaveGroup(request) => self.leave_group(ctx, request_ctx, request),
             Request::ConsumerGroupHeartbeat(request) => {
-                self.consumer_group_heartbeat(turn, asked, request);
+                self.consumer_group_heartbeat(ctx, request_ctx, request);
             }
-            Request::OffsetCommit(request) => self.commit_offsets(turn, asked, request),
+            Request::OffsetCommit(request) => self.commit_offsets(ctx, request_ctx, request),
             Request::TxnOffsetCommit { commit, producer } => {
-                self.commit_transactional_offsets(turn, asked, commit, producer);
+                self.commit_transactional_offsets(ctx, request_ctx, commit, producer);
             }
-            Request::OffsetDelete(request) => self.delete_offsets(turn, asked, request),
-            Request::DeleteGroup(group) => self.delete_group(turn, asked, group),
+            Request::OffsetDelete(request) => self.delete_offsets(ctx, request_ctx, request),
+            Request::DeleteGroup(group) => self.delete_group(ctx, request_ctx, group),
             Request::OffsetFetch { .. }
             | Request::DescribeGroup(_)
             | Request::ConsumerGroupDescribe(_)
-            | Request::ListGroups { .. } => self.read(self, turn, asked, request),
+            | Request::ListGroups { .. } => self.read(self, ctx, request_ctx, request),
         }
     }
 }
 
 /// Persistent state.
 impl Groups {
-    /// Replays a record of the partition. `producer` wrote it within a transaction, whose end decides whether it counts.
+    /// Replays a record of the partition. `producer` is set for a transactional record, which takes effect only if the transaction commits.
     ///
     /// # Errors
-    /// The record cannot be read; the sentence says why. Records of types that this release does not know are kept as they are.
+    /// The record cannot be decoded; the message says why. An unknown record type is not an error: such records are kept unchanged.
     pub fn replay(&mut self, record: &Record, producer: Option<ProducerId>) -> Result<(), String> {
         let unreadable = |error| format!("a record of a group cannot be read: {error}");
         let key = match GroupRecordKey::decode(record.key.clone()) {
@@ -205,7 +210,7 @@ impl Groups {
             None => None,
         };
         match Family::of(&key) {
-            Family::Ours => self.apply(key, value, producer),
+            Family::Served => self.apply(key, value, producer),
             Family::Foreign => self.keep_foreign(record),
         }
         Ok(())
@@ -218,7 +223,7 @@ impl Groups {
         };
     }
 
-    /// Brings a record into the state.
+    /// Applies a decoded record to the state.
     fn apply(
         &mut self,
         key: GroupRecordKey,
@@ -270,7 +275,7 @@ impl Groups {
         value: Option<OffsetCommitValue>,
         producer: Option<ProducerId>,
     ) {
-        // A client that manages its partitions by itself commits without being a member: its group is one of offsets alone.
+        // A client that assigns its partitions manually commits without being a member. This creates a simple group.
         if value.is_some() && !self.groups.contains_key(&key.group) {
             let group = Group::Classic(ClassicGroup::default());
             self.groups.insert(key.group.detached(), group);
@@ -283,14 +288,17 @@ impl Groups {
         self.offsets.end_transaction(producer, commit);
     }
 
-    /// The next group after `after`, by name, and the records from which replay makes it. Records of foreign types belong to no group:
-    /// they come with the first, or alone.
+    /// The next group after `after`, by id, and the records whose replay rebuilds it. Foreign records are returned with the first group, or
+    /// alone if there is none.
     #[must_use]
     pub fn records_after(&self, after: Option<&Str>) -> Option<(Str, Vec<Record>)> {
         let after_bound = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let own = self.groups.range::<Str, _>((after_bound, Bound::Unbounded));
-        let own = own.map(|(name, _)| name).next();
-        let name = own.into_iter().chain(self.offsets.next_group(after)).min();
+        let groups = self.groups.range::<Str, _>((after_bound, Bound::Unbounded));
+        let next_group = groups.map(|(name, _)| name).next();
+        let name = next_group
+            .into_iter()
+            .chain(self.offsets.next_group(after))
+            .min();
         let name = match name {
             Some(name) => name.clone(),
             None if after.is_none() && !self.foreign.is_empty() => Str::EMPTY,
@@ -314,8 +322,8 @@ impl Groups {
                 }
             }
             Some(Group::Consumer(group)) => {
-                let own = group.records(&name).into_iter();
-                records.extend(own.map(|(key, value)| encode(&key, Some(&value))));
+                let entries = group.records(&name).into_iter();
+                records.extend(entries.map(|(key, value)| encode(&key, Some(&value))));
             }
             None => {}
         }
@@ -324,98 +332,109 @@ impl Groups {
     }
 }
 
-/// Time, and the life of the coordinator.
+/// Timers, and coordinator load and unload.
 impl Groups {
-    /// The partition is loaded and the coordinator serves: what is awaited of members is awaited from now on.
-    pub fn resume(&mut self, turn: &mut Turn) {
+    /// Starts the timers of all groups and of offset expiry, after the partition has loaded.
+    pub fn resume(&mut self, ctx: &mut CoordinatorContext) {
         let names: Vec<Str> = self.groups.keys().cloned().collect();
         for name in names {
             match self.groups.get(&name) {
-                Some(Group::Classic(_)) => self.resume_classic(turn, &name),
-                Some(Group::Consumer(_)) => self.resume_consumer(turn, &name),
+                Some(Group::Classic(_)) => self.resume_classic(ctx, &name),
+                Some(Group::Consumer(_)) => self.resume_consumer(ctx, &name),
                 None => {}
             }
         }
-        self.report_foreign_groups(turn);
-        self.expire_offsets(turn);
+        self.report_foreign_groups(ctx);
+        self.expire_offsets(ctx);
     }
 
-    /// The coordinator ends here: everybody who still waits is answered with `error`.
-    pub fn release(&mut self, turn: &mut Turn, error: ErrorCode) {
+    /// Fails all pending requests with `error`, before the partition is unloaded.
+    pub fn release(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
         let names: Vec<Str> = self.groups.keys().cloned().collect();
         for name in names {
             match self.groups.get(&name) {
-                Some(Group::Classic(_)) => self.release_classic(turn, &name, error),
-                Some(Group::Consumer(_)) => self.release_consumer(turn, &name, error),
+                Some(Group::Classic(_)) => self.release_classic(ctx, &name, error),
+                Some(Group::Consumer(_)) => self.release_consumer(ctx, &name, error),
                 None => {}
             }
         }
     }
 
-    /// When something is due.
+    /// The deadline of the earliest timer.
     #[must_use]
     pub fn next_timer(&self) -> Option<Instant> {
         self.timers.next()
     }
 
-    /// Does the next thing that is due; false if nothing is.
-    pub fn on_timer(&mut self, turn: &mut Turn) -> bool {
-        let Some(timer) = self.timers.take_due(turn.now.mono) else {
+    /// Fires the next expired timer. Returns false if there is none.
+    pub fn on_timer(&mut self, ctx: &mut CoordinatorContext) -> bool {
+        let Some(timer) = self.timers.take_due(ctx.now.mono) else {
             return false;
         };
         match timer {
-            Timer::Classic(timer) => self.on_classic_timer(turn, timer),
-            Timer::Consumer(timer) => self.on_consumer_timer(turn, timer),
-            Timer::ExpireOffsets => self.expire_offsets(turn),
+            Timer::Classic(timer) => self.on_classic_timer(ctx, timer),
+            Timer::Consumer(timer) => self.on_consumer_timer(ctx, timer),
+            Timer::ExpireOffsets => self.expire_offsets(ctx),
         }
         true
     }
 
-    /// Committed metadata has changed: topics that are new or have other partitions, and topics that are gone.
-    pub fn on_topics(&mut self, turn: &mut Turn, changed: &[Str], removed: &[Str]) {
+    /// Handles a change of the committed metadata: `changed` topics are new or have other partitions, and `removed` topics were deleted.
+    pub fn on_topics(&mut self, ctx: &mut CoordinatorContext, changed: &[Str], removed: &[Str]) {
         if !removed.is_empty() {
-            self.forget_topics(turn, removed);
+            self.forget_topics(ctx, removed);
         }
         let all: Vec<Str> = changed.iter().chain(removed).cloned().collect();
-        self.topics_changed(turn, &all);
+        self.topics_changed(ctx, &all);
     }
 
-    /// Writes a record and brings it into the state by replaying it: so nothing of the state holds a client's frame in memory.
+    /// Writes a record, and applies it by replaying the encoded bytes, so that the state never keeps a request frame in memory.
     fn put(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         key: impl Into<GroupRecordKey>,
         value: Option<(GroupRecordValue, i16)>,
     ) {
         let record = encode(&key.into(), value.as_ref());
-        if let Err(error) = self.replay(&record, turn.producer.map(|(id, _)| id)) {
+        if let Err(error) = self.replay(&record, ctx.producer.map(|(id, _)| id)) {
             panic!("a record that was just written cannot be replayed: {error}");
         }
-        if value.is_some() || !turn.mutants.has(Mutant::ForgetTombstone) {
-            turn.records.push(record);
+        if value.is_some() || !ctx.mutants.has(Mutant::ForgetTombstone) {
+            ctx.records.push(record);
         }
     }
 }
 
 impl Machine for Groups {
     type Request = Request;
-    type Asked = Asked;
+    type RequestContext = RequestContext;
     type Response = Response;
     type Action = std::convert::Infallible;
 
-    fn handle(&mut self, turn: &mut Turn, asked: Asked, request: Request) {
-        Groups::handle(self, turn, asked, request);
+    fn handle(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        request: Request,
+    ) {
+        Groups::handle(self, ctx, request_ctx, request);
     }
     fn is_read(request: &Request) -> bool {
         request.is_read()
     }
 
-    fn read(&self, latest: &Groups, turn: &mut Turn, asked: Asked, request: Request) {
-        Groups::read(self, latest, turn, asked, request);
+    fn read(
+        &self,
+        latest: &Groups,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        request: Request,
+    ) {
+        Groups::read(self, latest, ctx, request_ctx, request);
     }
 
-    fn inspect(&self, turn: &Turn, request: Option<&Request>) -> Vec<Response> {
-        Groups::inspect(self, turn, request.and_then(Request::group_id))
+    fn inspect(&self, ctx: &CoordinatorContext, request: Option<&Request>) -> Vec<Response> {
+        Groups::inspect(self, ctx, request.and_then(Request::group_id))
     }
 
     fn check(&self) {
@@ -440,8 +459,8 @@ impl Machine for Groups {
         response.fail(error)
     }
 
-    fn refuse(request: &Request, error: ErrorCode) -> Response {
-        request.refuse(error)
+    fn reject(request: &Request, error: ErrorCode) -> Response {
+        request.error_response(error)
     }
     fn fail(response: Response, error: ErrorCode) -> Response {
         response.fail(error)
@@ -452,35 +471,35 @@ impl Machine for Groups {
     fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         Groups::end_transaction(self, producer, commit);
     }
-    fn resume(&mut self, turn: &mut Turn) {
-        Groups::resume(self, turn);
+    fn resume(&mut self, ctx: &mut CoordinatorContext) {
+        Groups::resume(self, ctx);
     }
-    fn release(&mut self, turn: &mut Turn, error: ErrorCode) {
-        Groups::release(self, turn, error);
+    fn release(&mut self, ctx: &mut CoordinatorContext, error: ErrorCode) {
+        Groups::release(self, ctx, error);
     }
     fn next_timer(&self) -> Option<Instant> {
         Groups::next_timer(self)
     }
-    fn on_timer(&mut self, turn: &mut Turn) -> bool {
-        Groups::on_timer(self, turn)
+    fn on_timer(&mut self, ctx: &mut CoordinatorContext) -> bool {
+        Groups::on_timer(self, ctx)
     }
-    fn on_topics(&mut self, turn: &mut Turn, changed: &[Str], removed: &[Str]) {
-        Groups::on_topics(self, turn, changed, removed);
+    fn on_topics(&mut self, ctx: &mut CoordinatorContext, changed: &[Str], removed: &[Str]) {
+        Groups::on_topics(self, ctx, changed, removed);
     }
 }
 
-/// The longest record that the partition takes: operators of large groups raise it for the topic.
-fn record_bytes_max(turn: &Turn) -> usize {
+/// The largest record that the partition accepts, in bytes. Operators of large groups raise this limit on the topic.
+fn record_bytes_max(ctx: &CoordinatorContext) -> usize {
     let topic = Resource::topic(OFFSETS_TOPIC.into());
-    let own = turn.image.config(&topic).get("max.message.bytes");
-    let own = own.and_then(|own| own.trim().parse().ok());
-    let most = own.unwrap_or_else(|| turn.config.int("message.max.bytes"));
-    usize::try_from(most).unwrap_or(0)
+    let topic_max = ctx.image.config(&topic).get("max.message.bytes");
+    let topic_max = topic_max.and_then(|text| text.trim().parse().ok());
+    let max = topic_max.unwrap_or_else(|| ctx.config.int("message.max.bytes"));
+    usize::try_from(max).unwrap_or(0)
 }
 
-/// Whose records are of a type.
+/// Whether this release serves the group type that a record belongs to.
 enum Family {
-    Ours,
+    Served,
     /// Share and streams groups.
     Foreign,
 }
@@ -497,16 +516,16 @@ impl Family {
             | GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(_)
             | GroupRecordKey::ConsumerGroupTargetAssignmentMember(_)
             | GroupRecordKey::ConsumerGroupCurrentMemberAssignment(_)
-            | GroupRecordKey::ConsumerGroupRegularExpression(_) => Family::Ours,
+            | GroupRecordKey::ConsumerGroupRegularExpression(_) => Family::Served,
             _ => Family::Foreign,
         }
     }
 }
 
-/// A record's bytes.
+/// Encodes a record.
 ///
 /// # Panics
-/// If the value does not fit the version that it comes with: a broken rule of ours.
+/// If the value cannot be encoded in its version, which is a bug.
 fn encode(key: &GroupRecordKey, value: Option<&(GroupRecordValue, i16)>) -> Record {
     let unwritable = |error| panic!("a group's record cannot be written: {error}; {key:?}");
     Record {

@@ -3,7 +3,7 @@
 //! A classic group writes only finished generations. So, as in Kafka, the committed state decides whether the group exists, and its
 //! members and state come from memory.
 
-use super::{Asked, Group, Groups, Request, Response, Turn};
+use super::{CoordinatorContext, Group, Groups, Request, RequestContext, Response};
 use crate::wire::Str;
 use crate::wire::offset_fetch_request::OffsetFetchRequestGroup;
 
@@ -21,7 +21,7 @@ impl Request {
         )
     }
 
-    /// The group that the request is about; `None` for ListGroups.
+    /// The request's group id; `None` for ListGroups.
     #[must_use]
     pub fn group_id(&self) -> Option<&Str> {
         Some(match self {
@@ -44,24 +44,30 @@ impl Request {
 
 impl Groups {
     /// Serves a read from `self`, the committed state. `latest` includes uncommitted writes.
-    pub(super) fn read(&self, latest: &Groups, turn: &mut Turn, asked: Asked, request: Request) {
+    pub(super) fn read(
+        &self,
+        latest: &Groups,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        request: Request,
+    ) {
         match request {
             Request::OffsetFetch {
                 group,
                 require_stable,
-            } => self.fetch_offsets(turn, asked, group, require_stable),
-            Request::DescribeGroup(group) => self.describe_group(latest, turn, asked, group),
+            } => self.fetch_offsets(ctx, request_ctx, group, require_stable),
+            Request::DescribeGroup(group) => self.describe_group(latest, ctx, request_ctx, group),
             Request::ConsumerGroupDescribe(group) => {
-                self.describe_consumer_group(turn, asked, group)
+                self.describe_consumer_group(ctx, request_ctx, group)
             }
             Request::ListGroups { states, types } => {
-                self.list_groups(latest, turn, asked, &states, &types)
+                self.list_groups(latest, ctx, request_ctx, &states, &types)
             }
             write => unreachable!("not a read: {write:?}"),
         }
     }
 
-    /// What a read shows of a committed group, where `self` is the latest state.
+    /// The version of a committed group that a read returns. `self` is the latest state.
     pub(super) fn visible<'a>(&'a self, name: &str, committed: &'a Group) -> &'a Group {
         match (committed, self.groups.get(name)) {
             (Group::Classic(_), Some(latest @ Group::Classic(_))) => latest,
@@ -70,7 +76,7 @@ impl Groups {
     }
 
     /// The description and the offsets of one group, or of all.
-    pub(super) fn inspect(&self, turn: &Turn, only: Option<&Str>) -> Vec<Response> {
+    pub(super) fn inspect(&self, ctx: &CoordinatorContext, only: Option<&Str>) -> Vec<Response> {
         let groups = self
             .groups
             .iter()
@@ -79,7 +85,7 @@ impl Groups {
             let description = match group {
                 Group::Classic(group) => Response::DescribeGroup(group.describe(name)),
                 Group::Consumer(group) => {
-                    Response::ConsumerGroupDescribe(group.described(name, turn))
+                    Response::ConsumerGroupDescribe(group.described(name, ctx))
                 }
             };
             let all = OffsetFetchRequestGroup {
@@ -89,7 +95,7 @@ impl Groups {
             };
             [
                 description,
-                Response::OffsetFetch(self.fetched(turn, all, false, false)),
+                Response::OffsetFetch(self.fetched(ctx, all, false, false)),
             ]
         });
         responses.collect()

@@ -1,10 +1,10 @@
-//! A coordinator on its own, for the tests of groups: requests in, answers out, time by hand, and after every turn the proof that
-//! replaying the records gives the same persistent state.
+//! A standalone group coordinator for tests, with a manual clock. After every step it checks that replaying the records gives the same
+//! persistent state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Asked, Groups, Request, Response, Timer, Turn};
+use super::{CoordinatorContext, Groups, Request, RequestContext, Response, Timer};
 use crate::config::Config;
 use crate::coordinator::{Record, Waiter};
 use crate::ids::{LeaderEpoch, NodeId, ProducerId, RequestId, Uuid};
@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::time::{Now, WallMs};
 use crate::wire::{PartitionRecord, Str, TopicRecord};
 
-/// What a producer brings into the partition: the coordinator itself writes none of it.
+/// A transactional record or marker that a test adds to the partition, bypassing the coordinator's request handling.
 #[derive(Clone, Debug)]
 pub(super) enum Transactional {
     Record(ProducerId, Record),
@@ -33,7 +33,7 @@ impl Transactional {
     }
 }
 
-/// The coordinator of one partition, with everything around it.
+/// The coordinator of one partition, with its metadata, configuration, clock and log.
 pub(super) struct Bench {
     pub(super) groups: Groups,
     pub(super) image: Image,
@@ -42,15 +42,15 @@ pub(super) struct Bench {
     pub(super) mutants: Mutants,
     /// Every record that was written, in order.
     pub(super) log: Vec<Record>,
-    /// What transactions brought, each with the length of `log` at that moment.
+    /// The transactional records and markers, each with the length of `log` when it was written.
     transactional: Vec<(usize, Transactional)>,
     rng: Rng,
     drawn: u64,
-    asked: u64,
+    request_count: u64,
 }
 
 impl Bench {
-    /// A node with these properties and topics: name and partitions.
+    /// A coordinator with these properties and topics. Each topic is a name and a partition count.
     pub(super) fn new(properties: &[(&str, &str)], topics: &[(&'static str, i32)]) -> Bench {
         let config = Config::single(1, &["/a"], properties).expect("valid");
         let mut bench = Bench {
@@ -66,7 +66,7 @@ impl Bench {
             transactional: Vec::new(),
             rng: Rng::new([1; 32]),
             drawn: 0,
-            asked: 0,
+            request_count: 0,
         };
         for (name, partitions) in topics {
             bench.create_topic(name, *partitions);
@@ -74,11 +74,11 @@ impl Bench {
         bench
     }
 
-    /// A topic whose id is made of its name.
+    /// Creates a topic whose id is derived from its name.
     pub(super) fn create_topic(&mut self, name: &'static str, partitions: i32) -> Uuid {
         let mut id = [7; 16];
-        for (place, byte) in id.iter_mut().zip(name.bytes()) {
-            *place = byte;
+        for (slot, byte) in id.iter_mut().zip(name.bytes()) {
+            *slot = byte;
         }
         let id = Uuid(id);
         let topic = TopicRecord {
@@ -104,56 +104,56 @@ impl Bench {
         id
     }
 
-    /// Asks as `client_id` in `version`; returns the answers of this turn and the waiter of the request.
-    pub(super) fn ask(
+    /// Sends a request as `client_id`. Returns its waiter, and the responses of this step.
+    pub(super) fn send(
         &mut self,
         client_id: &'static str,
         version: i16,
         request: Request,
     ) -> (Waiter, Vec<(Waiter, Response)>) {
-        self.asked += 1;
+        self.request_count += 1;
         let waiter = Waiter {
-            request: RequestId(self.asked),
+            request: RequestId(self.request_count),
             part: 0,
         };
-        let asked = Asked {
+        let request_ctx = RequestContext {
             waiter,
             version,
             client_id: client_id.into(),
             client_host: Str::from_static("/127.0.0.1"),
             user: Str::from_static("ANONYMOUS"),
         };
-        let replies = self.turn(|groups, turn| groups.handle(turn, asked, request));
+        let replies = self.step(|groups, ctx| groups.handle(ctx, request_ctx, request));
         (waiter, replies)
     }
 
-    /// Asks for what is answered at once.
-    pub(super) fn answer(
+    /// Sends a request that must get its response at once, and returns that response.
+    pub(super) fn call(
         &mut self,
         client_id: &'static str,
         version: i16,
         request: Request,
     ) -> Response {
-        let (waiter, replies) = self.ask(client_id, version, request);
-        let mut own = replies.into_iter().filter(|(to, _)| *to == waiter);
-        own.next().expect("an answer at once").1
+        let (waiter, replies) = self.send(client_id, version, request);
+        let mut matching = replies.into_iter().filter(|(to, _)| *to == waiter);
+        matching.next().expect("a response at once").1
     }
 
-    /// Lets time pass, and does what is due, each thing at its moment.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn pass(&mut self, time: Duration) -> Vec<(Waiter, Response)> {
         let end = self.now.mono + time;
         let mut replies = Vec::new();
         while let Some(due) = self.groups.next_timer().filter(|due| *due <= end) {
             self.move_to(due);
-            replies.extend(self.turn(|groups, turn| {
-                groups.on_timer(turn);
+            replies.extend(self.step(|groups, ctx| {
+                groups.on_timer(ctx);
             }));
         }
         self.move_to(end);
         replies
     }
 
-    /// Lets time pass until something is due, and does nothing.
+    /// Advances the clock to the next timer, without firing it.
     pub(super) fn move_to_next_timer(&mut self) {
         let next = self.groups.next_timer().expect("a timer");
         self.move_to(next);
@@ -165,13 +165,13 @@ impl Bench {
         self.now.wall.0 += i64::try_from(passed.as_millis()).expect("short");
     }
 
-    /// One turn of the machine.
-    pub(super) fn turn(
+    /// Runs one call of the state machine, and checks the replay.
+    pub(super) fn step(
         &mut self,
-        act: impl FnOnce(&mut Groups, &mut Turn),
+        act: impl FnOnce(&mut Groups, &mut CoordinatorContext),
     ) -> Vec<(Waiter, Response)> {
         let mut out = Effects::default();
-        let mut turn = Turn::new(
+        let mut ctx = CoordinatorContext::new(
             self.now,
             &self.image,
             &self.config,
@@ -180,8 +180,8 @@ impl Bench {
             &self.rng,
             &mut self.drawn,
         );
-        act(&mut self.groups, &mut turn);
-        let (records, replies) = (turn.records, turn.replies);
+        act(&mut self.groups, &mut ctx);
+        let (records, replies) = (ctx.records, ctx.replies);
         self.log.extend(records);
         if self.mutants == Mutants::NONE {
             assert_eq!(listed(&self.groups), listed(&self.replayed()), "replay");
@@ -189,19 +189,19 @@ impl Bench {
         replies
     }
 
-    /// A transaction goes on.
-    pub(super) fn transact(&mut self, own: Transactional) {
-        own.replay(&mut self.groups);
-        self.transactional.push((self.log.len(), own));
+    /// Applies a transactional record or marker.
+    pub(super) fn transact(&mut self, entry: Transactional) {
+        entry.replay(&mut self.groups);
+        self.transactional.push((self.log.len(), entry));
     }
 
-    /// What another life of the coordinator makes of the log.
+    /// The state that a new coordinator would load from the log.
     pub(super) fn replayed(&self) -> Groups {
         let mut groups = Groups::default();
         let mut transactional = self.transactional.iter().peekable();
         for at in 0..=self.log.len() {
-            while let Some((_, own)) = transactional.next_if(|(before, _)| *before == at) {
-                own.replay(&mut groups);
+            while let Some((_, entry)) = transactional.next_if(|(before, _)| *before == at) {
+                entry.replay(&mut groups);
             }
             if let Some(record) = self.log.get(at) {
                 groups.replay(record, None).expect("our own record");
@@ -213,17 +213,17 @@ impl Bench {
     /// The coordinator dies and another one loads what it wrote.
     pub(super) fn restart(&mut self) {
         self.groups = self.replayed();
-        self.turn(Groups::resume);
+        self.step(Groups::resume);
     }
 
-    /// How long from now until something is due in a group; that offsets expire is none of it.
+    /// The time until the next timer of a group, ignoring offset expiry.
     pub(super) fn next_in(&self) -> Option<Duration> {
         let mut timers = self.groups.timers.clone();
         timers.cancel(&Timer::ExpireOffsets);
         Some(timers.next()?.since(self.now.mono))
     }
 
-    /// How long from now until offsets are looked through for those that have expired.
+    /// The time until the next offset expiry scan.
     pub(super) fn next_expiry_in(&self) -> Option<Duration> {
         let next = self.groups.timers.when(&Timer::ExpireOffsets)?;
         Some(next.since(self.now.mono))

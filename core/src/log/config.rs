@@ -311,7 +311,7 @@ impl LogConfig {
             compression: self.compression,
             compression_level: self.compression_level,
             max_message_bytes: self.max_message_bytes.min(BATCH_MAX.cast_signed()),
-            faults_told: crate::work::FAULTS_TOLD,
+            record_errors_max: crate::work::RECORD_ERRORS_MAX,
             detach: false,
             now,
         }

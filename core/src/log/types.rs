@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
-use crate::io::Room;
+use crate::io::Component;
 use crate::wire::Parts;
 use crate::wire::batch::BatchHeader;
 use crate::work::{TimestampTarget, ValidBatch};
@@ -171,7 +171,7 @@ impl fmt::Display for AppendError {
     }
 }
 
-/// What to read.
+/// A request to read batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Read {
     /// From the batch that holds this offset on.
@@ -186,7 +186,7 @@ pub struct Read {
     /// many applications take for the end of the log.
     pub skips_empty: bool,
     /// The module that waits for the result.
-    pub room: Room,
+    pub component: Component,
 }
 
 impl Read {
@@ -197,7 +197,7 @@ impl Read {
     }
 }
 
-/// Whole batches as they are on disk.
+/// Complete batches as they are on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records {
     /// Their bytes.
@@ -224,7 +224,7 @@ pub struct ReadId {
     /// Unique until the node restarts.
     pub nth: u64,
     /// The module that waits for the result.
-    pub room: Room,
+    pub component: Component,
     /// The log whose files are used, if any.
     pub log: Option<LogId>,
 }
@@ -270,7 +270,7 @@ impl ReadError {
     }
 }
 
-/// What to look up by time.
+/// A request to look up an offset by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampQuery {
     /// Which record.

@@ -1,6 +1,6 @@
-//! What a run of records changed in an [`Image`](super::Image): what a broker acts on.
+//! The changes that a sequence of records made to an [`Image`](super::Image), which a broker acts on.
 //!
-//! Says where to look, not what was there; only what is gone from the image is carried along.
+//! Identifies the changed entries, not their old values. Only data that is no longer in the image is carried along.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,15 +15,16 @@ use crate::wire::Str;
 pub struct Delta {
     /// Topics that are new.
     pub topics_created: BTreeSet<Uuid>,
-    /// Topics that are gone, as they were last.
+    /// Deleted topics, in their last state.
     pub topics_removed: Vec<Topic>,
     /// Partitions that are new or whose leader, replicas, ISR or epochs changed.
     pub partitions: BTreeSet<(Uuid, i32)>,
     /// Partitions that are new, whatever state they begin in.
     pub partitions_created: BTreeSet<(Uuid, i32)>,
-    /// Runs of new partitions that a transaction brought (KIP-868), by topic: in neither of the sets, so that its end is short.
+    /// Ranges of new partitions from a metadata transaction (KIP-868), by topic. They are in neither set above, so that ending a transaction
+    /// stays cheap.
     pub runs: Vec<(Uuid, Range<i32>)>,
-    /// Log directories that replicas of known partitions were in, and are in now.
+    /// The log directories of an existing partition's replicas, before and after a change.
     pub moved: Vec<(Vec<Uuid>, Vec<Uuid>)>,
     /// Replicas that were removed from their partitions, by topic, partition and broker, with the leader epoch after the removal. They
     /// may have been added again since.
@@ -41,7 +42,7 @@ pub struct Delta {
 }
 
 impl Delta {
-    /// Everything that `image` has, as if it had come just now.
+    /// The delta from an empty image to `image`.
     #[must_use]
     pub fn of_all(image: &Image) -> Delta {
         let mut delta = Delta {
@@ -59,7 +60,7 @@ impl Delta {
         delta
     }
 
-    /// What changes when `after` takes the place of `before`.
+    /// The delta from `before` to `after`.
     #[must_use]
     pub fn between(before: &Image, after: &Image) -> Delta {
         let mut delta = Delta {
@@ -94,10 +95,11 @@ impl Delta {
             }
         }
         let all = before.configs.keys().chain(after.configs.keys());
-        let changed = all.filter(|own| before.configs.get(*own) != after.configs.get(*own));
+        let changed =
+            all.filter(|resource| before.configs.get(*resource) != after.configs.get(*resource));
         delta.configs = changed.cloned().collect();
         let all = before.quotas.keys().chain(after.quotas.keys());
-        let changed = all.filter(|own| before.quotas.get(*own) != after.quotas.get(*own));
+        let changed = all.filter(|key| before.quotas.get(*key) != after.quotas.get(*key));
         delta.quotas = changed.cloned().collect();
         delta
     }
@@ -108,14 +110,14 @@ impl Delta {
         *self == Delta::default()
     }
 
-    /// Is the partition new, in whatever state?
+    /// Whether the partition is new.
     pub(super) fn creates(&self, id: Uuid, index: i32) -> bool {
         let mut runs = self.runs.iter();
         self.partitions_created.contains(&(id, index))
             || runs.any(|(topic, run)| *topic == id && run.contains(&index))
     }
 
-    /// Did properties of brokers change, of one or of all?
+    /// Whether the properties of one broker, or the defaults of all brokers, have changed.
     #[must_use]
     pub fn configures_brokers(&self) -> bool {
         let mut kinds = self.configs.iter().map(|resource| resource.kind);

@@ -1,4 +1,4 @@
-//! Feature levels: which of Kafka's this release implements, and which record versions a `metadata.version` asks for.
+//! Feature levels: which of Kafka's this release implements, and which record versions each `metadata.version` requires.
 //!
 //! A level that is not implemented is never claimed (KIP-584).
 
@@ -8,23 +8,23 @@ use crate::wire::{MetadataRecord, Str};
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.version";
 /// The feature that every cluster has finalized.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The protocols of consumer groups: 1 brings that of KIP-848.
+/// The consumer group protocol: level 1 enables KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
-/// The transaction protocol: 1 brings tagged fields in its records, and 2 an epoch for each transaction (KIP-890).
+/// The transaction protocol: level 1 adds tagged fields to its records, and level 2 an epoch for each transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The version of the quorum's own protocol: a control record, not a metadata record.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// Voters are records, with the directory of each (KIP-853).
+/// Level 1 stores the voter set in the log, with each voter's directory id (KIP-853).
 const KRAFT_VERSION_MAX: i16 = 1;
 
-/// 3.3-IV3, the least that Kafka 4 reads.
+/// 3.3-IV3, the oldest that Kafka 4 supports.
 pub const METADATA_VERSION_MIN: i16 = 7;
-/// 4.4-IV2. The levels of 4.4 ask for no new version of a record: 31 goes with a level of `share.version`, from 32 on the host of an
-/// access control entry may be a range of addresses, and from 33 on controllers can be unregistered, with a record of its own.
+/// 4.4-IV2. The levels of 4.4 need no new record versions: 31 accompanies a level of `share.version`, 32 allows address ranges as the host of
+/// an ACL, and 33 adds the record that unregisters a controller.
 pub const METADATA_VERSION_MAX: i16 = 33;
 
-/// Levels that changed what records say: back below one of them records would lose something.
+/// Levels that changed the contents of records: a downgrade past one of them would lose metadata.
 const METADATA_CHANGED_AT: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 /// From here a new cluster has group.version 1 (4.0-IV0).
 const GROUP_VERSION_1_FROM: i16 = 22;
@@ -43,7 +43,7 @@ pub const TRANSACTIONS_FROM: i16 = 13;
 pub const CONTROLLER_REGISTRATION_FROM: i16 = 15;
 /// From here partitions name the directories of their replicas (3.7-IV2, KIP-858).
 pub const DIRECTORIES_FROM: i16 = 17;
-/// From here partition records have room for eligible leader replicas (4.0-IV1, KIP-966).
+/// From here partition records have eligible leader replicas (4.0-IV1, KIP-966).
 const ELIGIBLE_LEADER_REPLICAS_FROM: i16 = 23;
 /// From here registrations name cordoned directories (4.3-IV0).
 pub const CORDONED_DIRECTORIES_FROM: i16 = 30;
@@ -59,9 +59,9 @@ const MIGRATION_FROM: i16 = 8;
 pub struct Supported {
     /// Its name.
     pub name: &'static str,
-    /// Least level.
+    /// The minimum level.
     pub min: i16,
-    /// Greatest level.
+    /// The maximum level.
     pub max: i16,
 }
 
@@ -115,7 +115,7 @@ pub fn default_level(name: &str, metadata_version: i16) -> i16 {
     i16::from(metadata_version >= from)
 }
 
-/// The `metadata.version` that a level of the feature `name` asks for.
+/// The `metadata.version` that a level of the feature `name` requires.
 #[must_use]
 pub fn needed_metadata_version(name: &str, level: i16) -> i16 {
     match name {
@@ -124,7 +124,7 @@ pub fn needed_metadata_version(name: &str, level: i16) -> i16 {
     }
 }
 
-/// Do records say more under one of two levels of `metadata.version` than under the other?
+/// Whether the contents of records differ between two levels of `metadata.version`.
 #[must_use]
 pub fn metadata_changed(one: i16, other: i16) -> bool {
     let between = one.min(other) + 1..=one.max(other);
@@ -149,7 +149,7 @@ pub fn record_version(record: &MetadataRecord, metadata_version: i16) -> i16 {
             DIRECTORIES_FROM.. => 1,
             _ => 0,
         },
-        // The least version that has room for what is said, as Kafka writes it.
+        // As in Kafka, the lowest version that has all the fields that are set.
         MetadataRecord::BrokerRegistrationChange(change) => match change {
             change if change.cordoned_log_dirs.is_some() => 3,
             change if !change.log_dirs.is_empty() => 2,
@@ -160,7 +160,7 @@ pub fn record_version(record: &MetadataRecord, metadata_version: i16) -> i16 {
     }
 }
 
-/// The levels among `finalized` that this release lacks, as people write them: `group.version=1`.
+/// The levels among `finalized` that this release lacks, formatted as `group.version=1`.
 #[must_use]
 pub fn missing<'a>(finalized: impl Iterator<Item = (&'a Str, &'a i16)>) -> Vec<String> {
     finalized
@@ -169,15 +169,15 @@ pub fn missing<'a>(finalized: impl Iterator<Item = (&'a Str, &'a i16)>) -> Vec<S
         .collect()
 }
 
-/// Of the features among `finalized` whose level this release lacks: the nearest level that it has.
-pub fn served_instead<'a>(
+/// For each feature in `finalized` whose level this release lacks: the nearest level that it implements.
+pub fn nearest_supported<'a>(
     finalized: impl Iterator<Item = (&'a Str, &'a i16)>,
 ) -> impl Iterator<Item = (&'a Str, i16)> {
     finalized
         .filter(|(name, level)| !implements(name, **level))
         .map(|(name, level)| {
-            let own = SUPPORTED.iter().find(|f| f.name == name.as_str());
-            let nearest = own.map_or(0, |feature| (*level).clamp(feature.min, feature.max));
+            let supported = SUPPORTED.iter().find(|f| f.name == name.as_str());
+            let nearest = supported.map_or(0, |feature| (*level).clamp(feature.min, feature.max));
             (name, nearest)
         })
 }

@@ -1,7 +1,7 @@
-//! The image: everything that committed records say, in one value.
+//! The metadata image: the state that results from the committed records, as one value.
 //!
-//! Owns the replay. The same records in the same order give the same image, wherever it starts: that is the invariant
-//! that checkers hold it to. Never looks at time, disk or configuration.
+//! Owns the replay. The same records in the same order give the same image, from whichever snapshot the replay starts; the simulator checks
+//! this invariant. Never depends on time, disk or configuration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,25 +21,25 @@ use crate::wire::{
     Str, UserScramCredentialRecord,
 };
 
-/// What has properties: Kafka's resource type and a name.
+/// A resource that has properties: Kafka's resource type and a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
-    /// Kafka's number of the type.
+    /// Kafka's id of the resource type.
     pub kind: i8,
-    /// Name of a topic, number of a broker or empty for all brokers, …
+    /// The resource's name. For brokers it is the broker id, or empty for the defaults of all brokers.
     pub name: Str,
 }
 
 impl Resource {
-    /// The number of topics.
+    /// The resource type of topics.
     pub const TOPIC: i8 = 2;
-    /// The number of brokers.
+    /// The resource type of brokers.
     pub const BROKER: i8 = 4;
-    /// The number of brokers' loggers.
+    /// The resource type of brokers' loggers.
     pub const BROKER_LOGGER: i8 = 8;
-    /// The number of client-metrics subscriptions.
+    /// The resource type of client-metrics subscriptions.
     pub const CLIENT_METRICS: i8 = 16;
-    /// The number of groups.
+    /// The resource type of groups.
     pub const GROUP: i8 = 32;
 
     /// A topic.
@@ -70,10 +70,10 @@ impl Resource {
     }
 }
 
-/// A record that cannot follow what came before it: the log is not what a controller wrote.
+/// A record contradicts the records before it, so no correct controller wrote this log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplayError {
-    /// The sentence.
+    /// Describes the contradiction.
     pub message: String,
 }
 
@@ -84,7 +84,7 @@ impl fmt::Display for ReplayError {
 }
 impl std::error::Error for ReplayError {}
 
-fn broken(message: impl Into<String>) -> ReplayError {
+fn replay_error(message: impl Into<String>) -> ReplayError {
     ReplayError {
         message: message.into(),
     }
@@ -101,7 +101,7 @@ pub struct Image {
     pub topics: Topics,
     /// Finalized features by name, those at level 0 left out.
     pub features: BTreeMap<Str, i16>,
-    /// Brokers by id, as they are registered now: the registration with later changes in it.
+    /// Brokers by id: each one's registration, with later changes applied.
     pub brokers: BTreeMap<i32, RegisterBrokerRecord>,
     /// Controllers by id.
     pub controllers: BTreeMap<i32, RegisterControllerRecord>,
@@ -117,7 +117,7 @@ pub struct Image {
     pub quotas: BTreeMap<(QuotaEntity, Str), F64Bits>,
     /// Delegation tokens by id.
     pub tokens: BTreeMap<Str, DelegationTokenRecord>,
-    /// A transaction that has not ended (KIP-868): not part of the image before it does.
+    /// The open metadata transaction (KIP-868). Its records are not visible until it ends.
     transaction: Option<Transaction>,
 }
 
@@ -164,12 +164,12 @@ impl Image {
         self.configs.get(resource).unwrap_or(&NONE)
     }
 
-    /// The dynamic properties that broker `id` goes by.
+    /// The dynamic properties that apply to broker `id`.
     #[must_use]
     pub fn dynamic(&self, id: i32) -> Dynamic<'_> {
         Dynamic {
             all: self.config(&Resource::all_brokers()),
-            own: self.config(&Resource::broker(id)),
+            per_broker: self.config(&Resource::broker(id)),
         }
     }
 
@@ -234,7 +234,7 @@ impl Image {
     pub fn apply(&mut self, record: MetadataRecord, delta: &mut Delta) -> Result<(), ReplayError> {
         match (record, &mut self.transaction) {
             (MetadataRecord::BeginTransaction(_), Some(_)) => {
-                Err(broken("a metadata transaction begins inside another"))
+                Err(replay_error("a metadata transaction begins inside another"))
             }
             (MetadataRecord::BeginTransaction(_), open @ None) => {
                 *open = Some(Transaction::default());
@@ -243,13 +243,13 @@ impl Image {
             (MetadataRecord::EndTransaction(_), open) => {
                 let ended = open
                     .take()
-                    .ok_or_else(|| broken("a metadata transaction ends that never began"))?;
-                self.end(ended, delta)
+                    .ok_or_else(|| replay_error("a metadata transaction ends that never began"))?;
+                self.end_transaction(ended, delta)
             }
             (MetadataRecord::AbortTransaction(_), open) => open
                 .take()
                 .map(|_| ())
-                .ok_or_else(|| broken("a metadata transaction is aborted that never began")),
+                .ok_or_else(|| replay_error("a metadata transaction is aborted that never began")),
             (record, Some(open)) => {
                 open.take(record, &self.topics);
                 Ok(())
@@ -279,7 +279,7 @@ impl Image {
                 let (id, index) = (record.topic_id, record.partition_id);
                 let topic = self.topics.topic_mut(id).ok_or_else(|| unknown_topic(id))?;
                 let partition = topic.partitions.get_mut(&index);
-                let partition = partition.ok_or_else(|| broken(format!("a record changes partition {index} of topic {id}, which has no such partition")))?;
+                let partition = partition.ok_or_else(|| replay_error(format!("a record changes partition {index} of topic {id}, which has no such partition")))?;
                 let moves = record.directories.is_some() || record.replicas.is_some();
                 let before = moves.then(|| partition.directories.clone());
                 let old_replicas = record
@@ -328,7 +328,7 @@ impl Image {
                 let known = self.controllers.remove(&record.controller_id);
                 known.ok_or_else(|| {
                     let id = record.controller_id;
-                    broken(format!(
+                    replay_error(format!(
                         "a record unregisters controller {id}, which is not registered"
                     ))
                 })?;
@@ -359,32 +359,36 @@ impl Image {
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => {
-                return Err(broken("a metadata transaction inside another"));
+                return Err(replay_error("a metadata transaction inside another"));
             }
         }
         Ok(())
     }
 
-    /// Shows what a transaction brought.
-    fn end(&mut self, ended: Transaction, delta: &mut Delta) -> Result<(), ReplayError> {
+    /// Applies the records of a transaction that has ended.
+    fn end_transaction(
+        &mut self,
+        ended: Transaction,
+        delta: &mut Delta,
+    ) -> Result<(), ReplayError> {
         for topic in ended.created.into_values() {
             delta.note_run(topic.id, &topic.partitions);
             self.create_topic(topic, delta)?;
         }
-        for (id, partitions) in ended.grown {
+        for (id, partitions) in ended.added_partitions {
             delta.note_run(id, &partitions);
             let topic = self.topics.topic_mut(id).ok_or_else(|| unknown_topic(id))?;
             topic.partitions.extend(partitions);
         }
         ended
-            .rest
+            .deferred
             .into_iter()
             .try_for_each(|record| self.apply_now(record, delta))
     }
 
     fn create_topic(&mut self, topic: Topic, delta: &mut Delta) -> Result<(), ReplayError> {
         if self.topics.id(&topic.name).is_some() {
-            return Err(broken(format!(
+            return Err(replay_error(format!(
                 "a record creates topic {}, which already exists",
                 topic.name
             )));
@@ -404,7 +408,7 @@ impl Image {
         Ok(())
     }
 
-    /// KIP-966: a change of `min.insync.replicas` makes eligible leader replicas meaningless, of one topic or (no name) of all.
+    /// Clears the ELR of one topic, or of all if the name is empty. A change of `min.insync.replicas` invalidates it (KIP-966).
     fn clear_elr(&mut self, topic_name: &str, delta: &mut Delta) {
         for topic in self.topics.topics_mut() {
             if !topic_name.is_empty() && topic.name != topic_name {
@@ -493,7 +497,7 @@ impl Image {
             .get_mut(&id)
             .filter(|broker| broker.broker_epoch == epoch);
         broker.ok_or_else(|| {
-            broken(format!(
+            replay_error(format!(
                 "a record names broker {id} at epoch {epoch}, which is not registered"
             ))
         })
@@ -501,5 +505,5 @@ impl Image {
 }
 
 fn unknown_topic(id: Uuid) -> ReplayError {
-    broken(format!("a record names topic {id}, which does not exist"))
+    replay_error(format!("a record names topic {id}, which does not exist"))
 }

@@ -1,6 +1,6 @@
-//! The image as records: what a snapshot of the metadata log holds (KIP-630), in pieces, so that a step stays short with many partitions.
+//! Converts the image to the records of a metadata snapshot (KIP-630), in chunks, so that a step stays short with many partitions.
 //!
-//! The image must not change between the pieces of one listing: who lists it lets it rest until the end.
+//! The caller must not change the image between the chunks of one listing.
 
 use super::{Image, Resource, features, quotas};
 use crate::ids::Uuid;
@@ -8,7 +8,7 @@ use crate::wire::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord, Str, TopicRecord,
 };
 
-/// How far a listing has come. The order is that of Kafka's snapshots.
+/// The progress of a listing. The order is that of Kafka's snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Listing {
     /// Features, brokers and controllers.
@@ -27,17 +27,17 @@ pub enum Listing {
 }
 
 impl Image {
-    /// Records that give this image to an empty one, each with the version to write it in: the next piece of `listing`, of `most` records
-    /// or a few more. Empty at the end alone.
+    /// The next chunk of the records that rebuild this image from an empty one, each with the version to write it in. A chunk has `max` records
+    /// or a few more; the last may have fewer. It is empty only at the end.
     #[must_use]
-    pub fn list(&self, listing: &mut Listing, most: usize) -> Vec<(MetadataRecord, i16)> {
+    pub fn list(&self, listing: &mut Listing, max: usize) -> Vec<(MetadataRecord, i16)> {
         let mut records = Vec::new();
-        while records.len() < most && *listing != Listing::Done {
+        while records.len() < max && *listing != Listing::Done {
             *listing = match std::mem::take(listing) {
                 Listing::Cluster => self.list_cluster(&mut records),
-                Listing::Topics(topic, index) => self.list_topics(topic, index, most, &mut records),
-                Listing::Configs(after) => self.list_configs(after, most, &mut records),
-                Listing::Acls(after) => self.list_acls(after, most, &mut records),
+                Listing::Topics(topic, index) => self.list_topics(topic, index, max, &mut records),
+                Listing::Configs(after) => self.list_configs(after, max, &mut records),
+                Listing::Acls(after) => self.list_acls(after, max, &mut records),
                 Listing::Others | Listing::Done => self.list_others(&mut records),
             };
         }
@@ -70,7 +70,7 @@ impl Image {
         &self,
         after: Str,
         index: i32,
-        most: usize,
+        max: usize,
         records: &mut Vec<MetadataRecord>,
     ) -> Listing {
         let directories = self.metadata_version() >= features::DIRECTORIES_FROM;
@@ -80,7 +80,7 @@ impl Image {
         let mut last = after.clone();
         for (topic, from) in begun.into_iter().chain(new) {
             if from.is_none() {
-                if records.len() >= most {
+                if records.len() >= max {
                     return Listing::Topics(last, i32::MAX);
                 }
                 let record = TopicRecord {
@@ -92,7 +92,7 @@ impl Image {
             }
             last = topic.name.clone();
             for (index, partition) in topic.partitions.range(from.unwrap_or(0)..) {
-                if records.len() >= most {
+                if records.len() >= max {
                     return Listing::Topics(last, index - 1);
                 }
                 records.push(partition.record(topic.id, *index, directories).into());
@@ -104,13 +104,13 @@ impl Image {
     fn list_configs(
         &self,
         after: Option<(Resource, String)>,
-        most: usize,
+        max: usize,
         records: &mut Vec<MetadataRecord>,
     ) -> Listing {
         use std::ops::Bound::{Excluded, Unbounded};
         let begun = after.as_ref().and_then(|(resource, property)| {
-            let rest = self.configs.get_key_value(resource)?;
-            Some((rest, property.clone()))
+            let entry = self.configs.get_key_value(resource)?;
+            Some((entry, property.clone()))
         });
         let from = after
             .as_ref()
@@ -128,7 +128,7 @@ impl Image {
                     ..Default::default()
                 };
                 records.push(record.into());
-                if records.len() >= most {
+                if records.len() >= max {
                     return Listing::Configs(Some((resource.clone(), name.clone())));
                 }
             }
@@ -139,12 +139,12 @@ impl Image {
     fn list_acls(
         &self,
         after: Option<Uuid>,
-        most: usize,
+        max: usize,
         records: &mut Vec<MetadataRecord>,
     ) -> Listing {
         for acl in self.acls.after(after) {
             records.push(acl.clone().into());
-            if records.len() >= most {
+            if records.len() >= max {
                 return Listing::Acls(Some(acl.id));
             }
         }

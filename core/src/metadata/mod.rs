@@ -1,7 +1,6 @@
-//! The metadata of the cluster as committed records tell it: the image that a broker serves from, and what changed.
+//! The cluster's committed metadata: the image that a broker serves from, and its deltas.
 //!
-//! Owns the meaning of every record of `__cluster_metadata` (KIP-500, KIP-631). Never writes a record, and is changed by
-//! nothing but records.
+//! Owns the meaning of every record of `__cluster_metadata` (KIP-500, KIP-631). Never writes a record, and changes only by replaying records.
 
 mod changes;
 pub mod delta;

@@ -1,4 +1,4 @@
-//! Stories of replay: records in, the image that they give. Writes no log.
+//! Tests of the replay: records in, an image out. Writes no log.
 
 use super::*;
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
@@ -138,7 +138,7 @@ fn a_transaction_shows_nothing_before_it_ends() {
 }
 
 #[test]
-fn a_transaction_gives_what_its_records_give_without_one() {
+fn a_transaction_yields_the_same_image_as_its_records_alone() {
     let foo = || {
         [
             topic("foo", FOO),
@@ -187,16 +187,16 @@ fn a_transaction_gives_what_its_records_give_without_one() {
         let known = delta.partitions.iter().copied();
         let in_runs = delta.runs.iter().cloned();
         let in_runs = in_runs.flat_map(|(id, run)| run.map(move |index| (id, index)));
-        let told: std::collections::BTreeSet<_> = known.chain(in_runs).collect();
+        let reported: std::collections::BTreeSet<_> = known.chain(in_runs).collect();
         for (id, index, partition) in image.topics.partitions_after(None) {
             let old = before.partition(id, index) == Some(partition);
-            assert!(old || told.contains(&(id, index)), "{id} {index}");
+            assert!(old || reported.contains(&(id, index)), "{id} {index}");
         }
     }
 }
 
 #[test]
-fn records_that_cannot_follow_are_refused() {
+fn contradictory_records_are_rejected() {
     let twice = vec![topic("foo", FOO), topic("foo", Uuid([8; 16]))];
     let fence = FenceBrokerRecord {
         id: 3,
@@ -304,23 +304,23 @@ fn a_snapshot_of_the_image_gives_the_image() {
         .into(),
     ]);
     assert!(!image.brokers[&1].fenced);
-    let in_pieces_of = |most| {
+    let in_chunks_of = |max| {
         let (mut listing, mut records) = (super::Listing::default(), Vec::new());
         while listing != super::Listing::Done {
-            records.extend(image.list(&mut listing, most));
+            records.extend(image.list(&mut listing, max));
         }
         records
     };
-    let records = in_pieces_of(usize::MAX);
+    let records = in_chunks_of(usize::MAX);
     let (again, _) = replay(records.iter().map(|(record, _)| record.clone()));
     assert_eq!(again, image);
-    for most in [1, 2, 3, 5, 100] {
-        assert_eq!(in_pieces_of(most), records, "in pieces of {most}");
+    for max in [1, 2, 3, 5, 100] {
+        assert_eq!(in_chunks_of(max), records, "in chunks of {max}");
     }
     for (record, version) in records {
         let value = record
             .encode_value(version)
-            .expect("it has room for everything");
+            .expect("the version has every field");
         assert_eq!(MetadataRecord::decode_value(value), Ok((record, version)));
     }
 }
@@ -350,7 +350,7 @@ fn a_controller_is_registered_until_it_is_unregistered() {
 #[test]
 fn the_mutant_drops_a_record() {
     let records = || [topic("foo", FOO), partition(FOO, 0), partition(FOO, 1)];
-    let (whole, _) = replay(records());
+    let (complete, _) = replay(records());
     let mut image = Image::default();
     image
         .replay(
@@ -361,7 +361,7 @@ fn the_mutant_drops_a_record() {
             &mut Mutants::only(Mutant::DropMetadataRecordAtReplay),
         )
         .expect("no error");
-    assert_ne!(image, whole);
+    assert_ne!(image, complete);
 }
 
 #[test]

@@ -1,21 +1,21 @@
 //! Topics and partitions, by name and by id.
 //!
-//! Owns the rule by which a change record makes a partition's next state (leader epoch, partition epoch).
+//! Owns the rules by which a PartitionChangeRecord yields a partition's next state, including its leader epoch and partition epoch.
 
 use std::collections::BTreeMap;
 
 use crate::ids::{LeaderEpoch, NodeId, Uuid};
 use crate::wire::{PartitionChangeRecord, PartitionRecord, Str, TopicRecord};
 
-/// In a change record: the leader stays.
+/// In a change record: the leader is unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
-/// In a change record: the recovery state stays.
+/// In a change record: the recovery state is unchanged.
 const NO_RECOVERY_CHANGE: i8 = -1;
 
 /// One topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, for ever.
+    /// The topic id, which never changes.
     pub id: Uuid,
     /// Its name.
     pub name: Str,
@@ -30,21 +30,21 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     /// The log directory of each replica; see [`Uuid::names_directory`] for those that name none.
     pub directories: Vec<Uuid>,
-    /// In sync; never empty unless there are eligible leader replicas.
+    /// The in-sync replicas. Empty only if the ELR feature is or was enabled.
     pub isr: Vec<i32>,
-    /// Leaving in a reassignment.
+    /// The replicas that a reassignment is removing.
     pub removing_replicas: Vec<i32>,
-    /// Coming in a reassignment.
+    /// The replicas that a reassignment is adding.
     pub adding_replicas: Vec<i32>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<i32>,
-    /// The last known of them.
+    /// The last known ELR. This controller stores the last leader here while the partition has none.
     pub last_known_elr: Vec<i32>,
-    /// Who leads; [`NodeId::NONE`] if nobody can.
+    /// The leader; [`NodeId::NONE`] if there is none.
     pub leader: NodeId,
     /// 1 while it recovers from an unclean election, else 0.
     pub leader_recovery_state: i8,
-    /// Grows by one with every word about the leader.
+    /// Increases by one with every record that sets the leader, even to the same broker.
     pub leader_epoch: LeaderEpoch,
     /// Grows by one with every change.
     pub partition_epoch: i32,
@@ -54,7 +54,7 @@ pub struct Partition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
     by_id: BTreeMap<Uuid, Topic>,
-    /// The id of each of `by_id`, none more.
+    /// The id of each topic in `by_id`, by name.
     ids: BTreeMap<Str, Uuid>,
 }
 
@@ -143,7 +143,7 @@ impl Topics {
 }
 
 impl Topic {
-    /// A topic as its record gives it: without partitions.
+    /// The topic that a TopicRecord creates, without partitions.
     pub(super) fn of(record: TopicRecord) -> Topic {
         Topic {
             id: record.topic_id,
@@ -177,7 +177,7 @@ impl Partition {
         }
     }
 
-    /// The record that gives this state; without directories if the metadata version has no room for them.
+    /// The record that creates this state. `with_directories` is false if the metadata version does not support them.
     #[must_use]
     pub fn record(
         &self,
@@ -225,7 +225,7 @@ impl Partition {
             }
         };
         if let Some(replicas) = &change.replicas {
-            // A metadata version without directories says nothing of where new replicas lie.
+            // Under a metadata version without directories, the record has none for new replicas.
             let directories = replicas.iter();
             let directories = directories.map(|id| self.directory(NodeId(*id)));
             let directories = directories.map(Option::unwrap_or_default);
@@ -240,7 +240,7 @@ impl Partition {
         if let Some(directories) = &change.directories {
             self.directories.clone_from(directories);
         }
-        // A new epoch even when the same node stays or nobody leads: whoever led before must not go on as if nothing had happened.
+        // The epoch increases even if the leader is the same or there is none, so that requests of the previous epoch are fenced.
         if change.leader != NO_LEADER_CHANGE {
             self.leader = NodeId(change.leader);
             self.leader_epoch = LeaderEpoch(self.leader_epoch.0 + 1);

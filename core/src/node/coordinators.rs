@@ -4,13 +4,13 @@
 use crate::coordinator::Coordinator;
 use crate::group::Groups;
 use crate::ids::{LogId, Offset};
-use crate::io::{Cx, Room, Token, Wake};
+use crate::io::{Component, Cx, Token, Wake};
 use crate::log::{LogStore, ReadError, ReadId, Records};
 use crate::metadata::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::partition::{LocalLogs, Partition};
 use crate::time::Instant;
 use crate::txn::Transactions;
-use crate::work::Facts;
+use crate::work::JobResult;
 
 #[derive(Clone, Debug)]
 pub(super) struct Coordinators {
@@ -28,30 +28,30 @@ macro_rules! each {
 impl Coordinators {
     pub fn new() -> Coordinators {
         Coordinators {
-            groups: Coordinator::new(OFFSETS_TOPIC, Room::Group),
-            transactions: Coordinator::new(TRANSACTIONS_TOPIC, Room::Transaction),
+            groups: Coordinator::new(OFFSETS_TOPIC, Component::Group),
+            transactions: Coordinator::new(TRANSACTIONS_TOPIC, Component::Transaction),
         }
     }
 
     /// A partition may have another leader, or a log that is open or gone.
     pub fn note(&mut self) {
-        each!(self.note());
+        each!(self.mark_stale());
     }
 
     /// Does one chunk of loading for each coordinator. True if there was any.
     pub fn do_chunk(&mut self, cx: &mut Cx, logs: &mut LocalLogs) -> bool {
-        each!(self.follow(cx, logs)).contains(&true)
-            || each!(self.go_on_loading(cx, logs)).contains(&true)
+        each!(self.reconcile(cx, logs)).contains(&true)
+            || each!(self.resume_loading(cx, logs)).contains(&true)
     }
 
     pub fn on_read(&mut self, cx: &mut Cx, read: ReadId, outcome: Result<Records, ReadError>) {
         each!(self.on_read(cx, read, outcome.clone()));
     }
 
-    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, facts: Facts) {
-        match token.room == Room::Group {
-            true => self.groups.on_worked(cx, token, facts),
-            false => self.transactions.on_worked(cx, token, facts),
+    pub fn on_worked(&mut self, cx: &mut Cx, token: Token, result: JobResult) {
+        match token.component == Component::Group {
+            true => self.groups.on_worked(cx, token, result),
+            false => self.transactions.on_worked(cx, token, result),
         }
     }
 

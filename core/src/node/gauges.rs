@@ -387,10 +387,10 @@ fn partition_after<'a>(
         .or_else(|| topics.after(name).find_map(|topic| first_from(topic, 0)))
 }
 
-fn shard(node: &Node, wanted: PartitionIndex) -> Option<&Groups> {
+fn shard(node: &Node, partition: PartitionIndex) -> Option<&Groups> {
     node.groups()
         .machines()
-        .find_map(|(index, _, groups)| (index == wanted).then_some(groups))
+        .find_map(|(index, _, groups)| (index == partition).then_some(groups))
 }
 
 fn shard_after(node: &Node, last: PartitionIndex) -> Cursor {

@@ -50,7 +50,7 @@ impl Node {
     /// Whether logs are being created for new partitions.
     #[must_use]
     pub fn makes_logs(&self) -> bool {
-        self.replicas.makes_logs()
+        self.replicas.is_creating_logs()
     }
 
     /// Has the broker requested a controlled shutdown that the controller has not granted?

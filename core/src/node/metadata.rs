@@ -67,8 +67,8 @@ impl Node {
                     self.conns.serving = Serving::ControllerListeners;
                 }
             }
-            QuorumEvent::Anew => self.replay.incoming = Some(Image::default()),
-            QuorumEvent::Whole => self.install_snapshot(cx),
+            QuorumEvent::SnapshotStarted => self.replay.incoming = Some(Image::default()),
+            QuorumEvent::SnapshotLoaded => self.install_snapshot(cx),
             QuorumEvent::Loaded {
                 last,
                 epoch,
@@ -259,13 +259,13 @@ impl Node {
             && self.broker.lifecycle.entry(&self.image).is_some()
         {
             self.replay.has_compared_logs = true;
-            self.replicas.found(&self.store);
+            self.replicas.on_logs_found(&self.store);
         }
     }
 
     /// Applies a chunk of the image's changes to the local partitions.
     pub(super) fn assign_partitions(&mut self, cx: &mut Cx) {
-        let released = self.replicas.go_on(
+        let released = self.replicas.resume(
             cx,
             &self.config,
             &mut self.store,
@@ -283,7 +283,10 @@ impl Node {
         if !self.controller.is_active() {
             return false;
         }
-        match self.controller.go_on(self.quorum.next_offset(), cx.mutants) {
+        match self
+            .controller
+            .resume(self.quorum.next_offset(), cx.mutants)
+        {
             Ok(Some(records)) => {
                 writer!(self).append(cx, &records);
             }
@@ -300,7 +303,7 @@ impl Node {
 
     /// Appends the next chunk of a large topic creation, or of the changes after a directory failure. True if there was one.
     pub(super) fn resume_large_changes(&mut self, cx: &mut Cx) -> bool {
-        if let Some(records) = self.controller.go_on_creating() {
+        if let Some(records) = self.controller.resume_creating() {
             let last = writer!(self).append(cx, &records);
             if !self.controller.is_creating() {
                 cx.out.mark(Mark::LargeCreation);
@@ -308,7 +311,7 @@ impl Node {
                     .commits
                     .on_creation_appended(cx, &mut self.conns, last);
             }
-        } else if let Some(records) = self.controller.go_on_with_directories() {
+        } else if let Some(records) = self.controller.resume_directory_failure() {
             writer!(self).append(cx, &records);
         } else {
             return false;

@@ -1,7 +1,8 @@
-//! Whole stories through wire bytes: a client's frames in, a broker's frames out, over a disk in memory.
+//! End-to-end tests of a node: a client's frames go in and the broker's frames come out, over an in-memory disk.
 
 mod acls;
 mod altering;
+mod clients;
 mod cluster;
 mod connections;
 mod creation;
@@ -16,7 +17,6 @@ mod offline;
 mod offsets;
 mod quotas;
 mod replication;
-mod stories;
 mod strays;
 mod wide_produce;
 mod world;

@@ -15,7 +15,7 @@ use crate::wire::{
     WriteTxnMarkersRequest,
 };
 
-/// What this broker requests for transactions, from itself or from other brokers.
+/// This broker's requests for transactions, to itself or to other brokers.
 #[derive(Clone, Debug)]
 pub(super) struct Outbound {
     pub channels: Channels,
@@ -47,15 +47,15 @@ impl Outbound {
     /// Passes on the responses of other brokers. True if there were any.
     fn take_replies(&mut self, cx: &mut Cx) -> bool {
         let mut progressed = false;
-        while let Some((sent, answer)) = self.channels.next_reply() {
+        while let Some((sent, reply)) = self.channels.next_reply() {
             progressed = true;
             match sent {
                 Sent::Markers(sent) => {
-                    let response = answer.and_then(|a| a.read::<WriteTxnMarkersRequest>());
+                    let response = reply.and_then(|a| a.read::<WriteTxnMarkersRequest>());
                     self.markers.on_response(cx, sent, response);
                 }
                 Sent::Verifications(sent) => {
-                    let response = answer.and_then(|a| a.read::<AddPartitionsToTxnRequest>());
+                    let response = reply.and_then(|a| a.read::<AddPartitionsToTxnRequest>());
                     self.verifier.on_response(sent, response);
                 }
             }
@@ -143,7 +143,7 @@ impl Node {
             api.transactions
                 .on_producer_id(cx, logs, coordinator, waiter, id);
         }
-        while let Some((waiter, response)) = coordinator.next_answer() {
+        while let Some((waiter, response)) = coordinator.next_response() {
             progressed = true;
             verifier.on_local_response(waiter, &response);
             api.transactions

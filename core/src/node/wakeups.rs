@@ -8,7 +8,7 @@ use crate::api::context::RequestContext;
 use crate::ids::{ConnId, LogId, Offset, RequestId};
 use crate::io::Cx;
 use crate::mutant::Mutant;
-use crate::partition::{GivenUp, Partition, Waiter};
+use crate::partition::{Partition, Waiter, Wakeups};
 use crate::wire::FetchRequest;
 
 /// The most partitions that one call of [`Node::review_follower_waits`] checks.
@@ -96,7 +96,7 @@ impl Node {
         };
         self.store
             .note_high_watermark(log, partition.high_watermark());
-        let committed = partition.committed();
+        let committed = partition.take_committed();
         let fetches: Vec<RequestId> = partition.watchers(false).collect();
         for waiter in committed {
             self.wake_writer(cx, waiter, log);
@@ -162,7 +162,7 @@ impl Node {
     }
 
     /// A partition has failed, been deleted, or changed its leader or ISR. `released` lists the waiters to wake.
-    pub(super) fn on_partition_changed(&mut self, cx: &mut Cx, log: LogId, mut released: GivenUp) {
+    pub(super) fn on_partition_changed(&mut self, cx: &mut Cx, log: LogId, mut released: Wakeups) {
         for waiter in std::mem::take(&mut released.waiting) {
             self.wake_writer(cx, waiter, log);
             if let Waiter::Request(id) = waiter {

@@ -1,4 +1,4 @@
-//! The one way into a partition: clients' batches, a coordinator's records and the markers of transactions are appended by the same rules.
+//! The leader's only append path. Client batches, coordinator records and transaction markers all follow the same rules.
 
 use super::{Acks, Partitions};
 use crate::ids::LogId;
@@ -8,24 +8,24 @@ use crate::mutant::Mutant;
 use crate::wire::ErrorCode;
 use crate::work::ValidBatch;
 
-/// Why nothing was appended.
+/// The reason why a batch was not appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal<E> {
+pub enum AppendRejection<E> {
     /// This node does not have the partition, does not lead it, or cannot use its log.
     Unusable(ErrorCode),
-    /// Fewer replicas are in sync than `min.insync.replicas` asks for.
+    /// The ISR is smaller than `min.insync.replicas`.
     TooFewReplicas,
-    /// The batch had a fault of its own.
+    /// The batch failed validation.
     Batch(E),
-    /// The log does not take it.
+    /// The log rejected the batch.
     Log(AppendError),
 }
 
-/// Appends `batch`, or tells what was found wrong with it once the partition could have taken it. Whoever wants to know when it is
-/// acknowledged asks [`Partition::await_acks`](super::Partition::await_acks).
+/// Appends `batch`. Its validation error, if any, is returned only after the partition's checks have passed. To wait for the acknowledgement,
+/// call [`Partition::await_acks`](super::Partition::await_acks).
 ///
 /// # Errors
-/// As [`Refusal`] says; nothing has changed then.
+/// See [`AppendRejection`]. Nothing is appended then.
 pub fn append<E>(
     cx: &mut Cx,
     store: &mut LogStore,
@@ -34,10 +34,12 @@ pub fn append<E>(
     acks: Acks,
     origin: Origin,
     batch: Result<ValidBatch, E>,
-) -> Result<Appended, Refusal<E>> {
+) -> Result<Appended, AppendRejection<E>> {
     let partition = partitions.of(log);
-    let partition = partition.ok_or(Refusal::Unusable(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
-    partition.usable(None).map_err(Refusal::Unusable)?;
+    let partition = partition.ok_or(AppendRejection::Unusable(
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ))?;
+    partition.usable(None).map_err(AppendRejection::Unusable)?;
     if acks == Acks::All
         && !partition.has_enough_replicas()
         && !cx.mutants.has(Mutant::AppendBelowMinIsr)
@@ -45,15 +47,15 @@ pub fn append<E>(
         if let Ok(batch) = &batch {
             store.note_rejected(log, &batch.header);
         }
-        return Err(Refusal::TooFewReplicas);
+        return Err(AppendRejection::TooFewReplicas);
     }
     let append = Append {
-        batch: batch.map_err(Refusal::Batch)?,
+        batch: batch.map_err(AppendRejection::Batch)?,
         epoch: partition.assignment().leader_epoch,
         origin,
     };
     let is_awaited = acks == Acks::All || partition.has_consumers();
     store
         .append_with(cx, log, append, is_awaited)
-        .map_err(Refusal::Log)
+        .map_err(AppendRejection::Log)
 }

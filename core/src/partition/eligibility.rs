@@ -1,4 +1,4 @@
-//! What the metadata says about the brokers of one partition: which replicas are live, and which may be in the ISR. KIP-841, KIP-903.
+//! Decides from the metadata which replicas of a partition are live, and which may be in the ISR. KIP-841, KIP-903.
 
 use super::Partition;
 use crate::ids::{NodeId, PartitionIndex, Uuid};

@@ -1,8 +1,8 @@
-//! Copies of partitions that other brokers lead: a follower fetches, appends, syncs, and only then asks for more, so that what it asks from is what it
-//! has synced. KIP-101, KIP-279, KIP-595.
+//! The replica fetchers. A follower fetches, appends and syncs before it fetches again, so its fetch offset is always synced. KIP-101, KIP-279,
+//! KIP-595.
 //!
-//! Owns `num.replica.fetchers` fetchers for each leader: its session, what it asked, and when it asks again. Where the leader's log has parted from the copy, the copy loses its
-//! end first. Never decides who leads; never serves.
+//! Owns `num.replica.fetchers` fetchers per leader, each with its fetch session, request in flight and backoff. A replica that has diverged
+//! from the leader's log is truncated first. Never chooses leaders or serves requests.
 
 mod append;
 mod catch_up;
@@ -23,7 +23,7 @@ use super::{Partition, Partitions};
 use crate::config::Config;
 use crate::event::{Event, Flow, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, Uuid};
-use crate::io::{Cx, Effect, Room, Token, Wake};
+use crate::io::{Component, Cx, Effect, Token, Wake};
 use crate::log::{LogStore, LogView};
 use crate::mark::Mark;
 use crate::metadata::Image;
@@ -37,25 +37,25 @@ use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::{
     ErrorCode, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
-use crate::work::{Facts, Job};
+use crate::work::{Job, JobResult};
 
-/// So long a fetcher waits for the syncs of its last answer; copies that take longer are asked for later.
+/// How long a fetcher waits for the syncs of its last response. Slower replicas join a later fetch.
 const LINGER: Duration = Duration::from_millis(10);
-/// The leader may wait so long, in ms, while copies of this fetcher are still to be asked for.
+/// The `max_wait_ms` of a fetch that omits replicas which are still syncing or truncating.
 const SHORT_WAIT_MS: i32 = 10;
-/// ListOffsets: where a log ends, and starts.
+/// The ListOffsets timestamps for the log end offset and the log start offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// After an answer that this broker cannot go on with: the metadata is about to say something else.
-const PAUSE: Duration = Duration::from_millis(50);
+/// The backoff after an error that a metadata update is expected to resolve.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What an answer is to.
+/// The request to a leader that a response belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked {
-    /// A fetch.
+pub enum InFlight {
+    /// A Fetch.
     Fetch,
-    /// Where the leader's log starts or ends.
-    Place(LogId, LeaderEpoch, Bound),
+    /// A ListOffsets for the start or end of the leader's log.
+    ListOffsets(LogId, LeaderEpoch, Bound),
 }
 
 /// One end of a log.
@@ -66,7 +66,7 @@ pub enum Bound {
     End,
 }
 
-/// Every partition that this broker copies.
+/// The follower replicas of this broker, and their fetchers.
 #[derive(Clone, Debug)]
 pub struct Followers {
     /// Decides whether committed records may be truncated.
@@ -82,65 +82,65 @@ pub struct Followers {
     min_bytes: i32,
     max_bytes: i32,
     partition_bytes: i32,
-    patience: Duration,
+    socket_timeout: Duration,
     backoff: Duration,
-    peers: Peers<Asked, FetcherId>,
+    peers: Peers<InFlight, FetcherId>,
     /// The [`registration`] of each leader when it was last fetched from.
     registrations: BTreeMap<FetcherId, Option<(i64, bool)>>,
     fetchers: BTreeMap<FetcherId, Fetcher>,
-    copies: BTreeMap<LogId, Copy>,
-    /// Batches whose checksums are being looked at.
+    replicas: BTreeMap<LogId, Replica>,
+    /// Fetched batches whose checksums are being verified.
     checks: Pending<Check>,
-    resting: BTreeSet<(Instant, LogId)>,
-    /// Empty copies whose leader's log starts within a batch, and where: they are to begin with the whole batch, and the leader has nothing before
-    /// its start.
-    within: BTreeMap<LogId, Offset>,
+    backoffs: BTreeSet<(Instant, LogId)>,
+    /// The leader's log start offset, for empty replicas where it falls inside a batch. Such a replica restarts at the batch's base offset, but
+    /// must fetch from the log start offset, because the leader serves nothing below it.
+    mid_batch_starts: BTreeMap<LogId, Offset>,
     throttling: FollowerThrottle,
 }
 
-/// What is fetched from one leader.
+/// The state of one fetcher.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Fetcher {
-    /// An answer is awaited.
-    asked: bool,
-    /// The session and its next epoch; 0 and 0 before there is one.
+    /// A Fetch is in flight.
+    in_flight: bool,
+    /// The fetch session's id and next epoch; (0, 0) without a session.
     session: (i32, i32),
-    /// What the session has, by log.
-    known: BTreeMap<LogId, Known>,
-    /// Copies of which the session does not know the present state.
+    /// The partitions in the fetch session.
+    partitions: BTreeMap<LogId, SessionPartition>,
+    /// Replicas whose entry in the session is outdated.
     changed: BTreeSet<LogId>,
-    /// Copies that are being written, synced or cut.
+    /// Replicas that are being written, synced or truncated.
     busy: BTreeSet<LogId>,
-    /// Until then it waits for them.
-    lingers_until: Instant,
-    /// Nothing is asked before.
-    rests_until: Instant,
+    /// The next fetch waits for the `busy` replicas until this time.
+    linger_until: Instant,
+    /// No fetch is sent before this time.
+    backoff_until: Instant,
 }
 
 impl Fetcher {
     fn is_due(&self, now: Instant) -> bool {
-        let lingers = !self.busy.is_empty() && self.lingers_until > now;
-        !self.asked && !lingers && self.rests_until <= now
+        let lingers = !self.busy.is_empty() && self.linger_until > now;
+        !self.in_flight && !lingers && self.backoff_until <= now
     }
 }
 
-/// What the leader was told of a copy.
+/// The fetch position that was last sent to the leader for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Known {
+struct SessionPartition {
     topic_id: Uuid,
     index: PartitionIndex,
-    from: Offset,
+    fetch_offset: Offset,
     epoch: LeaderEpoch,
     max_bytes: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Copy {
+struct Replica {
     topic_id: Uuid,
     index: PartitionIndex,
     fetcher: FetcherId,
     epoch: LeaderEpoch,
-    /// The leader's log start offset. A fetch session tells it once, perhaps before the copy reaches that far.
+    /// The leader's log start offset. A fetch session reports it only once, possibly before the replica has reached it.
     leader_start: Offset,
     sync: SyncState,
     /// The smallest grant of the throttle that may fit the next batch.
@@ -150,16 +150,16 @@ struct Copy {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Everything that came is synced: more can be asked for.
+    /// All fetched records are synced, so the replica can fetch again.
     Ready,
-    /// What came is checked, written, or synced.
+    /// Fetched records are being verified, written or synced.
     Writing,
-    /// The copy loses what the leader does not have.
+    /// The replica is truncating records that the leader does not have.
     Truncating,
-    /// The leader is asked where its log starts and ends.
-    Placing,
-    /// Nothing is asked before that time.
-    Resting(Instant),
+    /// A ListOffsets for the leader's log start or end is in flight.
+    ListingOffsets,
+    /// The replica does not fetch before this time.
+    Backoff(Instant),
     /// The replica waits for a grant of the throttle.
     Held,
 }
@@ -174,10 +174,10 @@ fn registration(image: &Image, broker: NodeId) -> Option<(i64, bool)> {
 pub type Moved = Vec<LogId>;
 
 impl Followers {
-    /// Nothing is copied yet.
+    /// Starts without replicas.
     #[must_use]
     pub fn new(config: &Config) -> Followers {
-        let own = |name: &str| i32::try_from(config.int(name)).unwrap_or(i32::MAX);
+        let int = |name: &str| i32::try_from(config.int(name)).unwrap_or(i32::MAX);
         let ms = |name: &str| Duration::from_millis(u64::try_from(config.int(name)).unwrap_or(0));
         let node = NodeId(config.node_id());
         Followers {
@@ -186,39 +186,39 @@ impl Followers {
             diverged: Vec::new(),
             node,
             listener: config.inter_broker_listener(),
-            fetchers_per_leader: own("num.replica.fetchers").unsigned_abs(),
-            wait_ms: own("replica.fetch.wait.max.ms").max(0),
-            // With none the leader would never wait.
-            min_bytes: own("replica.fetch.min.bytes").max(1),
-            max_bytes: own("replica.fetch.response.max.bytes").max(1),
-            partition_bytes: own("replica.fetch.max.bytes"),
-            patience: ms("replica.socket.timeout.ms"),
+            fetchers_per_leader: int("num.replica.fetchers").unsigned_abs(),
+            wait_ms: int("replica.fetch.wait.max.ms").max(0),
+            // With 0 the leader would never delay a fetch.
+            min_bytes: int("replica.fetch.min.bytes").max(1),
+            max_bytes: int("replica.fetch.response.max.bytes").max(1),
+            partition_bytes: int("replica.fetch.max.bytes"),
+            socket_timeout: ms("replica.socket.timeout.ms"),
             backoff: ms("replica.fetch.backoff.ms"),
             peers: Peers::new(
-                Room::Follow,
+                Component::Follow,
                 format!("broker-{node}-fetcher"),
                 SetupTimeout::of(config),
             )
-            .with_login(config.channel_mechanism(Room::Follow.channel())),
+            .with_login(config.channel_mechanism(Component::Follow.channel())),
             registrations: BTreeMap::new(),
             fetchers: BTreeMap::new(),
-            copies: BTreeMap::new(),
-            checks: Pending::new(Room::Follow),
-            resting: BTreeSet::new(),
-            within: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            checks: Pending::new(Component::Follow),
+            backoffs: BTreeSet::new(),
+            mid_batch_starts: BTreeMap::new(),
             throttling: FollowerThrottle::new(config),
         }
     }
 
     /// The channel to the leaders.
-    pub fn peers(&mut self) -> &mut Peers<Asked, FetcherId> {
+    pub fn peers(&mut self) -> &mut Peers<InFlight, FetcherId> {
         &mut self.peers
     }
 
-    /// Something has happened to the partition of `log`: its leader, its epoch, or whether it can be written.
+    /// Starts, reassigns or stops fetching for `log` after its leader, leader epoch or log state has changed.
     pub fn review(&mut self, cx: &mut Cx, partitions: &Partitions, log: LogId) {
-        let wanted = partitions.of(log).and_then(|partition| {
-            Some(Copy {
+        let assigned = partitions.of(log).and_then(|partition| {
+            Some(Replica {
                 topic_id: partition.topic_id,
                 index: partition.index,
                 fetcher: FetcherId::assign(
@@ -238,27 +238,28 @@ impl Followers {
                 },
             })
         });
-        let known = self.copies.get(&log).copied();
-        match (known, wanted) {
-            (Some(known), Some(wanted))
-                if known.fetcher == wanted.fetcher
-                    && (known.epoch == wanted.epoch
+        let current = self.replicas.get(&log).copied();
+        match (current, assigned) {
+            (Some(current), Some(assigned))
+                if current.fetcher == assigned.fetcher
+                    && (current.epoch == assigned.epoch
                         || cx.mutants.has(Mutant::IgnoreEpochOfSameLeader)) =>
             {
                 // It may have joined the ISR.
-                if known.phase == Phase::Held {
-                    self.set(cx, log, Phase::Ready);
+                if current.phase == Phase::Held {
+                    self.set_phase(cx, log, Phase::Ready);
                 }
             }
-            (_, Some(mut wanted)) => {
-                // What an earlier leader sent is still on its way to the disk: the new one is asked from behind it.
-                let busy = |known: &Copy| matches!(known.phase, Phase::Writing | Phase::Truncating);
-                if let Some(known) = known.filter(busy) {
-                    wanted.phase = known.phase;
+            (_, Some(mut assigned)) => {
+                // Data from the previous leader is still being written or truncated. Fetch from the new leader only after that.
+                let busy =
+                    |current: &Replica| matches!(current.phase, Phase::Writing | Phase::Truncating);
+                if let Some(current) = current.filter(busy) {
+                    assigned.phase = current.phase;
                 }
                 self.forget(log);
-                self.copies.insert(log, wanted);
-                self.set(cx, log, wanted.phase);
+                self.replicas.insert(log, assigned);
+                self.set_phase(cx, log, assigned.phase);
             }
             (_, None) => self.forget(log),
         }
@@ -266,76 +267,76 @@ impl Followers {
 
     fn forget(&mut self, log: LogId) {
         self.catch_up.forget(log);
-        let Some(copy) = self.copies.remove(&log) else {
+        let Some(replica) = self.replicas.remove(&log) else {
             return;
         };
         self.throttling.forget(log);
-        if let Phase::Resting(until) = copy.phase {
-            self.resting.remove(&(until, log));
+        if let Phase::Backoff(until) = replica.phase {
+            self.backoffs.remove(&(until, log));
         }
-        if let Some(fetcher) = self.fetchers.get_mut(&copy.fetcher) {
+        if let Some(fetcher) = self.fetchers.get_mut(&replica.fetcher) {
             fetcher.busy.remove(&log);
             fetcher.changed.insert(log);
         }
     }
 
-    fn set(&mut self, cx: &Cx, log: LogId, phase: Phase) {
-        let Some(copy) = self.copies.get_mut(&log) else {
+    fn set_phase(&mut self, cx: &Cx, log: LogId, phase: Phase) {
+        let Some(replica) = self.replicas.get_mut(&log) else {
             return;
         };
-        if let Phase::Resting(until) = copy.phase {
-            self.resting.remove(&(until, log));
+        if let Phase::Backoff(until) = replica.phase {
+            self.backoffs.remove(&(until, log));
         }
         match phase {
             Phase::Held => self.throttling.held.push(log),
             _ => self.throttling.held.remove(log),
         }
-        copy.phase = phase;
-        let fetcher = self.fetchers.entry(copy.fetcher).or_default();
+        replica.phase = phase;
+        let fetcher = self.fetchers.entry(replica.fetcher).or_default();
         fetcher.changed.insert(log);
         match phase {
             Phase::Writing | Phase::Truncating => {
                 if fetcher.busy.is_empty() {
-                    fetcher.lingers_until = cx.now.mono + LINGER;
+                    fetcher.linger_until = cx.now.mono + LINGER;
                 }
                 fetcher.busy.insert(log);
             }
-            Phase::Ready | Phase::Placing | Phase::Resting(_) | Phase::Held => {
+            Phase::Ready | Phase::ListingOffsets | Phase::Backoff(_) | Phase::Held => {
                 fetcher.busy.remove(&log);
             }
         }
-        if let Phase::Resting(until) = phase {
-            self.resting.insert((until, log));
+        if let Phase::Backoff(until) = phase {
+            self.backoffs.insert((until, log));
         }
     }
 
-    fn rest(&mut self, cx: &Cx, log: LogId, pause: Duration) {
-        self.set(cx, log, Phase::Resting(cx.now.mono + pause));
+    fn back_off(&mut self, cx: &Cx, log: LogId, backoff: Duration) {
+        self.set_phase(cx, log, Phase::Backoff(cx.now.mono + backoff));
     }
 
-    /// A log is safe up to its end, or lost what was not: its leader can be asked for more.
+    /// A log has finished a sync. If it is synced to its end, the replica can fetch again.
     pub fn on_synced(&mut self, cx: &Cx, store: &LogStore, log: LogId) {
-        let is_writing = |copy: &Copy| copy.phase == Phase::Writing;
-        if !self.copies.get(&log).is_some_and(is_writing) || self.is_checking(log) {
+        let is_writing = |replica: &Replica| replica.phase == Phase::Writing;
+        if !self.replicas.get(&log).is_some_and(is_writing) || self.is_checking(log) {
             return;
         }
         if store.view(log).is_some_and(|view| view.durable >= view.end) {
-            self.set(cx, log, Phase::Ready);
+            self.set_phase(cx, log, Phase::Ready);
         }
     }
 
-    /// A copy starts elsewhere for good: its leader waits for that.
+    /// A replica's durable log start offset has moved. The next fetch reports it, because the leader may be waiting for it.
     pub fn on_start_moved(&mut self, log: LogId) {
-        let copy = self.copies.get(&log);
-        if let Some(fetcher) = copy.and_then(|copy| self.fetchers.get_mut(&copy.fetcher)) {
+        let replica = self.replicas.get(&log);
+        if let Some(fetcher) = replica.and_then(|replica| self.fetchers.get_mut(&replica.fetcher)) {
             fetcher.changed.insert(log);
         }
     }
 
-    /// A log has lost appends: the disk may be full.
+    /// A log has lost appends. The replica backs off, because the disk may be full.
     pub fn on_lost(&mut self, cx: &Cx, log: LogId) {
-        if self.copies.contains_key(&log) && !self.is_checking(log) {
-            self.rest(cx, log, self.backoff);
+        if self.replicas.contains_key(&log) && !self.is_checking(log) {
+            self.back_off(cx, log, self.backoff);
         }
     }
 
@@ -343,15 +344,15 @@ impl Followers {
         self.checks.iter().any(|(_, check)| check.log == log)
     }
 
-    /// A log was cut.
+    /// A log's truncation has finished.
     pub fn on_truncated(&mut self, cx: &Cx, log: LogId) {
-        if self.copies.contains_key(&log) {
-            self.set(cx, log, Phase::Ready);
+        if self.replicas.contains_key(&log) {
+            self.set_phase(cx, log, Phase::Ready);
         }
     }
 
-    /// Takes what leaders answered, and asks where something is due.
-    pub fn go_on(
+    /// Handles the leaders' responses, and sends the fetches that are due.
+    pub fn resume(
         &mut self,
         cx: &mut Cx,
         store: &mut LogStore,
@@ -365,10 +366,10 @@ impl Followers {
             self.on_reply(cx, store, partitions, &reply, &mut moved);
             self.truncate_diverged(cx, store, partitions, (config, image));
         }
-        while let Some(&(until, log)) = self.resting.first()
+        while let Some(&(until, log)) = self.backoffs.first()
             && until <= cx.now.mono
         {
-            self.set(cx, log, Phase::Ready);
+            self.set_phase(cx, log, Phase::Ready);
         }
         self.grant_held(cx);
         let mut next = self.fetchers.keys().next().copied();
@@ -380,13 +381,13 @@ impl Followers {
             }
             self.await_syncs(cx, store, id);
             let changed = self.fetchers.get(&id);
-            for log in changed.into_iter().flat_map(|own| &own.changed) {
+            for log in changed.into_iter().flat_map(|fetcher| &fetcher.changed) {
                 let ready = self
-                    .copies
+                    .replicas
                     .get(log)
-                    .filter(|copy| copy.phase == Phase::Ready);
-                if let Some((copy, partition)) = ready.zip(partitions.of(*log)) {
-                    follow_start(cx, store, partition, copy.leader_start);
+                    .filter(|replica| replica.phase == Phase::Ready);
+                if let Some((replica, partition)) = ready.zip(partitions.of(*log)) {
+                    follow_start(cx, store, partition, replica.leader_start);
                 }
             }
             self.hold_throttled(cx, store, partitions, id);
@@ -424,17 +425,17 @@ impl Followers {
                 partition.on_truncation();
                 store.truncate(cx, log, to);
             } else {
-                self.rest(cx, log, self.backoff.max(PAUSE));
+                self.back_off(cx, log, self.backoff.max(RETRY_BACKOFF));
             }
         }
     }
 
     /// Records that this node appended as the leader may not be synced yet. A fetch from their end would report them as durable.
     fn await_syncs(&mut self, cx: &mut Cx, store: &mut LogStore, id: FetcherId) {
-        let changed = self.fetchers.get(&id).map(|own| &own.changed);
+        let changed = self.fetchers.get(&id).map(|fetcher| &fetcher.changed);
         let is_ready = |log: &LogId| {
-            let copy = self.copies.get(log);
-            copy.is_some_and(|copy| copy.fetcher == id && copy.phase == Phase::Ready)
+            let replica = self.replicas.get(log);
+            replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
         };
         let is_behind = |log: &LogId| store.view(*log).is_some_and(|v| v.durable < v.end);
         let behind = changed.into_iter().flatten();
@@ -444,11 +445,11 @@ impl Followers {
                 continue;
             }
             store.await_sync(cx, log);
-            self.set(cx, log, Phase::Writing);
+            self.set_phase(cx, log, Phase::Writing);
         }
     }
 
-    /// Asks `leader` for what comes next, if it is time.
+    /// Sends the next Fetch of fetcher `id`, if it is due.
     fn fetch(&mut self, cx: &mut Cx, store: &LogStore, image: &Image, id: FetcherId) {
         let Some(fetcher) = self.fetchers.get_mut(&id) else {
             return;
@@ -456,59 +457,65 @@ impl Followers {
         if !fetcher.is_due(cx.now.mono) {
             return;
         }
-        let (mut asked, mut forgotten) = (Vec::new(), Vec::new());
+        let (mut requested, mut forgotten) = (Vec::new(), Vec::new());
         for log in std::mem::take(&mut fetcher.changed) {
-            let copy = self.copies.get(&log).filter(|copy| copy.fetcher == id);
-            let ready = copy.filter(|copy| copy.phase == Phase::Ready);
+            let replica = self
+                .replicas
+                .get(&log)
+                .filter(|replica| replica.fetcher == id);
+            let ready = replica.filter(|replica| replica.phase == Phase::Ready);
             match (ready, store.view(log)) {
-                (Some(copy), Some(view)) => {
+                (Some(replica), Some(view)) => {
                     let grant = self.throttling.send_grant(log, id);
-                    let known = Known {
-                        topic_id: copy.topic_id,
-                        index: copy.index,
-                        from: next_offset(&self.within, log, &view),
-                        epoch: copy.epoch,
+                    let entry = SessionPartition {
+                        topic_id: replica.topic_id,
+                        index: replica.index,
+                        fetch_offset: next_offset(&self.mid_batch_starts, log, &view),
+                        epoch: replica.epoch,
                         max_bytes: grant.unwrap_or(self.partition_bytes),
                     };
-                    fetcher.known.insert(log, known);
+                    fetcher.partitions.insert(log, entry);
                     self.catch_up.on_fetch(log, view.end);
-                    // An epoch in which nothing was written says nothing of what the copy has.
-                    let tells = !cx.mutants.has(Mutant::ForgetLastEpoch);
-                    let last = match view.end > view.start && tells {
+                    // Send the epoch of the last record: an epoch without records says nothing about the replica's content.
+                    let sends_epoch = !cx.mutants.has(Mutant::ForgetLastEpoch);
+                    let last_epoch = match view.end > view.start && sends_epoch {
                         true => store.epoch_at(log, Offset(view.end.0 - 1)),
                         false => LeaderEpoch::NONE,
                     };
-                    asked.push((known, last, view.durable_start));
+                    requested.push((entry, last_epoch, view.durable_start));
                 }
-                _ => forgotten.extend(fetcher.known.remove(&log)),
+                _ => forgotten.extend(fetcher.partitions.remove(&log)),
             }
         }
-        // A replica that moved away and back has a new log. A leader forgets a partition that one request both asks for and forgets.
+        // A replica that moved away and back has a new log. The leader would drop a partition that one request both fetches and forgets.
         forgotten.retain(|old| {
             let new = store.find(old.topic_id, old.index);
-            !new.is_some_and(|log| fetcher.known.contains_key(&log))
+            !new.is_some_and(|log| fetcher.partitions.contains_key(&log))
         });
-        if fetcher.known.is_empty() {
+        if fetcher.partitions.is_empty() {
             // The next request closes this session and opens another. Abandoned sessions would fill the leader's cache.
             fetcher.session.1 = 0;
-            if fetcher.busy.is_empty() && !self.copies.values().any(|copy| copy.fetcher == id) {
+            if fetcher.busy.is_empty()
+                && !self.replicas.values().any(|replica| replica.fetcher == id)
+            {
                 self.fetchers.remove(&id);
             }
             return;
         }
         let broker = image.brokers.get(&id.leader.0);
-        let points = broker.into_iter().flat_map(|broker| &broker.end_points);
-        let place = points
+        let endpoints = broker.into_iter().flat_map(|broker| &broker.end_points);
+        let endpoint = endpoints
             .into_iter()
-            .find(|own| own.name.as_str() == self.listener);
-        let Some(place) = place else {
-            // The metadata is about to name the leader, or another one.
-            fetcher.changed.extend(fetcher.known.keys().copied());
+            .find(|endpoint| endpoint.name.as_str() == self.listener);
+        let Some(endpoint) = endpoint else {
+            // A metadata update will bring the leader's endpoint, or another leader.
+            fetcher.changed.extend(fetcher.partitions.keys().copied());
             fetcher.session = (0, 0);
-            fetcher.rests_until = cx.now.mono + PAUSE;
+            fetcher.backoff_until = cx.now.mono + RETRY_BACKOFF;
             return;
         };
-        self.peers.place(cx, id, &place.host, place.port);
+        self.peers
+            .set_address(cx, id, &endpoint.host, endpoint.port);
         self.registrations
             .insert(id, registration(image, id.leader));
         let me = image.brokers.get(&self.node.0);
@@ -526,21 +533,21 @@ impl Followers {
             max_bytes: self.max_bytes,
             session_id: fetcher.session.0,
             session_epoch: fetcher.session.1,
-            topics: topics(&asked, cx.mutants),
+            topics: topics(&requested, cx.mutants),
             forgotten_topics_data: forgotten
                 .iter()
-                .map(|known| ForgottenTopic {
-                    topic_id: known.topic_id,
-                    partitions: vec![known.index.0],
+                .map(|entry| ForgottenTopic {
+                    topic_id: entry.topic_id,
+                    partitions: vec![entry.index.0],
                     ..Default::default()
                 })
                 .collect(),
             ..Default::default()
         };
-        fetcher.asked = true;
+        fetcher.in_flight = true;
         let wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         self.peers
-            .ask(cx, id, request, self.patience + wait, Asked::Fetch);
+            .send(cx, id, request, self.socket_timeout + wait, InFlight::Fetch);
     }
 
     fn on_reply(
@@ -548,58 +555,61 @@ impl Followers {
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
-        reply: &Reply<Asked, FetcherId>,
+        reply: &Reply<InFlight, FetcherId>,
         moved: &mut Moved,
     ) {
-        let answer = reply.outcome.as_ref().ok();
+        let response = reply.outcome.as_ref().ok();
         match reply.waiter {
-            Asked::Fetch => {
-                let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
-                let topics = answer.iter().flat_map(|answer| &answer.responses);
+            InFlight::Fetch => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                let topics = response.iter().flat_map(|response| &response.responses);
                 let has_records = topics.flat_map(|topic| &topic.partitions).any(|data| {
                     data.records
                         .as_ref()
                         .is_some_and(|records| !records.is_empty())
                 });
-                let is_lost = answer.is_none();
-                self.fetched(cx, store, partitions, reply.from, answer, moved);
+                let is_lost = response.is_none();
+                self.on_fetch_response(cx, store, partitions, reply.from, response, moved);
                 self.settle_grants(reply.from, has_records, is_lost);
             }
-            Asked::Place(log, epoch, bound) => {
-                let answer = answer.and_then(|answer| answer.read::<ListOffsetsRequest>());
-                let is_current = |copy: &Copy| copy.epoch == epoch && copy.phase == Phase::Placing;
-                if self.copies.get(&log).is_some_and(is_current) {
-                    self.placed(cx, store, partitions, log, bound, answer);
+            InFlight::ListOffsets(log, epoch, bound) => {
+                let response = response.and_then(|response| response.read::<ListOffsetsRequest>());
+                let is_current = |replica: &Replica| {
+                    replica.epoch == epoch && replica.phase == Phase::ListingOffsets
+                };
+                if self.replicas.get(&log).is_some_and(is_current) {
+                    self.on_list_offsets_response(cx, store, partitions, log, bound, response);
                 }
             }
         }
     }
 
-    fn fetched(
+    fn on_fetch_response(
         &mut self,
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
         id: FetcherId,
-        answer: Option<FetchResponse>,
+        response: Option<FetchResponse>,
         moved: &mut Moved,
     ) {
         let Some(fetcher) = self.fetchers.get_mut(&id) else {
             return;
         };
-        fetcher.asked = false;
-        let answer = answer.filter(|answer| answer.error_code == ErrorCode::NONE);
-        let Some(answer) = answer else {
-            // The leader has forgotten the session, or is gone: everything is told anew, a little later.
+        fetcher.in_flight = false;
+        let response = response.filter(|response| response.error_code == ErrorCode::NONE);
+        let Some(response) = response else {
+            // The leader has lost the session or is unreachable. Send a full fetch after a backoff.
             fetcher.session = (0, 0);
-            for log in std::mem::take(&mut fetcher.known).into_keys() {
+            for log in std::mem::take(&mut fetcher.partitions).into_keys() {
                 fetcher.changed.insert(log);
             }
-            let ready = self.copies.iter();
-            let ready = ready.filter(|(_, copy)| copy.fetcher == id && copy.phase == Phase::Ready);
+            let ready = self.replicas.iter();
+            let ready =
+                ready.filter(|(_, replica)| replica.fetcher == id && replica.phase == Phase::Ready);
             let ready: Vec<LogId> = ready.map(|(log, _)| *log).collect();
             for log in ready {
-                self.rest(cx, log, PAUSE);
+                self.back_off(cx, log, RETRY_BACKOFF);
             }
             return;
         };
@@ -608,163 +618,171 @@ impl Followers {
         } else {
             fetcher.session.1 + 1
         };
-        fetcher.session = match answer.session_id {
+        fetcher.session = match response.session_id {
             0 => (0, 0),
             id => (id, next),
         };
-        if answer.session_id == 0 {
-            fetcher.changed.extend(fetcher.known.keys().copied());
+        if response.session_id == 0 {
+            fetcher.changed.extend(fetcher.partitions.keys().copied());
         }
-        for topic in answer.responses {
-            for told in topic.partitions {
-                let log = store.find(topic.topic_id, PartitionIndex(told.partition_index));
+        for topic in response.responses {
+            for data in topic.partitions {
+                let log = store.find(topic.topic_id, PartitionIndex(data.partition_index));
                 if let Some(log) = log {
                     if let Some((partition, records)) =
-                        partitions.of(log).zip(told.records.as_ref())
+                        partitions.of(log).zip(data.records.as_ref())
                     {
                         self.charge_fetched(cx, store, partition, records.len() as u64);
                     }
-                    self.take(cx, store, partitions, (id, log), told, moved);
+                    self.on_partition_data(cx, store, partitions, (id, log), data, moved);
                 }
             }
         }
     }
 
-    /// What the leader answered of one partition.
-    fn take(
+    /// Handles one partition of a Fetch response.
+    fn on_partition_data(
         &mut self,
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
         (id, log): (FetcherId, LogId),
-        told: PartitionData,
+        data: PartitionData,
         moved: &mut Moved,
     ) {
         let fetcher = self.fetchers.get(&id);
-        let known = fetcher.and_then(|fetcher| fetcher.known.get(&log)).copied();
-        let (Some(copy), Some(known), Some(view), Some(partition)) = (
-            self.copies.get(&log).copied(),
-            known,
+        let sent = fetcher
+            .and_then(|fetcher| fetcher.partitions.get(&log))
+            .copied();
+        let (Some(replica), Some(sent), Some(view), Some(partition)) = (
+            self.replicas.get(&log).copied(),
+            sent,
             store.view(log),
             partitions.of_mut(log),
         ) else {
             return;
         };
-        if (copy.fetcher, copy.epoch) != (id, known.epoch) {
+        if (replica.fetcher, replica.epoch) != (id, sent.epoch) {
             return;
         }
-        if told.error_code == ErrorCode::NONE && told.diverging_epoch.epoch < 0 {
-            self.note_high_watermark(cx, log, view.end, Offset(told.high_watermark));
+        if data.error_code == ErrorCode::NONE && data.diverging_epoch.epoch < 0 {
+            self.note_high_watermark(cx, log, view.end, Offset(data.high_watermark));
         }
-        let is_current =
-            copy.phase == Phase::Ready && known.from == next_offset(&self.within, log, &view);
+        let is_current = replica.phase == Phase::Ready
+            && sent.fetch_offset == next_offset(&self.mid_batch_starts, log, &view);
         if !is_current {
             return;
         }
-        match told.error_code {
+        match data.error_code {
             ErrorCode::NONE if self.catch_up.needs_target(store, log) => {
-                return self.ask_place(cx, partition, copy, Bound::End);
+                return self.request_offset(cx, partition, replica, Bound::End);
             }
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
-                return self.ask_place(cx, partition, copy, Bound::End);
+                return self.request_offset(cx, partition, replica, Bound::End);
             }
-            _ => return self.rest(cx, log, PAUSE),
+            _ => return self.back_off(cx, log, RETRY_BACKOFF),
         }
-        if told.diverging_epoch.epoch >= 0 {
+        if data.diverging_epoch.epoch >= 0 {
             if cx.mutants.has(Mutant::BelieveBeforeCut) {
-                partition.on_told(Offset(told.high_watermark));
+                partition.on_leader_high_watermark(Offset(data.high_watermark));
             }
-            let theirs = &told.diverging_epoch;
-            let (ours, own) = store.epoch_end_offset(log, LeaderEpoch(theirs.epoch));
-            let theirs = Offset(theirs.end_offset.max(0));
-            let same = match ours {
-                LeaderEpoch::NONE => theirs,
+            let diverging = &data.diverging_epoch;
+            let (local_epoch, local_end) =
+                store.epoch_end_offset(log, LeaderEpoch(diverging.epoch));
+            let leader_end = Offset(diverging.end_offset.max(0));
+            let common_end = match local_epoch {
+                LeaderEpoch::NONE => leader_end,
                 _ => cx
                     .mutants
-                    .instead(Mutant::CutWithoutEpoch, theirs.min(own), || theirs),
+                    .instead(Mutant::CutWithoutEpoch, leader_end.min(local_end), || {
+                        leader_end
+                    }),
             };
-            if same >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
-                return self.rest(cx, log, PAUSE);
+            if common_end >= view.end || cx.mutants.has(Mutant::KeepDivergingCopy) {
+                return self.back_off(cx, log, RETRY_BACKOFF);
             }
-            self.diverged.push((log, same));
-            return self.set(cx, log, Phase::Truncating);
+            self.diverged.push((log, common_end));
+            return self.set_phase(cx, log, Phase::Truncating);
         }
-        // The leader has no epochs below its log start, so it cannot tell whether a log that ends there has diverged. Advancing only the
-        // log start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
-        if view.end == Offset(told.log_start_offset)
+        // The leader has no epochs below its log start, so it cannot detect whether a log that ends there has diverged. Advancing only the log
+        // start, as Kafka does, would keep the producer state of uncommitted batches, and their retries would pass as duplicates.
+        if view.end == Offset(data.log_start_offset)
             && view.start < view.end
             && partition.high_watermark() < view.end
-            && store.epoch_at(log, Offset(view.end.0 - 1)) != copy.epoch
+            && store.epoch_at(log, Offset(view.end.0 - 1)) != replica.epoch
             && !cx.mutants.has(Mutant::KeepDivergedBelowStart)
         {
             cx.out.mark(Mark::ReplicaTruncated);
             partition.on_truncation();
-            store.truncate_fully(cx, log, Offset(told.log_start_offset));
-            return self.set(cx, log, Phase::Truncating);
+            store.truncate_fully(cx, log, Offset(data.log_start_offset));
+            return self.set_phase(cx, log, Phase::Truncating);
         }
-        if partition.on_told(Offset(told.high_watermark)) {
+        if partition.on_leader_high_watermark(Offset(data.high_watermark)) {
             moved.push(log);
         }
-        if let Some(copy) = self.copies.get_mut(&log) {
-            copy.leader_start = Offset(told.log_start_offset);
-            follow_start(cx, store, partition, copy.leader_start);
+        if let Some(replica) = self.replicas.get_mut(&log) {
+            replica.leader_start = Offset(data.log_start_offset);
+            follow_start(cx, store, partition, replica.leader_start);
         }
-        let block = told.records.unwrap_or_default();
+        let block = data.records.unwrap_or_default();
         if block.is_empty() {
             return;
         }
-        let (epoch, block) = (copy.epoch, block.to_bytes());
+        let (epoch, block) = (replica.epoch, block.to_bytes());
         let token = self.checks.wait(Check {
             log,
             epoch,
             block: block.clone(),
-            high_watermark: Offset(told.high_watermark),
+            high_watermark: Offset(data.high_watermark),
         });
         let job = Job::Scan { block };
         cx.out.push(Effect::Work { token, job });
-        self.set(cx, log, Phase::Writing);
+        self.set_phase(cx, log, Phase::Writing);
     }
 
-    /// Batches were checked: those that fit are appended.
+    /// Appends fetched batches once their checksums are verified.
     pub fn on_worked(
         &mut self,
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
         token: Token,
-        facts: Facts,
+        result: JobResult,
     ) {
         let Some(check) = self.checks.complete(token, cx.mutants) else {
             return;
         };
         let log = check.log;
-        let Some(copy) = self.copies.get(&log).copied() else {
+        let Some(replica) = self.replicas.get(&log).copied() else {
             return;
         };
-        let Facts::Scanned(found) = facts else {
+        let JobResult::Scanned(scanned) = result else {
             return;
         };
-        if let Some(base) = begins_within(store, log, &found)
-            && copy.epoch == check.epoch
+        if let Some(base) = begins_within(store, log, &scanned)
+            && replica.epoch == check.epoch
             && let Some(partition) = partitions.of_mut(log)
         {
             let start = store.view(log).map_or(base, |view| view.end);
-            self.within.insert(log, start);
+            self.mid_batch_starts.insert(log, start);
             partition.on_truncation();
             store.truncate_fully(cx, log, base);
-            return self.set(cx, log, Phase::Truncating);
+            return self.set_phase(cx, log, Phase::Truncating);
         }
-        self.within.remove(&log);
-        let mut refused = None;
-        // What an earlier leader sent does not count for the new one.
-        let batches = found.batches.iter().filter(|_| copy.epoch == check.epoch);
+        self.mid_batch_starts.remove(&log);
+        let mut rejection = None;
+        // Discard batches that were fetched in an earlier leader epoch.
+        let batches = scanned
+            .batches
+            .iter()
+            .filter(|_| replica.epoch == check.epoch);
         for batch in batches {
             if awaits_gap(cx, store, &check, batch) {
-                return self.rest(cx, log, PAUSE);
+                return self.back_off(cx, log, RETRY_BACKOFF);
             }
             if let Err(why) = append(cx, store, &check, batch) {
-                refused = Some(why);
+                rejection = Some(why);
                 break;
             }
         }
@@ -772,19 +790,19 @@ impl Followers {
             .of(log)
             .map(|partition| partition.topic.clone())
             .unwrap_or_default();
-        if let Some(why) = refused {
+        if let Some(why) = rejection {
             // The store reports a full disk once, not for each partition and retry.
             if store.view(log).is_some_and(|view| store.is_full(view.dir)) {
-                return self.rest(cx, log, self.backoff);
+                return self.back_off(cx, log, self.backoff);
             }
             cx.out.event(Event::Note {
                 level: Level::Warn,
                 message: format!(
                     "rejected the fetch response from broker {}, the leader of {topic}-{}: {why}",
-                    copy.fetcher.leader, copy.index
+                    replica.fetcher.leader, replica.index
                 ),
             });
-            return self.rest(cx, log, self.backoff);
+            return self.back_off(cx, log, self.backoff);
         }
         cx.out.event(Event::Traffic {
             topic,
@@ -793,17 +811,23 @@ impl Followers {
             records: 0,
         });
         if cx.mutants.has(Mutant::CopyBeforeSync) {
-            return self.set(cx, log, Phase::Ready);
+            return self.set_phase(cx, log, Phase::Ready);
         }
         self.on_synced(cx, store, log);
     }
 
-    /// The leader's log has nothing at the end of the copy: where does it end, and start?
-    fn ask_place(&mut self, cx: &mut Cx, partition: &Partition, copy: Copy, bound: Bound) {
-        let (log, epoch) = (partition.log, copy.epoch);
-        self.set(cx, log, Phase::Placing);
-        let asked = ListOffsetsPartition {
-            partition_index: copy.index.0,
+    /// Requests the start or end of the leader's log, after OFFSET_OUT_OF_RANGE or for a repair.
+    fn request_offset(
+        &mut self,
+        cx: &mut Cx,
+        partition: &Partition,
+        replica: Replica,
+        bound: Bound,
+    ) {
+        let (log, epoch) = (partition.log, replica.epoch);
+        self.set_phase(cx, log, Phase::ListingOffsets);
+        let query = ListOffsetsPartition {
+            partition_index: replica.index.0,
             current_leader_epoch: epoch.0,
             timestamp: match bound {
                 Bound::Start => EARLIEST,
@@ -815,105 +839,114 @@ impl Followers {
             replica_id: self.node.0,
             topics: vec![ListOffsetsTopic {
                 name: partition.topic.clone(),
-                partitions: vec![asked],
+                partitions: vec![query],
                 ..Default::default()
             }],
             ..Default::default()
         };
-        let waiter = Asked::Place(log, epoch, bound);
+        let waiter = InFlight::ListOffsets(log, epoch, bound);
         self.peers
-            .ask(cx, copy.fetcher, request, self.patience, waiter);
+            .send(cx, replica.fetcher, request, self.socket_timeout, waiter);
     }
 
-    /// The leader has told where its log ends or starts: the copy loses what is behind that, or begins anew.
-    fn placed(
+    /// Handles the leader's log end or start. A replica that is ahead of the end truncates to it; one that is behind the start restarts there.
+    fn on_list_offsets_response(
         &mut self,
         cx: &mut Cx,
         store: &mut LogStore,
         partitions: &mut Partitions,
         log: LogId,
         bound: Bound,
-        answer: Option<ListOffsetsResponse>,
+        response: Option<ListOffsetsResponse>,
     ) {
-        let topic = answer.and_then(|answer| answer.topics.into_iter().next());
-        let told = topic.and_then(|topic| topic.partitions.into_iter().next());
-        let told = told.filter(|told| told.error_code == ErrorCode::NONE && told.offset >= 0);
-        let (Some(told), Some(view), Some(partition), Some(copy)) = (
-            told.map(|told| Offset(told.offset)),
+        let topic = response.and_then(|response| response.topics.into_iter().next());
+        let data = topic.and_then(|topic| topic.partitions.into_iter().next());
+        let data = data.filter(|data| data.error_code == ErrorCode::NONE && data.offset >= 0);
+        let (Some(offset), Some(view), Some(partition), Some(replica)) = (
+            data.map(|data| Offset(data.offset)),
             store.view(log),
             partitions.of_mut(log),
-            self.copies.get(&log).copied(),
+            self.replicas.get(&log).copied(),
         ) else {
-            return self.rest(cx, log, self.backoff);
+            return self.back_off(cx, log, self.backoff);
         };
         if bound == Bound::End {
-            self.catch_up.on_leader_end(store, log, told);
+            self.catch_up.on_leader_end(store, log, offset);
         }
         match bound {
-            Bound::End if told >= view.end => {
-                return self.ask_place(cx, partition, copy, Bound::Start);
+            Bound::End if offset >= view.end => {
+                return self.request_offset(cx, partition, replica, Bound::Start);
             }
-            Bound::Start if told <= view.end => return self.rest(cx, log, PAUSE),
-            Bound::End => self.diverged.push((log, told)),
+            Bound::Start if offset <= view.end => return self.back_off(cx, log, RETRY_BACKOFF),
+            Bound::End => self.diverged.push((log, offset)),
             Bound::Start => {
                 cx.out.mark(Mark::ReplicaTruncated);
                 partition.on_truncation();
-                store.truncate_fully(cx, log, told);
+                store.truncate_fully(cx, log, offset);
             }
         }
-        self.set(cx, log, Phase::Truncating);
+        self.set_phase(cx, log, Phase::Truncating);
     }
 
-    /// When [`Followers::go_on`] is due.
+    /// When [`Followers::resume`] is due.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        let rested = self.resting.first().map(|(until, _)| *until);
+        let backoff_end = self.backoffs.first().map(|(until, _)| *until);
         let idle = self.fetchers.values().filter(|fetcher| {
-            let has_any = !fetcher.known.is_empty() || !fetcher.changed.is_empty();
-            has_any && !fetcher.asked
+            let has_any = !fetcher.partitions.is_empty() || !fetcher.changed.is_empty();
+            has_any && !fetcher.in_flight
         });
         let lingers = idle.map(|fetcher| match fetcher.busy.is_empty() {
-            true => fetcher.rests_until,
-            false => fetcher.rests_until.max(fetcher.lingers_until),
+            true => fetcher.backoff_until,
+            false => fetcher.backoff_until.max(fetcher.linger_until),
         });
         let lingers = lingers.min();
         let granted = self.throttling.next_wakeup();
-        let own = rested.into_iter().chain(lingers).chain(granted).min();
-        let own = own.map(|at| (at, Wake::Replicas));
-        own.into_iter().chain(self.peers.next_wakeup()).min()
+        let next = backoff_end.into_iter().chain(lingers).chain(granted).min();
+        let next = next.map(|at| (at, Wake::Replicas));
+        next.into_iter().chain(self.peers.next_wakeup()).min()
     }
 }
 
-/// Deletes the records below the leader's log start offset, once the copy is committed that far.
+/// Deletes the records below the leader's log start offset, once the replica's high watermark has reached it.
 fn follow_start(cx: &mut Cx, store: &mut LogStore, partition: &Partition, start: Offset) {
     let (log, committed) = (partition.log, partition.high_watermark());
     if start <= committed && store.view(log).is_some_and(|view| view.start < start) {
         store.note_high_watermark(log, committed);
-        // After a refusal the next fetch tries again.
+        // If the store rejects this, the next fetch tries again.
         let _ = store.delete_records(cx, log, start);
     }
 }
 
-/// From where a copy is asked for.
-fn next_offset(within: &BTreeMap<LogId, Offset>, log: LogId, view: &LogView<'_>) -> Offset {
-    let start = within.get(&log).filter(|_| view.start == view.end);
+/// The offset from which a replica fetches.
+fn next_offset(
+    mid_batch_starts: &BTreeMap<LogId, Offset>,
+    log: LogId,
+    view: &LogView<'_>,
+) -> Offset {
+    let start = mid_batch_starts
+        .get(&log)
+        .filter(|_| view.start == view.end);
     start.map_or(view.end, |start| view.end.max(*start))
 }
 
-/// The partitions of a fetch, those of a topic together.
-fn topics(asked: &[(Known, LeaderEpoch, Offset)], mutants: &mut Mutants) -> Vec<FetchTopic> {
+/// Groups the partitions of a fetch by topic.
+fn topics(
+    requested: &[(SessionPartition, LeaderEpoch, Offset)],
+    mutants: &mut Mutants,
+) -> Vec<FetchTopic> {
     let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
-    for (known, last_epoch, start) in asked {
+    for (entry, last_epoch, start) in requested {
         let partition = FetchPartition {
-            partition: known.index.0,
-            current_leader_epoch: mutants.instead(Mutant::FetchWithoutEpoch, known.epoch.0, || -1),
-            fetch_offset: known.from.0,
+            partition: entry.index.0,
+            current_leader_epoch: mutants.instead(Mutant::FetchWithoutEpoch, entry.epoch.0, || -1),
+            fetch_offset: entry.fetch_offset.0,
             last_fetched_epoch: last_epoch.0,
             log_start_offset: start.0,
-            partition_max_bytes: known.max_bytes,
+            partition_max_bytes: entry.max_bytes,
             ..Default::default()
         };
-        topics.entry(known.topic_id).or_default().push(partition);
+        topics.entry(entry.topic_id).or_default().push(partition);
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| FetchTopic {
         topic_id,

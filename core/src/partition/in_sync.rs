@@ -1,7 +1,7 @@
-//! The other replicas of a partition as its leader sees them: how far each has come, and which of them should be in sync. KIP-497, KIP-903.
+//! The leader's view of a partition's followers: their progress, and which of them belong in the ISR. KIP-497, KIP-903.
 //!
-//! Owns what followers told with their fetches, and the in-sync set that was asked of the controller and is not in the metadata yet. A follower
-//! asks from where its copy ends on disk, so what it fetched counts as synced. Never decides who is in sync: the controller does.
+//! Owns the state that followers report in their fetches, and the proposed ISR that is not in the metadata yet. A follower fetches from its
+//! synced log end, so its fetch offset counts as synced. Only proposes ISR changes: the controller decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,25 +9,25 @@ use std::time::Duration;
 use crate::ids::{NodeId, Offset};
 use crate::time::Instant;
 
-/// What a follower told with a fetch.
+/// The state that a follower reports in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
-    /// Its copy is synced up to here.
+pub struct FollowerState {
+    /// The fetch offset. The follower has synced everything below it.
     pub end: Offset,
-    /// Its copy starts here for good.
+    /// The follower's durable log start offset.
     pub start: Offset,
-    /// The registration under which it fetches; -1 if it does not say.
+    /// The follower's broker epoch; -1 if the request has none.
     pub broker_epoch: i64,
 }
 
-/// A follower as its leader knows it.
+/// The leader's record of one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Seen {
-    told: Told,
-    at: Instant,
-    /// Where the leader's log ended then, or the high watermark of a later response if that is higher.
+struct Progress {
+    state: FollowerState,
+    fetched_at: Instant,
+    /// The leader's log end at the last fetch, or the high watermark of a later response if that is higher.
     leader_end: Offset,
-    /// When it last had everything that the leader had.
+    /// The last time at which the follower had all of the leader's records.
     caught_up_at: Instant,
     /// `caught_up_at` comes from fetches of the follower's present incarnation. A broker that restarts with an empty disk must not
     /// hold back the high watermark because its previous incarnation was caught up.
@@ -37,25 +37,25 @@ struct Seen {
     is_joining: bool,
 }
 
-/// What a leader knows of its followers since its epoch began.
+/// The progress of the followers in the current leader epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InSync {
-    seen: BTreeMap<NodeId, Seen>,
-    since: Instant,
-    /// Each member with the epoch of its registration.
+    progress: BTreeMap<NodeId, Progress>,
+    epoch_started_at: Instant,
+    /// The proposed ISR: each member with its broker epoch.
     proposed: Option<Vec<(NodeId, i64)>>,
 }
 
-/// The partition as its leader knows it when it looks for a better in-sync set.
+/// The leader's state, as input to an ISR check.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look<'a> {
+pub(super) struct IsrCheck<'a> {
     pub(super) leader: NodeId,
     pub(super) replicas: &'a [NodeId],
     pub(super) isr: &'a [NodeId],
-    /// Who joins must have this much.
-    pub(super) least: Offset,
-    /// Who joins must have nothing below this.
-    pub(super) start: Offset,
+    /// A follower needs at least this log end offset to join.
+    pub(super) min_end: Offset,
+    /// A follower needs at least this log start offset to join.
+    pub(super) min_start: Offset,
     pub(super) end: Offset,
     pub(super) now: Instant,
     /// `replica.lag.time.max.ms`.
@@ -63,47 +63,57 @@ pub(super) struct Look<'a> {
 }
 
 impl InSync {
-    /// An epoch of this leader begins: what was known of the followers says nothing of it.
-    pub(super) fn begin(&mut self, now: Instant) {
-        self.seen.clear();
-        self.since = now;
+    /// Starts a new leader epoch, and discards the followers' progress in the previous one.
+    pub(super) fn begin_epoch(&mut self, now: Instant) {
+        self.progress.clear();
+        self.epoch_started_at = now;
         self.proposed = None;
     }
 
-    /// A follower fetched from a log that ends at `end`.
-    pub(super) fn fetched(&mut self, from: NodeId, told: Told, end: Offset, now: Instant) {
-        let before = self.seen.get(&from);
+    /// Records a follower's fetch. `end` is the leader's log end.
+    pub(super) fn on_fetch(
+        &mut self,
+        from: NodeId,
+        state: FollowerState,
+        end: Offset,
+        now: Instant,
+    ) {
+        let before = self.progress.get(&from);
         let caught_up_at = match before {
-            _ if told.end >= end => now,
-            Some(seen) if told.end >= seen.leader_end => seen.at.max(seen.caught_up_at),
-            Some(seen) => seen.caught_up_at,
-            None => self.since,
+            _ if state.end >= end => now,
+            Some(progress) if state.end >= progress.leader_end => {
+                progress.fetched_at.max(progress.caught_up_at)
+            }
+            Some(progress) => progress.caught_up_at,
+            None => self.epoch_started_at,
         };
-        let same_incarnation = before.filter(|seen| seen.told.broker_epoch == told.broker_epoch);
+        let same_incarnation =
+            before.filter(|progress| progress.state.broker_epoch == state.broker_epoch);
         // A replica that was emptied for a repair must catch up again too.
-        let same_log = same_incarnation.filter(|seen| seen.told.end <= told.end);
-        let has_caught_up = told.end >= end
-            || same_log.is_some_and(|seen| seen.has_caught_up || told.end >= seen.leader_end);
-        let seen = Seen {
-            told,
-            at: now,
+        let same_log = same_incarnation.filter(|progress| progress.state.end <= state.end);
+        let has_caught_up = state.end >= end
+            || same_log
+                .is_some_and(|progress| progress.has_caught_up || state.end >= progress.leader_end);
+        let progress = Progress {
+            state,
+            fetched_at: now,
             leader_end: end,
             caught_up_at,
             has_caught_up,
             is_joining: false,
         };
-        self.seen.insert(from, seen);
+        self.progress.insert(from, progress);
     }
 
     /// A response reports `high_watermark` to a follower, which must reach it to begin joining. So a joining follower has had all
     /// committed records that it knew of, and its own throttle exempts it.
-    pub(super) fn reported(&mut self, follower: NodeId, high_watermark: Offset) {
-        if let Some(seen) = self.seen.get_mut(&follower)
-            && !seen.is_joining
-            && seen.told.end < high_watermark
+    pub(super) fn on_response(&mut self, follower: NodeId, high_watermark: Offset) {
+        if let Some(progress) = self.progress.get_mut(&follower)
+            && !progress.is_joining
+            && progress.state.end < high_watermark
         {
-            seen.leader_end = seen.leader_end.max(high_watermark);
-            seen.has_caught_up = false;
+            progress.leader_end = progress.leader_end.max(high_watermark);
+            progress.has_caught_up = false;
         }
     }
 
@@ -114,123 +124,132 @@ impl InSync {
         lag: Duration,
         may_join: impl Fn(NodeId, i64) -> bool,
     ) {
-        for (id, seen) in &mut self.seen {
-            seen.is_joining = seen.has_caught_up
-                && now.since(seen.caught_up_at) <= lag
-                && may_join(*id, seen.told.broker_epoch);
+        for (id, progress) in &mut self.progress {
+            progress.is_joining = progress.has_caught_up
+                && now.since(progress.caught_up_at) <= lag
+                && may_join(*id, progress.state.broker_epoch);
         }
     }
 
     /// The metadata has changed the replicas or the ISR, which was `former_isr`. A follower that left the ISR must catch up again.
     pub(super) fn reassign(&mut self, replicas: &[NodeId], former_isr: &[NodeId], isr: &[NodeId]) {
         self.proposed = None;
-        self.seen.retain(|id, _| replicas.contains(id));
-        for (id, seen) in &mut self.seen {
-            seen.is_joining &= !isr.contains(id);
-            seen.has_caught_up &= isr.contains(id) || !former_isr.contains(id);
+        self.progress.retain(|id, _| replicas.contains(id));
+        for (id, progress) in &mut self.progress {
+            progress.is_joining &= !isr.contains(id);
+            progress.has_caught_up &= isr.contains(id) || !former_isr.contains(id);
         }
     }
 
     /// True if the high watermark waits for a follower outside the ISR.
     pub(super) fn has_joining(&self) -> bool {
-        self.seen.values().any(|seen| seen.is_joining)
+        self.progress.values().any(|progress| progress.is_joining)
     }
 
     /// When `follower` was last caught up, if it is outside the ISR and the high watermark waits for it.
     pub(super) fn joining_since(&self, follower: NodeId) -> Option<Instant> {
-        let seen = self.seen.get(&follower)?;
-        seen.is_joining.then_some(seen.caught_up_at)
+        let progress = self.progress.get(&follower)?;
+        progress.is_joining.then_some(progress.caught_up_at)
     }
 
     /// Orders the followers that have `offset` by their log end, then by when they were last caught up. `None` for any other.
     pub(super) fn rank(&self, follower: NodeId, offset: Offset) -> Option<(Offset, Instant)> {
-        let seen = self.seen.get(&follower)?;
-        let Told { start, end, .. } = seen.told;
+        let progress = self.progress.get(&follower)?;
+        let FollowerState { start, end, .. } = progress.state;
         (start..=end)
             .contains(&offset)
-            .then_some((end, seen.caught_up_at))
+            .then_some((end, progress.caught_up_at))
     }
 
-    /// The least synced offset of the maximal ISR and the joining followers; `None` if one of them has not fetched in this epoch.
-    pub(super) fn least_end(&self, leader: NodeId, isr: &[NodeId]) -> Option<Offset> {
-        let joining = self.seen.iter().filter(|(_, seen)| seen.is_joining);
+    /// The lowest synced offset of the maximal ISR and the joining followers; `None` if one of them has not fetched in this epoch.
+    pub(super) fn min_end(&self, leader: NodeId, isr: &[NodeId]) -> Option<Offset> {
+        let joining = self
+            .progress
+            .iter()
+            .filter(|(_, progress)| progress.is_joining);
         let others = self.others(leader, isr).chain(joining.map(|(id, _)| *id));
-        let mut ends = others.map(|id| self.seen.get(&id).map(|seen| seen.told.end));
-        ends.try_fold(Offset(i64::MAX), |least, end| Some(least.min(end?)))
+        let mut ends = others.map(|id| self.progress.get(&id).map(|progress| progress.state.end));
+        ends.try_fold(Offset(i64::MAX), |min, end| Some(min.min(end?)))
     }
 
-    /// The least durable log start offset of the maximal ISR and the `live` followers; `None` if one of them has not fetched in this epoch.
-    pub(super) fn least_start(
+    /// The lowest durable log start offset of the maximal ISR and the `live` followers; `None` if one of them has not fetched in this epoch.
+    pub(super) fn min_start(
         &self,
         leader: NodeId,
         isr: &[NodeId],
         live: impl Iterator<Item = NodeId>,
     ) -> Option<Offset> {
         let others = self.others(leader, isr).chain(live);
-        let mut starts = others.map(|id| self.seen.get(&id).map(|seen| seen.told.start));
-        starts.try_fold(Offset(i64::MAX), |least, start| Some(least.min(start?)))
+        let mut starts =
+            others.map(|id| self.progress.get(&id).map(|progress| progress.state.start));
+        starts.try_fold(Offset(i64::MAX), |min, start| Some(min.min(start?)))
     }
 
-    /// Who is in sync besides the leader, or may be by now.
+    /// The maximal ISR (current and proposed members) without the leader.
     fn others(&self, leader: NodeId, isr: &[NodeId]) -> impl Iterator<Item = NodeId> {
         let proposed = self.proposed.iter().flatten().map(|(id, _)| *id);
         let all = isr.iter().copied().chain(proposed);
         all.filter(move |id| *id != leader)
     }
 
-    /// Asks for another in-sync set where followers fell behind or have caught up. `is_able`: the broker may join with this registration. Nothing
-    /// else is asked before the metadata has changed or the controller has refused.
+    /// Proposes a new ISR if followers have fallen behind or caught up. `may_join` takes a broker and its broker epoch. There is no further
+    /// proposal until the metadata changes or the controller rejects this one.
     pub(super) fn propose(
         &mut self,
-        look: Look<'_>,
-        is_able: impl Fn(NodeId, i64) -> bool,
+        check: IsrCheck<'_>,
+        may_join: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Vec<(NodeId, i64)>> {
-        // Who has everything fetches from a quiet partition without a word of it.
-        for seen in self.seen.values_mut() {
-            if seen.told.end >= look.end {
-                seen.caught_up_at = look.now;
+        // An incremental fetch omits an idle partition, so a follower at the log end counts as caught up.
+        for progress in self.progress.values_mut() {
+            if progress.state.end >= check.end {
+                progress.caught_up_at = check.now;
             }
         }
         if self.proposed.is_some() {
             return None;
         }
-        let keeps_up = |id: &NodeId| match self.seen.get(id) {
-            Some(seen) => look.now.since(seen.caught_up_at) <= look.lag,
-            None => look.now.since(self.since) <= look.lag,
+        let keeps_up = |id: &NodeId| match self.progress.get(id) {
+            Some(progress) => check.now.since(progress.caught_up_at) <= check.lag,
+            None => check.now.since(self.epoch_started_at) <= check.lag,
         };
         let joins = |id: &NodeId| {
-            let seen = self.seen.get(id);
-            seen.is_some_and(|seen| {
-                seen.told.end >= look.least
-                    && seen.told.start >= look.start
-                    && is_able(*id, seen.told.broker_epoch)
+            let progress = self.progress.get(id);
+            progress.is_some_and(|progress| {
+                progress.state.end >= check.min_end
+                    && progress.state.start >= check.min_start
+                    && may_join(*id, progress.state.broker_epoch)
             })
         };
-        let replicas = look.replicas.iter().copied();
-        let wanted: Vec<NodeId> = replicas
-            .filter(|id| match look.isr.contains(id) {
-                // The controller takes no in-sync set with a broker that is fenced.
-                true => *id == look.leader || keeps_up(id) && is_able(*id, -1),
+        let replicas = check.replicas.iter().copied();
+        let new_isr: Vec<NodeId> = replicas
+            .filter(|id| match check.isr.contains(id) {
+                // The controller rejects an ISR that contains a fenced broker.
+                true => *id == check.leader || keeps_up(id) && may_join(*id, -1),
                 false => joins(id) && keeps_up(id),
             })
             .collect();
-        let same = wanted.len() == look.isr.len() && wanted.iter().all(|id| look.isr.contains(id));
+        let same =
+            new_isr.len() == check.isr.len() && new_isr.iter().all(|id| check.isr.contains(id));
         if same {
             return None;
         }
-        let epoch = |id: &NodeId| self.seen.get(id).map_or(-1, |seen| seen.told.broker_epoch);
-        let told = wanted.iter().map(|id| (*id, epoch(id))).collect();
-        self.proposed = Some(told);
+        let epoch = |id: &NodeId| {
+            self.progress
+                .get(id)
+                .map_or(-1, |progress| progress.state.broker_epoch)
+        };
+        let members = new_isr.iter().map(|id| (*id, epoch(id))).collect();
+        self.proposed = Some(members);
         self.proposed.clone()
     }
 
-    /// The in-sync set that was asked for and has not been decided on.
+    /// The proposed ISR that the controller has not decided on yet.
     pub(super) fn proposed(&self) -> Option<&[(NodeId, i64)]> {
         self.proposed.as_deref()
     }
 
-    /// The controller has refused the in-sync set, or the metadata has gone on: nothing is asked any more.
-    pub(super) fn settle(&mut self) {
+    /// Drops the proposal, for example because the controller has rejected it.
+    pub(super) fn clear_proposal(&mut self) {
         self.proposed = None;
     }
 }
@@ -241,8 +260,8 @@ mod tests {
 
     const LAG: Duration = Duration::from_secs(30);
 
-    fn told(end: i64) -> Told {
-        Told {
+    fn state(end: i64) -> FollowerState {
+        FollowerState {
             end: Offset(end),
             start: Offset(0),
             broker_epoch: 7,
@@ -253,13 +272,13 @@ mod tests {
         Instant(0) + Duration::from_secs(seconds)
     }
 
-    fn look<'a>(isr: &'a [NodeId], end: i64, seconds: u64) -> Look<'a> {
-        Look {
+    fn check<'a>(isr: &'a [NodeId], end: i64, seconds: u64) -> IsrCheck<'a> {
+        IsrCheck {
             leader: NodeId(1),
             replicas: &[NodeId(1), NodeId(2), NodeId(3)],
             isr,
-            least: Offset(10),
-            start: Offset(0),
+            min_end: Offset(10),
+            min_start: Offset(0),
             end: Offset(end),
             now: at(seconds),
             lag: LAG,
@@ -267,43 +286,46 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_of_those_in_sync_and_of_those_who_may_join_counts() {
-        let mut own = InSync::default();
+    fn the_slowest_member_of_the_maximal_isr_limits_the_high_watermark() {
+        let mut followers = InSync::default();
         let isr = [NodeId(1), NodeId(2)];
-        assert_eq!(own.least_end(NodeId(1), &isr), None, "not heard of yet");
-        own.fetched(NodeId(2), told(12), Offset(12), at(1));
-        assert_eq!(own.least_end(NodeId(1), &isr), Some(Offset(12)));
-        own.fetched(NodeId(3), told(10), Offset(12), at(1));
-        let wanted = own.propose(look(&isr, 12, 1), |_, _| true);
+        assert_eq!(followers.min_end(NodeId(1), &isr), None, "no fetch yet");
+        followers.on_fetch(NodeId(2), state(12), Offset(12), at(1));
+        assert_eq!(followers.min_end(NodeId(1), &isr), Some(Offset(12)));
+        followers.on_fetch(NodeId(3), state(10), Offset(12), at(1));
+        let proposal = followers.propose(check(&isr, 12, 1), |_, _| true);
         let all = [(1, -1), (2, 7), (3, 7)].map(|(id, epoch)| (NodeId(id), epoch));
-        assert_eq!(wanted, Some(all.to_vec()));
-        assert_eq!(own.least_end(NodeId(1), &isr), Some(Offset(10)));
+        assert_eq!(proposal, Some(all.to_vec()));
+        assert_eq!(followers.min_end(NodeId(1), &isr), Some(Offset(10)));
         assert_eq!(
-            own.propose(look(&isr, 12, 99), |_, _| true),
+            followers.propose(check(&isr, 12, 99), |_, _| true),
             None,
             "one at a time"
         );
-        own.settle();
-        assert_eq!(own.least_end(NodeId(1), &isr), Some(Offset(12)));
+        followers.clear_proposal();
+        assert_eq!(followers.min_end(NodeId(1), &isr), Some(Offset(12)));
     }
 
     #[test]
-    fn who_falls_behind_leaves_after_the_lag_and_who_has_everything_stays() {
-        let mut own = InSync::default();
+    fn a_lagging_follower_leaves_the_isr_and_an_idle_caught_up_one_stays() {
+        let mut followers = InSync::default();
         let isr = [NodeId(1), NodeId(2)];
-        own.fetched(NodeId(2), told(12), Offset(12), at(1));
+        followers.on_fetch(NodeId(2), state(12), Offset(12), at(1));
         assert_eq!(
-            own.propose(look(&isr, 12, 99), |_, _| true),
+            followers.propose(check(&isr, 12, 99), |_, _| true),
             None,
             "it lacks nothing"
         );
-        own.fetched(NodeId(2), told(12), Offset(20), at(105));
-        own.fetched(NodeId(2), told(15), Offset(30), at(109));
-        assert_eq!(own.propose(look(&isr, 30, 129), |_, _| true), None);
+        followers.on_fetch(NodeId(2), state(12), Offset(20), at(105));
+        followers.on_fetch(NodeId(2), state(15), Offset(30), at(109));
+        assert_eq!(followers.propose(check(&isr, 30, 129), |_, _| true), None);
         let alone = vec![(NodeId(1), -1)];
-        assert_eq!(own.propose(look(&isr, 30, 130), |_, _| true), Some(alone));
-        own.settle();
-        let again = own.propose(look(&[NodeId(1)], 30, 131), |_, _| true);
+        assert_eq!(
+            followers.propose(check(&isr, 30, 130), |_, _| true),
+            Some(alone)
+        );
+        followers.clear_proposal();
+        let again = followers.propose(check(&[NodeId(1)], 30, 131), |_, _| true);
         assert_eq!(
             again, None,
             "it has all committed records, but is still stuck"
@@ -316,21 +338,21 @@ mod tests {
         let limit = |followers: &mut InSync, seconds, eligible| {
             followers.update_joining(at(seconds), LAG, |_, _| eligible);
             followers
-                .least_end(NodeId(1), &[NodeId(1)])
+                .min_end(NodeId(1), &[NodeId(1)])
                 .filter(|end| end.0 < i64::MAX)
         };
-        followers.fetched(NodeId(2), told(0), Offset(12), at(1));
+        followers.on_fetch(NodeId(2), state(0), Offset(12), at(1));
         assert_eq!(limit(&mut followers, 1, true), None, "far behind");
-        followers.fetched(NodeId(2), told(12), Offset(15), at(2));
+        followers.on_fetch(NodeId(2), state(12), Offset(15), at(2));
         assert_eq!(limit(&mut followers, 2, false), None, "fenced");
         assert_eq!(limit(&mut followers, 31, true), Some(Offset(12)));
         assert_eq!(limit(&mut followers, 32, true), None, "silent");
-        followers.fetched(NodeId(2), told(15), Offset(15), at(33));
-        let wiped = Told {
+        followers.on_fetch(NodeId(2), state(15), Offset(15), at(33));
+        let wiped = FollowerState {
             broker_epoch: 8,
-            ..told(0)
+            ..state(0)
         };
-        followers.fetched(NodeId(2), wiped, Offset(15), at(34));
+        followers.on_fetch(NodeId(2), wiped, Offset(15), at(34));
         assert_eq!(limit(&mut followers, 34, true), None, "restarted empty");
     }
 
@@ -338,9 +360,9 @@ mod tests {
     fn a_follower_joins_only_after_it_has_reached_a_reported_high_watermark() {
         let mut followers = InSync::default();
         let mut joins = |offset, end, high_watermark| {
-            followers.fetched(NodeId(2), told(offset), Offset(end), at(1));
+            followers.on_fetch(NodeId(2), state(offset), Offset(end), at(1));
             followers.update_joining(at(1), LAG, |_, _| true);
-            followers.reported(NodeId(2), Offset(high_watermark));
+            followers.on_response(NodeId(2), Offset(high_watermark));
             followers.joining_since(NodeId(2)).is_some()
         };
         assert!(!joins(0, 10, 15), "the response is read later");
@@ -352,10 +374,10 @@ mod tests {
 
     #[test]
     fn a_broker_that_may_not_join_is_not_proposed() {
-        let mut own = InSync::default();
-        own.fetched(NodeId(2), told(12), Offset(12), at(1));
+        let mut followers = InSync::default();
+        followers.on_fetch(NodeId(2), state(12), Offset(12), at(1));
         assert_eq!(
-            own.propose(look(&[NodeId(1)], 12, 1), |_, epoch| epoch != 7),
+            followers.propose(check(&[NodeId(1)], 12, 1), |_, epoch| epoch != 7),
             None
         );
     }

@@ -44,11 +44,11 @@ impl IsrChanges {
     pub fn schedule_checks(&mut self, now: Instant, logs: &mut LocalLogs) {
         if self.expand_check_at <= now {
             self.expand_check_at = now + EXPAND_CHECK_INTERVAL;
-            logs.partitions.look_at_incomplete();
+            logs.partitions.schedule_expand_checks();
         }
         if self.shrink_check_at <= now {
             let from = self.shrink_cursor.unwrap_or(LogId(0));
-            self.shrink_cursor = logs.partitions.look_at_followers(from, CHUNK);
+            self.shrink_cursor = logs.partitions.schedule_shrink_checks(from, CHUNK);
             if self.shrink_cursor.is_none() {
                 self.shrink_check_at = now + replica_lag_max(logs.config) / 2;
             }
@@ -133,9 +133,9 @@ impl IsrChanges {
                     level: Level::Info,
                     message,
                 });
-                let (log, known) = (partition.log, partition.high_watermark());
-                partition.on_refused();
-                if partition.high_watermark() > known {
+                let (log, previous) = (partition.log, partition.high_watermark());
+                partition.on_proposal_rejected();
+                if partition.high_watermark() > previous {
                     moved.push(log);
                 }
             }
@@ -145,7 +145,9 @@ impl IsrChanges {
 
     /// The next check, or the next retry if there is a controller to send it to.
     pub fn next_deadline(&self, partitions: &Partitions, has_controller: bool) -> Option<Instant> {
-        let expand = partitions.is_incomplete().then_some(self.expand_check_at);
+        let expand = partitions
+            .has_under_replicated()
+            .then_some(self.expand_check_at);
         let shrink = partitions.has_followers().then_some(self.shrink_check_at);
         let retry = self
             .retry
@@ -158,13 +160,13 @@ impl IsrChanges {
 
 /// Collects the proposals of a chunk of the marked partitions.
 fn propose(cx: &mut Cx, logs: &mut LocalLogs) -> Option<AlterPartitionRequest> {
-    if !logs.partitions.is_restless() {
+    if !logs.partitions.has_isr_checks() {
         return None;
     }
     let (now, lag) = (cx.now.mono, replica_lag_max(logs.config));
     let mut topics: BTreeMap<Uuid, Vec<PartitionData>> = BTreeMap::new();
     for _ in 0..CHUNK {
-        let Some(log) = logs.partitions.next_restless() else {
+        let Some(log) = logs.partitions.next_isr_check() else {
             break;
         };
         let Some(partition) = logs.partitions.of_mut(log) else {

@@ -1,33 +1,33 @@
-//! One partition on this node: its leader's view of leadership, high watermark and waiting requests.
+//! One partition on this node: its leadership, high watermark and waiting requests.
 //!
-//! Owns the rule by which the high watermark moves (the least synced end of the maximal in-sync set, KIP-497) and the order
-//! in which waiting requests are let go. A follower's is what its leader told, as far as it has that. Never touches a log: its caller tells what is
-//! written and durable.
+//! Owns the rule that advances the high watermark, and the order in which waiting requests are released. A leader's high watermark is the
+//! lowest synced offset of the maximal ISR (KIP-497). A follower's is the leader's, limited to its own synced offset. Never touches a log: the
+//! caller reports the written and synced offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::eligibility::Eligibility;
-use super::in_sync::{InSync, Look, Told};
+use super::in_sync::{FollowerState, InSync, IsrCheck};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex, RequestId, Uuid};
 use crate::metadata::Image;
 use crate::mutant::{Mutant, Mutants};
 use crate::time::Instant;
 use crate::wire::{ErrorCode, Str};
 
-/// When a produce request is answered.
+/// When a produce request gets its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// 0: never.
     None,
-    /// 1: when the leader's append survives a killed process.
+    /// 1: when the leader's append survives a process crash.
     Leader,
     /// -1: when the high watermark has passed it.
     All,
 }
 
 impl Acks {
-    /// What the wire says; `None` if it is neither -1, 0 nor 1.
+    /// Parses the `acks` field; `None` unless it is -1, 0 or 1.
     #[must_use]
     pub fn from_wire(acks: i16) -> Option<Acks> {
         match acks {
@@ -39,7 +39,7 @@ impl Acks {
     }
 }
 
-/// Who waits until an append is acknowledged.
+/// A waiter for the acknowledgement of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Waiter {
     /// A client's request.
@@ -50,42 +50,42 @@ pub enum Waiter {
     Markers,
 }
 
-/// Whom a partition lets go.
+/// Requests and fetch sessions to wake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GivenUp {
-    /// Who waits for appends or for the log start.
+pub struct Wakeups {
+    /// The waiters for appends, syncs or the log start offset.
     pub waiting: Vec<Waiter>,
     /// Fetches that wait for data.
     pub fetches: Vec<RequestId>,
     /// Fetch sessions.
     pub sessions: Vec<i32>,
-    /// Which partition it was; `None` if only its high watermark has moved.
-    pub place: Option<(Str, Uuid, PartitionIndex)>,
+    /// The partition's topic name, topic id and index; `None` if only its high watermark has moved.
+    pub partition: Option<(Str, Uuid, PartitionIndex)>,
 }
 
-/// What the metadata says of a partition.
+/// A partition's leader, ISR and replicas in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Who leads; [`NodeId::NONE`] if nobody.
+    /// The leader, or [`NodeId::NONE`].
     pub leader: NodeId,
-    /// Counts leaders.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The in-sync set.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
-    /// Every replica.
+    /// All assigned replicas.
     pub replicas: Vec<NodeId>,
-    /// Counts changes.
+    /// Increases with every change of the partition's metadata.
     pub partition_epoch: i32,
 }
 
-/// One partition. `log start <= high watermark <= durable <= written <= log end`, the first and the last being the log's.
+/// One partition. Invariant: `log start <= high watermark <= durable <= written <= log end`. The log holds the first and the last.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Topic name.
     pub topic: Str,
     /// Topic id.
     pub topic_id: Uuid,
-    /// Number.
+    /// Partition index.
     pub index: PartitionIndex,
     /// Its log.
     pub log: LogId,
@@ -95,30 +95,31 @@ pub struct Partition {
     min_insync_replicas: u32,
     /// The log is open and can be read and written.
     open: bool,
-    /// Why the log cannot be used.
+    /// The log has failed.
     offline: bool,
-    /// The log loses what the leader does not have: nothing can be done with it meanwhile.
+    /// The log is being truncated to match the leader's, and cannot be used meanwhile.
     truncating: bool,
     high_watermark: Offset,
-    /// The high watermark that the leader told, if that is another node.
-    told: Offset,
+    /// On a follower, the high watermark that the leader has reported.
+    leader_high_watermark: Offset,
     in_sync: InSync,
-    /// Where the present epoch of this leader began.
+    /// The first offset of the current leader epoch.
     epoch_start: Offset,
     written: Offset,
     durable: Offset,
-    /// Where the log starts for good.
+    /// The log start offset that survives power loss.
     durable_start: Offset,
-    /// Somebody was told that nothing is left below, or it was so when this leader's epoch began.
-    deleted: Offset,
-    /// Who waits for an append, by the end offset that must be written, resp. passed by the high watermark.
+    /// The highest low watermark computed for DeleteRecords, or the durable log start offset when this leader epoch began. A follower with
+    /// records below it cannot join the ISR.
+    low_watermark: Offset,
+    /// The waiters for appends, by the end offset that must be written (this set) or committed (the next).
     awaiting_written: BTreeSet<(Offset, Waiter)>,
     awaiting_committed: BTreeSet<(Offset, Waiter)>,
-    /// Fetches that wait for more data; true of followers, who wait for appends.
+    /// Delayed fetches. The value is true for a follower's, which waits for appends instead of commits.
     fetches: BTreeMap<RequestId, bool>,
-    /// Fetch sessions that want to hear of every move, likewise.
+    /// Fetch sessions to notify of every change. The value is true for a follower's.
     sessions: BTreeMap<i32, bool>,
-    /// Requests that wait for the log start to be durable at an offset, by request.
+    /// DeleteRecords requests, each with the low watermark that it waits for.
     deletes: BTreeMap<RequestId, Offset>,
     /// Requests that wait for this node to sync its log up to an offset.
     awaiting_sync: BTreeMap<RequestId, Offset>,
@@ -147,13 +148,13 @@ impl Partition {
             offline: false,
             truncating: false,
             high_watermark: Offset(0),
-            told: Offset(0),
+            leader_high_watermark: Offset(0),
             in_sync: InSync::default(),
             epoch_start: Offset(0),
             written: Offset(0),
             durable: Offset(0),
             durable_start: Offset(0),
-            deleted: Offset(0),
+            low_watermark: Offset(0),
             awaiting_written: BTreeSet::new(),
             awaiting_committed: BTreeSet::new(),
             fetches: BTreeMap::new(),
@@ -163,17 +164,18 @@ impl Partition {
         }
     }
 
-    /// What the metadata says now; the log ends at `end`. True if this node leads in an epoch that is new to it.
+    /// Applies new metadata while the log ends at `end`. True if this node begins to lead a new epoch.
     ///
-    /// `least` is `min.insync.replicas` by the same metadata. Applied to the former assignment, a lower one would let a deposed leader commit.
+    /// `min_isr` is `min.insync.replicas` from the same metadata. Applied to the previous assignment, a lower value would let a deposed leader
+    /// commit.
     pub fn assign(
         &mut self,
         assignment: Assignment,
-        least: u32,
+        min_isr: u32,
         end: Offset,
         now: Instant,
     ) -> bool {
-        self.min_insync_replicas = least;
+        self.min_insync_replicas = min_isr;
         let led = self.leads() && self.assignment.leader_epoch == assignment.leader_epoch;
         if assignment.partition_epoch != self.assignment.partition_epoch {
             self.in_sync
@@ -183,14 +185,14 @@ impl Partition {
         let begins = self.leads() && !led;
         if begins {
             self.epoch_start = end;
-            self.deleted = self.durable_start;
-            self.in_sync.begin(now);
+            self.low_watermark = self.durable_start;
+            self.in_sync.begin_epoch(now);
         }
         self.advance();
         begins
     }
 
-    /// The log is open: it starts at `start`, was committed up to `high_watermark` as far as is known, and is safe up to `durable`.
+    /// The log is open. It starts at `start`, its last known high watermark is `high_watermark`, and it is synced up to `durable`.
     pub fn opened(
         &mut self,
         start: Offset,
@@ -200,11 +202,11 @@ impl Partition {
         now: Instant,
     ) {
         self.open = true;
-        self.in_sync.begin(now);
+        self.in_sync.begin_epoch(now);
         self.written = durable;
         self.durable = durable;
         self.epoch_start = end;
-        // What the log keeps of it: retention goes by that before anybody leads.
+        // Restore the log's stored high watermark: retention uses it until there is a leader.
         self.high_watermark = high_watermark.min(durable).max(start);
         self.advance();
     }
@@ -220,7 +222,7 @@ impl Partition {
         self.open && !self.offline
     }
 
-    /// Is its log still to be opened, by this node as its leader?
+    /// Does this node lead the partition, but has not opened its log yet?
     #[must_use]
     pub fn is_opening(&self) -> bool {
         self.leads() && !self.open && !self.offline
@@ -232,13 +234,13 @@ impl Partition {
         self.assignment.leader == self.node
     }
 
-    /// What the metadata says.
+    /// The current leader, ISR and replicas.
     #[must_use]
     pub fn assignment(&self) -> &Assignment {
         &self.assignment
     }
 
-    /// Consumers read below it; acks=all is answered when it has passed.
+    /// Consumers read below this offset, and an `acks=all` append is acknowledged once it is below it.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
@@ -254,13 +256,13 @@ impl Partition {
         }
     }
 
-    /// Where the present epoch of this leader began.
+    /// The first offset of the current leader epoch.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
-    /// The log survives a killed process up to this offset. Followers read below it.
+    /// The log survives a process crash up to this offset. Followers read below it.
     #[must_use]
     pub fn written(&self) -> Offset {
         self.written
@@ -276,23 +278,23 @@ impl Partition {
     /// join the ISR.
     pub fn report_low_watermark(&mut self, image: &Image, mutants: &mut Mutants) -> Offset {
         let brokers = Eligibility::of(image, self);
-        let least = |replicas: &[NodeId]| {
+        let min_start = |replicas: &[NodeId]| {
             let live = replicas
                 .iter()
                 .copied()
                 .filter(|id| *id != self.node && brokers.is_live(*id));
             let others = self
                 .in_sync
-                .least_start(self.node, &self.assignment.isr, live);
+                .min_start(self.node, &self.assignment.isr, live);
             others.map_or(Offset(0), |others| others.min(self.durable_start))
         };
-        let of_all = least(&self.assignment.replicas);
-        let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || least(&[]));
-        self.deleted = self.deleted.max(low_watermark);
+        let of_all = min_start(&self.assignment.replicas);
+        let low_watermark = mutants.instead(Mutant::DeleteOnIsrOnly, of_all, || min_start(&[]));
+        self.low_watermark = self.low_watermark.max(low_watermark);
         low_watermark
     }
 
-    /// May this node's log be used by a client that knows `epoch`? KIP-320.
+    /// Checks that this node can serve as the leader for a client whose current leader epoch is `epoch`. KIP-320.
     ///
     /// # Errors
     /// KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER.
@@ -300,16 +302,16 @@ impl Partition {
         self.check_use(epoch, self.leads())
     }
 
-    /// May such a client read this replica, whoever leads? KIP-392.
+    /// Checks that such a client can read this replica, which may be a follower. KIP-392.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Partition::usable`].
     pub fn readable(&self, epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         // Without a leader, the high watermark may be that of an old checkpoint.
         self.check_use(epoch, self.assignment.leader != NodeId::NONE)
     }
 
-    fn check_use(&self, epoch: Option<LeaderEpoch>, is_right: bool) -> Result<(), ErrorCode> {
+    fn check_use(&self, epoch: Option<LeaderEpoch>, can_serve: bool) -> Result<(), ErrorCode> {
         if self.offline {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
@@ -320,16 +322,16 @@ impl Partition {
             Some(epoch) if epoch > self.assignment.leader_epoch => {
                 Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
             }
-            Some(_) | None if !(is_right && self.open) || self.truncating => {
+            Some(_) | None if !(can_serve && self.open) || self.truncating => {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// `min.insync.replicas` of the topic is now `least`. True if the high watermark moved.
-    pub fn configure(&mut self, least: u32) -> bool {
-        self.min_insync_replicas = least;
+    /// Sets the topic's `min.insync.replicas`. True if the high watermark moved.
+    pub fn configure(&mut self, min_isr: u32) -> bool {
+        self.min_insync_replicas = min_isr;
         self.advance()
     }
 
@@ -345,23 +347,23 @@ impl Partition {
         (self.min_insync_replicas as usize).min(self.assignment.replicas.len())
     }
 
-    /// The log is written up to `end`: names who waited for it.
+    /// The log is written up to `end`. Returns the waiters that this releases.
     pub fn on_written(&mut self, end: Offset) -> Vec<Waiter> {
         self.written = self.written.max(end);
         release(&mut self.awaiting_written, self.written)
     }
 
-    /// The log is safe up to `end`. True if the high watermark moved.
+    /// The log is synced up to `end`. True if the high watermark moved.
     pub fn on_durable(&mut self, end: Offset) -> bool {
         self.durable = self.durable.max(end);
         self.written = self.written.max(self.durable);
         self.advance()
     }
 
-    /// Moves the high watermark as far as the in-sync set allows: while that has as many members as `min.insync.replicas` asks for, to the least that
-    /// any of them, or of those who may just be joining, has synced. A follower's goes as far as its leader's, if it has that much.
+    /// Advances the high watermark; true if it moved. A leader whose ISR meets `min.insync.replicas` advances it to the lowest synced offset of
+    /// the maximal ISR and the joining followers. A follower advances it to the leader's, but not past its own synced offset.
     fn advance(&mut self) -> bool {
-        // A replica can be elected while it truncates: what it has synced is about to go.
+        // A replica can be elected while it truncates, when its synced records are about to be removed.
         if self.truncating {
             return false;
         }
@@ -370,46 +372,46 @@ impl Partition {
             if !isr.contains(&self.node) || !self.has_enough_replicas() {
                 return false;
             }
-            let others = self.in_sync.least_end(self.node, isr);
+            let others = self.in_sync.min_end(self.node, isr);
             others.map_or(self.high_watermark, |others| others.min(self.durable))
         } else {
-            self.told.min(self.durable)
+            self.leader_high_watermark.min(self.durable)
         };
         let moves = to > self.high_watermark;
         self.high_watermark = self.high_watermark.max(to);
         moves
     }
 
-    /// Does another node lead it, from which this one is to copy?
+    /// The leader to fetch from, if another node leads and the local log is open.
     #[must_use]
     pub fn follows(&self) -> Option<NodeId> {
         let leader = self.assignment.leader;
         (leader != self.node && leader != NodeId::NONE && self.is_open()).then_some(leader)
     }
 
-    /// The leader says how far its records are committed. True if the high watermark moved.
-    pub fn on_told(&mut self, high_watermark: Offset) -> bool {
-        self.told = self.told.max(high_watermark);
+    /// Records the high watermark from the leader's fetch response. True if the local one moved.
+    pub fn on_leader_high_watermark(&mut self, high_watermark: Offset) -> bool {
+        self.leader_high_watermark = self.leader_high_watermark.max(high_watermark);
         !self.leads() && self.advance()
     }
 
-    /// The log begins to lose what the leader does not have.
+    /// A truncation of the log has begun.
     pub fn on_truncation(&mut self) {
         self.truncating = true;
     }
 
-    /// Is the log losing records?
+    /// Is the log being truncated?
     #[must_use]
     pub fn is_truncating(&self) -> bool {
         self.truncating
     }
 
-    /// The log starts at `start` and ends at `end` now.
+    /// The truncation has finished: the log starts at `start` and ends at `end`.
     pub fn truncated(&mut self, start: Offset, end: Offset) {
         self.truncating = false;
         (self.written, self.durable) = (end, end);
         self.epoch_start = end;
-        self.told = self.told.min(end);
+        self.leader_high_watermark = self.leader_high_watermark.min(end);
         self.high_watermark = self.high_watermark.min(end).max(start);
         self.advance();
     }
@@ -418,13 +420,13 @@ impl Partition {
     pub fn on_fetched(
         &mut self,
         from: NodeId,
-        mut told: Told,
+        mut state: FollowerState,
         now: Instant,
         mutants: &mut Mutants,
     ) {
         let rule = Mutant::CommitWithoutFollowers;
-        told.end = mutants.instead(rule, told.end, || self.written);
-        self.in_sync.fetched(from, told, self.written, now);
+        state.end = mutants.instead(rule, state.end, || self.written);
+        self.in_sync.on_fetch(from, state, self.written, now);
     }
 
     /// Decides which followers outside the ISR the high watermark waits for. `lag` returns `replica.lag.time.max.ms`. True if the high watermark moved.
@@ -469,10 +471,10 @@ impl Partition {
 
     /// Records the high watermark in a response to `follower`.
     pub fn on_reported(&mut self, follower: NodeId, high_watermark: Offset) {
-        self.in_sync.reported(follower, high_watermark);
+        self.in_sync.on_response(follower, high_watermark);
     }
 
-    /// What this leader knows of its followers.
+    /// The progress of this leader's followers.
     pub(super) fn followers(&self) -> &InSync {
         &self.in_sync
     }
@@ -483,77 +485,78 @@ impl Partition {
         self.leads() && (self.in_sync.has_joining() || !self.deletes.is_empty())
     }
 
-    /// The in-sync set that the controller should be asked for, each member with the epoch of its registration; `None` if the present one is right, or
-    /// another was asked for already.
+    /// The ISR to propose to the controller, each member with its broker epoch. `None` if the current ISR is right, or a proposal is already
+    /// pending.
     pub fn propose(
         &mut self,
         now: Instant,
         lag: Duration,
         log_start: Offset,
         mutants: &mut Mutants,
-        is_able: impl Fn(NodeId, i64) -> bool,
+        may_join: impl Fn(NodeId, i64) -> bool,
     ) -> Option<Vec<(NodeId, i64)>> {
         if self.usable(None).is_err() {
             return None;
         }
-        let least = self.high_watermark.max(self.epoch_start);
+        let min_end = self.high_watermark.max(self.epoch_start);
         let lag = mutants.instead(Mutant::ShrinkIsrEarly, lag, || lag / 4);
         let lag = mutants.instead(Mutant::KeepLaggingFollower, lag, || Duration::MAX);
-        let look = Look {
+        let check = IsrCheck {
             leader: self.node,
             replicas: &self.assignment.replicas,
             isr: &self.assignment.isr,
-            least: mutants.instead(Mutant::JoinTooEarly, least, || Offset(0)),
-            // The leader cannot tell whether a follower's records below the log start offset have diverged, so the follower drops them first.
-            start: self.deleted.max(log_start),
+            min_end: mutants.instead(Mutant::JoinTooEarly, min_end, || Offset(0)),
+            // The leader cannot detect whether a follower's records below the log start offset have diverged, so the follower drops them
+            // first.
+            min_start: self.low_watermark.max(log_start),
             end: self.written,
             now,
             lag,
         };
-        let asked = self.in_sync.propose(look, is_able);
-        if asked.is_some() && mutants.has(Mutant::CommitWithoutJoining) {
-            self.in_sync.settle();
+        let proposal = self.in_sync.propose(check, may_join);
+        if proposal.is_some() && mutants.has(Mutant::CommitWithoutJoining) {
+            self.in_sync.clear_proposal();
         }
-        asked
+        proposal
     }
 
-    /// The in-sync set that the controller was asked for and has not decided on.
+    /// The proposed ISR that the controller has not decided on yet.
     #[must_use]
     pub fn proposed(&self) -> Option<&[(NodeId, i64)]> {
         self.in_sync.proposed().filter(|_| self.leads())
     }
 
-    /// The controller has refused the in-sync set that was asked for.
-    pub fn on_refused(&mut self) {
-        self.in_sync.settle();
+    /// The controller has rejected the proposed ISR.
+    pub fn on_proposal_rejected(&mut self) {
+        self.in_sync.clear_proposal();
         self.advance();
     }
 
-    /// Names those who waited for the high watermark to come this far.
-    pub fn committed(&mut self) -> Vec<Waiter> {
+    /// Removes and returns the waiters whose appends are below the high watermark.
+    pub fn take_committed(&mut self) -> Vec<Waiter> {
         release(&mut self.awaiting_committed, self.high_watermark)
     }
 
-    /// Everyone who need not wait any longer, when nothing will come any more: the partition is gone, offline or led by another.
-    pub fn give_up(&mut self) -> GivenUp {
-        GivenUp {
-            waiting: self.give_up_waiting(),
+    /// Releases all waiters and readers, because the partition is deleted, is offline or has another leader.
+    pub fn release_all(&mut self) -> Wakeups {
+        Wakeups {
+            waiting: self.release_waiters(),
             ..self.readers()
         }
     }
 
     /// The fetches and fetch sessions that must read the partition again after its leader epoch has changed.
     #[must_use]
-    pub fn readers(&self) -> GivenUp {
-        GivenUp {
+    pub fn readers(&self) -> Wakeups {
+        Wakeups {
             waiting: Vec::new(),
             fetches: self.fetches.keys().copied().collect(),
             sessions: self.sessions.keys().copied().collect(),
-            place: Some((self.topic.clone(), self.topic_id, self.index)),
+            partition: Some((self.topic.clone(), self.topic_id, self.index)),
         }
     }
 
-    fn give_up_waiting(&mut self) -> Vec<Waiter> {
+    fn release_waiters(&mut self) -> Vec<Waiter> {
         let mut waiters = release(&mut self.awaiting_written, Offset(i64::MAX));
         waiters.extend(release(&mut self.awaiting_committed, Offset(i64::MAX)));
         let deletes = std::mem::take(&mut self.deletes).into_keys();
@@ -562,7 +565,7 @@ impl Partition {
         waiters
     }
 
-    /// `waiter` wants to go on when everything below `end` is acknowledged in its sense. False if that is so already.
+    /// Registers `waiter` until everything below `end` is acknowledged according to `acks`. False if it already is.
     pub fn await_acks(
         &mut self,
         acks: Acks,
@@ -582,7 +585,7 @@ impl Partition {
         true
     }
 
-    /// Is everything below `end` acknowledged in the sense of `acks`?
+    /// Is everything below `end` acknowledged according to `acks`?
     #[must_use]
     pub fn is_acknowledged(&self, acks: Acks, end: Offset, mutants: &mut Mutants) -> bool {
         let (committed, written) = (end <= self.high_watermark, end <= self.written);
@@ -592,7 +595,7 @@ impl Partition {
         }
     }
 
-    /// Appends from `from` on are lost: names who waits for them.
+    /// The appends at `from` and above are lost. Removes and returns their waiters.
     pub fn lost(&mut self, from: Offset) -> Vec<Waiter> {
         for end in self.awaiting_sync.values_mut() {
             *end = from.min(*end);
@@ -612,22 +615,22 @@ impl Partition {
         self.awaiting_committed.remove(&(end, waiter));
     }
 
-    /// The fetch `request` wants to hear of every move of the high watermark, or of the log's end if it is a follower's.
+    /// Registers a delayed fetch for every move of the high watermark, or of the log end if it is a follower's.
     pub fn watch(&mut self, request: RequestId, follower: bool) {
         self.fetches.insert(request, follower);
     }
 
-    /// It does no longer.
+    /// Unregisters a delayed fetch.
     pub fn unwatch(&mut self, request: RequestId) {
         self.fetches.remove(&request);
     }
 
-    /// The fetch session `id` wants to hear of every move.
+    /// Registers fetch session `id` for every change.
     pub fn subscribe(&mut self, id: i32, follower: bool) {
         self.sessions.insert(id, follower);
     }
 
-    /// It does no longer.
+    /// Unregisters a fetch session.
     pub fn unsubscribe(&mut self, id: i32) {
         self.sessions.remove(&id);
     }
@@ -637,14 +640,14 @@ impl Partition {
         (self.sessions.values().chain(self.fetches.values())).any(|is_follower| !is_follower)
     }
 
-    /// The fetch sessions of consumers, or of followers, that want to hear of every move.
+    /// The registered fetch sessions of either followers or consumers.
     pub fn sessions(&self, followers: bool) -> impl Iterator<Item = i32> {
         let sessions = self.sessions.iter();
         let sessions = sessions.filter(move |(_, follower)| **follower == followers);
         sessions.map(|(id, _)| *id)
     }
 
-    /// The fetches of consumers, or of followers, that wait here.
+    /// The delayed fetches of either followers or consumers.
     pub fn watchers(&self, followers: bool) -> impl Iterator<Item = RequestId> {
         let fetches = self.fetches.iter();
         let fetches = fetches.filter(move |(_, follower)| **follower == followers);
@@ -682,26 +685,26 @@ impl Partition {
         take_reached(&mut self.awaiting_sync, self.durable)
     }
 
-    /// `request` wants to go on when the log starts durably at `start` or later.
+    /// `request` waits until the low watermark reaches `start`.
     pub fn await_start(&mut self, start: Offset, request: RequestId) {
         self.deletes.insert(request, start);
     }
 
-    /// It does no longer.
+    /// `request` no longer waits for the low watermark.
     pub fn forget_start(&mut self, request: RequestId) {
         self.deletes.remove(&request);
     }
 
-    /// The log starts durably at `start`.
+    /// The durable log start offset is now `start`.
     pub fn on_start_moved(&mut self, start: Offset) {
         if !self.open || !self.leads() {
-            self.deleted = start;
+            self.low_watermark = start;
         }
         self.durable_start = self.durable_start.max(start);
     }
 
-    /// Names the requests that need not wait for the log's start any longer.
-    pub fn deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<RequestId> {
+    /// Removes and returns the DeleteRecords requests whose offset the low watermark has reached.
+    pub fn take_deleted(&mut self, image: &Image, mutants: &mut Mutants) -> Vec<RequestId> {
         if self.deletes.is_empty() {
             return Vec::new();
         }
@@ -709,7 +712,7 @@ impl Partition {
         take_reached(&mut self.deletes, low_watermark)
     }
 
-    /// Asserts what must hold whenever a step has ended; `start` and `end` are the log's.
+    /// Asserts the invariants that hold after every step. `start` and `end` are the log's bounds.
     pub fn check(&self, start: Offset, end: Offset) {
         if !self.open || self.offline || self.truncating {
             return;
@@ -725,7 +728,7 @@ impl Partition {
     }
 }
 
-/// Does `acks` wait for the high watermark? Waiting for less would acknowledge what a power cut can take back.
+/// Does `acks` wait for the high watermark? For `acks=all`, anything less would acknowledge records that power loss can remove.
 fn awaits_commit(acks: Acks, mutants: &mut Mutants) -> bool {
     acks == Acks::All && !mutants.has(Mutant::AckBeforeSync)
 }
@@ -735,7 +738,7 @@ fn take_reached(requests: &mut BTreeMap<RequestId, Offset>, reached: Offset) -> 
     done.map(|(request, _)| request).collect()
 }
 
-/// Takes those whose offset is reached, in the order of their offsets.
+/// Removes and returns the waiters whose offset is reached, in offset order.
 fn release(waiters: &mut BTreeSet<(Offset, Waiter)>, reached: Offset) -> Vec<Waiter> {
     let mut released = Vec::new();
     while let Some(&(end, waiter)) = waiters.first() {
@@ -777,28 +780,28 @@ mod tests {
         Waiter::Request(RequestId(request))
     }
 
-    fn rules() -> Mutants {
+    fn no_mutants() -> Mutants {
         Mutants::NONE
     }
 
     #[test]
     fn acks_all_waits_for_what_is_durable_and_acks_one_for_what_is_written() {
         let mut partition = partition(&[1]);
-        assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut rules()));
-        assert!(partition.await_acks(Acks::Leader, Offset(5), client(2), &mut rules()));
+        assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut no_mutants()));
+        assert!(partition.await_acks(Acks::Leader, Offset(5), client(2), &mut no_mutants()));
         assert_eq!(partition.on_written(Offset(4)), []);
         assert_eq!(partition.on_written(Offset(5)), [client(2)]);
-        assert!(!partition.await_acks(Acks::Leader, Offset(5), client(3), &mut rules()));
-        assert_eq!(partition.committed(), []);
+        assert!(!partition.await_acks(Acks::Leader, Offset(5), client(3), &mut no_mutants()));
+        assert_eq!(partition.take_committed(), []);
         assert!(partition.on_durable(Offset(6)));
-        assert_eq!(partition.committed(), [client(1)]);
+        assert_eq!(partition.take_committed(), [client(1)]);
         assert_eq!(partition.high_watermark(), Offset(6));
         assert!(!partition.on_durable(Offset(5)), "it never goes back");
         partition.check(Offset(0), Offset(6));
     }
 
     #[test]
-    fn the_mutant_answers_before_the_sync() {
+    fn the_mutant_acknowledges_before_the_sync() {
         let mut partition = partition(&[1]);
         let mut mutants = Mutants::only(Mutant::AckBeforeSync);
         assert!(partition.await_acks(Acks::All, Offset(5), client(1), &mut mutants));
@@ -806,7 +809,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_in_sync_that_is_not_heard_of_holds_the_high_watermark() {
+    fn an_isr_member_that_has_not_fetched_holds_the_high_watermark() {
         let mut partition = partition(&[1, 2]);
         assert!(!partition.on_durable(Offset(5)));
         assert_eq!(partition.high_watermark(), Offset(0));
@@ -822,14 +825,14 @@ mod tests {
     }
 
     #[test]
-    fn lost_appends_let_go_exactly_those_who_wait_for_them() {
+    fn lost_appends_release_exactly_their_waiters() {
         let mut partition = partition(&[1]);
         for (end, request) in [(5, 1), (6, 2), (9, 3)] {
-            partition.await_acks(Acks::All, Offset(end), client(request), &mut rules());
+            partition.await_acks(Acks::All, Offset(end), client(request), &mut no_mutants());
         }
         assert_eq!(partition.lost(Offset(5)), [client(2), client(3)]);
         assert!(partition.on_durable(Offset(5)));
-        assert_eq!(partition.committed(), [client(1)]);
+        assert_eq!(partition.take_committed(), [client(1)]);
     }
 
     #[test]
@@ -843,7 +846,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_of_another_epoch_is_told_which_way_it_is_wrong() {
+    fn a_wrong_leader_epoch_is_fenced_or_unknown() {
         let mut partition = partition(&[1]);
         let usable = |partition: &Partition, epoch| partition.usable(Some(LeaderEpoch(epoch)));
         assert_eq!(usable(&partition, 2), Err(ErrorCode::FENCED_LEADER_EPOCH));

@@ -1,7 +1,6 @@
-//! The partitions of this node: who leads them, how far they are safe, and who waits for that.
+//! The partitions of this node: their leadership, their high watermarks, and the requests that wait for them.
 //!
-//! Owns the high watermark of each partition and the lists of requests that wait on it. Never speaks of files: the log's clock of
-//! durability and offsets are all it knows. Never answers: it names the requests that may go on, and `api` goes on.
+//! Knows only offsets and sync positions, never files. Never sends a response: it returns the requests to wake, and `api` resumes them.
 
 pub mod append;
 pub mod eligibility;
@@ -20,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ids::{LogId, PartitionIndex, Uuid};
 
 pub(crate) use isr_changes::IsrChanges;
-pub use leader::{Acks, GivenUp, Partition, Waiter};
+pub use leader::{Acks, Partition, Waiter, Wakeups};
 pub use local_logs::LocalLogs;
 pub use replicas::Replicas;
 
@@ -29,14 +28,14 @@ pub use replicas::Replicas;
 pub struct Partitions {
     by_log: BTreeMap<LogId, Partition>,
     by_topic: BTreeMap<(Uuid, PartitionIndex), LogId>,
-    /// Their leader, epoch or log is another than before.
+    /// Partitions whose leader, epoch, ISR or log has changed since the last [`Partitions::take_reassigned`].
     reassigned: BTreeSet<LogId>,
     /// Led here, with replicas that are not in sync.
-    incomplete: BTreeSet<LogId>,
+    under_replicated: BTreeSet<LogId>,
     /// Led here, with other replicas.
     replicated: BTreeSet<LogId>,
-    /// Perhaps the in-sync set should be another.
-    restless: BTreeSet<LogId>,
+    /// Partitions whose ISR is due for a check.
+    isr_checks: BTreeSet<LogId>,
     /// Led here, and perhaps waiting for a follower that has since lagged, been fenced or been removed.
     waits_to_review: BTreeSet<LogId>,
 }
@@ -44,14 +43,14 @@ pub struct Partitions {
 impl Partitions {
     /// Adds a partition, or replaces the one with the same log.
     pub fn insert(&mut self, partition: Partition) {
-        let place = (partition.topic_id, partition.index);
+        let key = (partition.topic_id, partition.index);
         let log = partition.log;
-        self.by_topic.insert(place, log);
+        self.by_topic.insert(key, log);
         self.by_log.insert(log, partition);
         self.review(log);
     }
 
-    /// Takes a partition away; who waited on it is in what is returned.
+    /// Removes a partition. The returned value still holds its waiters.
     pub fn remove(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<Partition> {
         let log = self.by_topic.remove(&(topic_id, index))?;
         let partition = self.by_log.remove(&log);
@@ -59,7 +58,7 @@ impl Partitions {
         partition
     }
 
-    /// The leader, the epoch, the in-sync set or the log of a partition is another: who copies it, or watches its followers, is to know.
+    /// Records that a partition's leader, epoch, ISR or log has changed, for the replica fetchers and the ISR checks.
     pub fn review(&mut self, log: LogId) {
         self.reassigned.insert(log);
         let led = self.by_log.get(&log).filter(|partition| partition.leads());
@@ -76,65 +75,65 @@ impl Partitions {
         };
         note(&mut self.replicated, sizes.is_some_and(|(_, all)| all > 1));
         note(
-            &mut self.incomplete,
+            &mut self.under_replicated,
             sizes.is_some_and(|(isr, all)| isr < all),
         );
     }
 
-    /// Those that were reviewed since this was last asked.
+    /// The partitions passed to [`Partitions::review`] since the last call.
     pub fn take_reassigned(&mut self) -> BTreeSet<LogId> {
         std::mem::take(&mut self.reassigned)
     }
 
-    /// A follower has come further: perhaps it is in sync.
+    /// A follower has made progress. Schedules an ISR check if the partition is under-replicated.
     pub fn note_progress(&mut self, log: LogId) {
-        if self.incomplete.contains(&log) {
-            self.restless.insert(log);
+        if self.under_replicated.contains(&log) {
+            self.isr_checks.insert(log);
         }
     }
 
-    /// Where replicas are missing, the in-sync set is looked at again.
-    pub fn look_at_incomplete(&mut self) {
-        self.restless.extend(&self.incomplete);
+    /// Schedules an ISR check for every under-replicated partition.
+    pub fn schedule_expand_checks(&mut self) {
+        self.isr_checks.extend(&self.under_replicated);
         let waits = |log: &&LogId| {
             self.by_log
                 .get(log)
                 .is_some_and(Partition::awaits_followers)
         };
         self.waits_to_review
-            .extend(self.incomplete.iter().filter(waits));
+            .extend(self.under_replicated.iter().filter(waits));
     }
 
-    /// The next partition that may be waiting for a follower in vain.
+    /// The next partition that may be waiting for a follower that will not catch up.
     pub fn next_wait_to_review(&mut self) -> Option<LogId> {
         self.waits_to_review.pop_first()
     }
 
-    /// The in-sync sets of at most `most` partitions from `from` on are looked at again. Returns where to go on.
-    pub fn look_at_followers(&mut self, from: LogId, most: usize) -> Option<LogId> {
+    /// Schedules an ISR check for up to `limit` replicated partitions, starting at `from`. Returns the position to resume at.
+    pub fn schedule_shrink_checks(&mut self, from: LogId, limit: usize) -> Option<LogId> {
         let mut due = self.replicated.range(from..);
-        self.restless.extend(due.by_ref().take(most));
+        self.isr_checks.extend(due.by_ref().take(limit));
         due.next().copied()
     }
 
-    /// The next partition whose in-sync set is to be looked at.
-    pub fn next_restless(&mut self) -> Option<LogId> {
-        self.restless.pop_first()
+    /// The next partition whose ISR is due for a check.
+    pub fn next_isr_check(&mut self) -> Option<LogId> {
+        self.isr_checks.pop_first()
     }
 
-    /// Is there any such partition?
+    /// Is any ISR check due?
     #[must_use]
-    pub fn is_restless(&self) -> bool {
-        !self.restless.is_empty()
+    pub fn has_isr_checks(&self) -> bool {
+        !self.isr_checks.is_empty()
     }
 
-    /// Are replicas missing anywhere?
+    /// Does this broker lead an under-replicated partition?
     #[must_use]
-    pub fn is_incomplete(&self) -> bool {
-        !self.incomplete.is_empty()
+    pub fn has_under_replicated(&self) -> bool {
+        !self.under_replicated.is_empty()
     }
 
-    /// Does this broker lead a partition that others copy?
+    /// Does this broker lead a partition that has followers?
     #[must_use]
     pub fn has_followers(&self) -> bool {
         !self.replicated.is_empty()
@@ -151,23 +150,23 @@ impl Partitions {
         self.by_log.get_mut(&log)
     }
 
-    /// The partition of a topic.
+    /// Looks up a partition by topic id and index.
     #[must_use]
     pub fn find(&self, topic_id: Uuid, index: PartitionIndex) -> Option<&Partition> {
         self.by_log.get(self.by_topic.get(&(topic_id, index))?)
     }
 
-    /// The partition of a topic.
+    /// Looks up a partition by topic id and index.
     pub fn find_mut(&mut self, topic_id: Uuid, index: PartitionIndex) -> Option<&mut Partition> {
         self.by_log.get_mut(self.by_topic.get(&(topic_id, index))?)
     }
 
-    /// All of them, by log.
+    /// All partitions, ordered by log id.
     pub fn iter(&self) -> impl Iterator<Item = &Partition> {
         self.by_log.values()
     }
 
-    /// How many there are.
+    /// The number of partitions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_log.len()

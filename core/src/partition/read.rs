@@ -1,62 +1,62 @@
-//! The one way out of a partition: clients and coordinators read committed records by the same rules, followers read everything that is written.
+//! The only read path of a partition. Clients and coordinators read committed records by the same rules; followers read all written records.
 
 use super::Partitions;
 use crate::ids::{LeaderEpoch, LogId, Offset};
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::log::{LogStore, Read, ReadOutcome, Records};
 use crate::mutant::Mutant;
 use crate::wire::ErrorCode;
 
-/// How far somebody may read. Kafka's `FetchIsolation`.
+/// The upper bound of a read. Kafka's `FetchIsolation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// What is written, committed or not: followers copy that.
+    /// All written records, committed or not. For followers.
     LogEnd,
-    /// What is committed.
+    /// Committed records.
     HighWatermark,
-    /// What is committed, up to the first record of a transaction that is not decided.
+    /// Committed records, up to the first record of an open transaction.
     LastStableOffset,
 }
 
-/// What is asked of one partition.
+/// The parameters of a read from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ask {
-    /// Who reads.
-    pub room: Room,
-    /// From the batch that holds this offset on.
+pub struct ReadRequest {
+    /// The component that receives the result of a disk read.
+    pub component: Component,
+    /// The read starts with the batch that contains this offset.
     pub from: Offset,
-    /// At most so many bytes; a negative number is an error where there is something to read, as with Kafka.
+    /// The size limit. As in Kafka, a negative value is an error if there are records to read.
     pub max_bytes: i64,
-    /// The first batch comes even if it is larger. KIP-74.
+    /// Return the first batch even if it exceeds `max_bytes`. KIP-74.
     pub at_least_one: bool,
-    /// The leader epoch that the reader knows. KIP-320.
+    /// The reader's current leader epoch. KIP-320.
     pub current_epoch: Option<LeaderEpoch>,
-    /// The epoch of the last record that the reader has: it is told if its log has parted from this one. KIP-595.
+    /// The epoch of the reader's last record, used to detect that its log has diverged. KIP-595.
     pub last_epoch: Option<LeaderEpoch>,
-    /// How far.
+    /// The upper bound of the read.
     pub isolation: Isolation,
-    /// This replica will do, whoever leads. KIP-392.
+    /// A follower may serve the read. KIP-392.
     pub any_replica: bool,
 }
 
-/// What was found.
+/// The result of a read from one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// Readers see what is below it.
+pub struct ReadResult {
+    /// The end of the committed records.
     pub high_watermark: Offset,
-    /// Readers of committed transactions see what is below it.
+    /// The end of the records that `read_committed` consumers see.
     pub last_stable_offset: Offset,
     /// The first offset of the log.
     pub log_start: Offset,
-    /// The reader may see what is below it.
+    /// The exclusive upper bound for this reader's isolation level.
     pub below: Offset,
-    /// Where the reader's log parts from this one: epoch and end.
+    /// The diverging epoch and its end offset, if the reader's log has diverged.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The records, now or later.
+    /// The records, or the id of the disk read that will return them.
     pub outcome: ReadOutcome,
 }
 
-/// Reads what is committed.
+/// Reads from a partition, up to the bound of the request's isolation level.
 ///
 /// # Errors
 /// Kafka's codes: the partition is not here, is led in another epoch, is offline, or does not have the offset.
@@ -65,17 +65,17 @@ pub fn read(
     store: &mut LogStore,
     partitions: &Partitions,
     log: LogId,
-    ask: Ask,
-) -> Result<Found, ErrorCode> {
+    request: ReadRequest,
+) -> Result<ReadResult, ErrorCode> {
     let partition = partitions.of(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let is_older = |epoch: &LeaderEpoch| {
-        ask.isolation == Isolation::LogEnd && *epoch < partition.assignment().leader_epoch
+        request.isolation == Isolation::LogEnd && *epoch < partition.assignment().leader_epoch
     };
-    let epoch = ask
+    let epoch = request
         .current_epoch
-        .filter(|own| !(is_older(own) && cx.mutants.has(Mutant::ServeOlderEpoch)));
-    match ask.any_replica {
+        .filter(|epoch| !(is_older(epoch) && cx.mutants.has(Mutant::ServeOlderEpoch)));
+    match request.any_replica {
         true => partition.readable(epoch)?,
         false => partition.usable(epoch)?,
     }
@@ -84,7 +84,7 @@ pub fn read(
     let committed = partition.high_watermark();
     let rule = Mutant::ServeAboveHighWatermark;
     let last_stable_offset = store.last_stable_offset(log, committed);
-    let below = match ask.isolation {
+    let below = match request.isolation {
         Isolation::LogEnd => written,
         Isolation::HighWatermark => cx.mutants.instead(rule, committed, || written),
         Isolation::LastStableOffset => {
@@ -93,7 +93,7 @@ pub fn read(
                 .instead(Mutant::ServeLastStableOffset, last_stable_offset, inclusive)
         }
     };
-    let mut found = Found {
+    let mut result = ReadResult {
         high_watermark: committed,
         below,
         last_stable_offset,
@@ -101,30 +101,30 @@ pub fn read(
         diverging: None,
         outcome: ReadOutcome::Ready(Records::default()),
     };
-    if let Some(epoch) = ask.last_epoch {
-        found.diverging = diverges(store, log, start, epoch, ask.from)?;
-        if found.diverging.is_some() {
-            return Ok(found);
+    if let Some(epoch) = request.last_epoch {
+        result.diverging = diverges(store, log, start, epoch, request.from)?;
+        if result.diverging.is_some() {
+            return Ok(result);
         }
     }
-    if ask.max_bytes < 0 && (start..below).contains(&ask.from) {
+    if request.max_bytes < 0 && (start..below).contains(&request.from) {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
     let read = Read {
-        from: ask.from,
-        max_bytes: u32::try_from(ask.max_bytes.max(0)).unwrap_or(u32::MAX),
+        from: request.from,
+        max_bytes: u32::try_from(request.max_bytes.max(0)).unwrap_or(u32::MAX),
         below,
-        at_least_one: ask.at_least_one,
-        skips_empty: ask.isolation != Isolation::LogEnd
+        at_least_one: request.at_least_one,
+        skips_empty: request.isolation != Isolation::LogEnd
             && !(view.config.compact && cx.mutants.has(Mutant::ServeOnlyEmptyBatches)),
-        room: ask.room,
+        component: request.component,
     };
     let outcome = store.read(cx, log, read);
-    found.outcome = outcome.map_err(|error| ErrorCode(error.code()))?;
-    Ok(found)
+    result.outcome = outcome.map_err(|error| ErrorCode(error.code()))?;
+    Ok(result)
 }
 
-/// Where the log of a reader that has a record of `epoch` before `offset` ends being a prefix of ours. KIP-595.
+/// The diverging epoch and its end offset, if a log that ends at `offset` with a record of `epoch` is not a prefix of this one. KIP-595.
 fn diverges(
     store: &LogStore,
     log: LogId,
@@ -132,9 +132,9 @@ fn diverges(
     epoch: LeaderEpoch,
     offset: Offset,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-    let (ours, end) = store.epoch_end_offset(log, epoch);
-    if ours == LeaderEpoch::NONE || offset < start {
+    let (local_epoch, end) = store.epoch_end_offset(log, epoch);
+    if local_epoch == LeaderEpoch::NONE || offset < start {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
-    Ok((ours < epoch || end < offset).then_some((ours, end)))
+    Ok((local_epoch < epoch || end < offset).then_some((local_epoch, end)))
 }

@@ -1,8 +1,8 @@
-//! From metadata to partitions: which logs this node must have, and who leads them.
+//! Applies the metadata to the local partitions: which logs this node must have, and which of them it leads.
 //!
-//! Owns what committed metadata still asks of this node. It waits until the store has found what is on disk, then creates what is
-//! missing, deletes what no topic has any more, and begins the epochs that this node leads. Goes on in pieces, so that a step
-//! stays short with many partitions.
+//! Owns the queue of committed metadata changes that are not applied yet. Once the store has scanned the log directories, it creates missing
+//! logs, deletes those of deleted topics, and begins the epochs that this node leads. It works in chunks, so that a step stays short with many
+//! partitions.
 
 mod placement;
 mod removals;
@@ -16,7 +16,7 @@ use removals::Removals;
 use strays::Strays;
 
 use super::Partitions;
-use super::leader::{Assignment, GivenUp, Partition};
+use super::leader::{Assignment, Partition, Wakeups};
 use crate::config::{Config, LogConfig};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{LogId, NodeId, Offset, PartitionIndex, Uuid};
@@ -26,31 +26,31 @@ use crate::metadata::{Delta, Image, Resource, Topic};
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::Str;
 
-/// The most partitions that one piece looks at.
-const PIECE: usize = 500;
+/// The maximum number of partitions in one chunk.
+const CHUNK: usize = 500;
 /// Clients choose the keys of [`Replicas::prefer_directory`], so their number is limited.
 const PREFERENCES_MAX: usize = 100_000;
 
-/// What committed metadata still asks of this node.
+/// The committed metadata changes that are not yet applied to the local replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replicas {
     node: NodeId,
-    /// The store has found what is on disk.
-    found: bool,
+    /// The store has scanned the log directories.
+    has_scanned: bool,
     /// Logs that were found and are still to be compared with the metadata.
     compare: Range<u32>,
     /// The logs that this comparison has set aside so far.
     strays: Strays,
     changed: BTreeSet<(Uuid, i32)>,
-    /// New partitions that came many at once, by topic.
+    /// Ranges of partitions that were created together, by topic.
     runs: VecDeque<(Uuid, Range<i32>)>,
-    /// Topics that are gone, with the partitions that are not dealt with yet.
+    /// Deleted topics, each with the partitions that are not removed yet.
     removed_topics: Vec<Topic>,
     /// This broker's replicas that a reassignment has removed.
     removals: Removals,
-    /// Topics whose properties changed, and up to which partition that is dealt with.
+    /// Topics whose configuration has changed, each with the last partition that has been updated.
     configured: BTreeMap<Uuid, i32>,
-    /// The properties of every topic may have changed; up to which partition that is dealt with.
+    /// `Some` if the configuration of every topic may have changed. It holds the last partition that has been updated.
     all_configured: Option<Option<(Uuid, i32)>>,
     /// Created, not open yet.
     opening: BTreeSet<LogId>,
@@ -58,16 +58,16 @@ pub struct Replicas {
     preferred: BTreeMap<(Str, PartitionIndex), usize>,
 }
 
-/// Requests that need not wait any longer, by the log that they waited on; a log whose high watermark moved is there, too.
-pub type Released = BTreeMap<LogId, GivenUp>;
+/// The requests to wake, by the log that they waited on. A log whose high watermark moved also has an entry.
+pub type Released = BTreeMap<LogId, Wakeups>;
 
 impl Replicas {
-    /// Nothing is asked yet.
+    /// Starts without pending changes.
     #[must_use]
     pub fn new(node: NodeId) -> Replicas {
         Replicas {
             node,
-            found: false,
+            has_scanned: false,
             compare: 0..0,
             strays: Strays::default(),
             changed: BTreeSet::new(),
@@ -81,7 +81,7 @@ impl Replicas {
         }
     }
 
-    /// Notes what committed records have changed.
+    /// Queues the changes of committed metadata records.
     pub fn note(&mut self, image: &Image, delta: Delta) {
         self.removals.note(self.node, image, &delta);
         self.changed.extend(delta.partitions);
@@ -98,9 +98,9 @@ impl Replicas {
         }
     }
 
-    /// The store has found what is on disk: logs of no topic that metadata knows are set aside.
-    pub fn found(&mut self, store: &LogStore) {
-        self.found = true;
+    /// The store has scanned the log directories. Starts to compare its logs with the metadata, which sets aside those of unknown topics.
+    pub fn on_logs_found(&mut self, store: &LogStore) {
+        self.has_scanned = true;
         self.compare = 0..store.next_log().0;
     }
 
@@ -113,19 +113,21 @@ impl Replicas {
     }
 
     /// A log's directory is renamed. If its partition still uses it, it was corrupt, and the replica gets a new one.
-    pub fn on_log_deleted(&mut self, partitions: &mut Partitions, log: LogId) -> Option<GivenUp> {
-        let (id, index) = partitions.of(log).map(|own| (own.topic_id, own.index))?;
+    pub fn on_log_deleted(&mut self, partitions: &mut Partitions, log: LogId) -> Option<Wakeups> {
+        let (id, index) = partitions
+            .of(log)
+            .map(|partition| (partition.topic_id, partition.index))?;
         self.changed.insert((id, index.0));
-        Some(partitions.remove(id, index)?.give_up())
+        Some(partitions.remove(id, index)?.release_all())
     }
 
     /// True if nothing is left to do: every partition is open or offline.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.found && !self.has_work() && self.opening.is_empty()
+        self.has_scanned && !self.has_work() && self.opening.is_empty()
     }
 
-    /// True if [`Replicas::go_on`] has something to do.
+    /// True if [`Replicas::resume`] has something to do.
     #[must_use]
     pub fn has_work(&self) -> bool {
         let settled = self.compare.is_empty()
@@ -134,11 +136,11 @@ impl Replicas {
             && self.removed_topics.is_empty()
             && self.configured.is_empty()
             && self.all_configured.is_none();
-        self.found && !settled
+        self.has_scanned && !settled
     }
 
-    /// Does a piece of the work.
-    pub fn go_on(
+    /// Applies one chunk of the pending changes.
+    pub fn resume(
         &mut self,
         cx: &mut Cx,
         config: &Config,
@@ -147,11 +149,11 @@ impl Replicas {
         partitions: &mut Partitions,
     ) -> Released {
         let mut released = Released::new();
-        if !self.found {
+        if !self.has_scanned {
             return released;
         }
         let mut properties = Properties::new(config, image);
-        for _ in 0..PIECE {
+        for _ in 0..CHUNK {
             if let Some((id, index)) = self.next_removed() {
                 self.remove(cx, store, partitions, (id, index), &mut released);
             } else if let Some(log) = self.compare.next() {
@@ -166,9 +168,9 @@ impl Replicas {
                 let Some(partition) = partitions.find_mut(id, PartitionIndex(index)) else {
                     continue;
                 };
-                let (topic, least) = properties.of(&partition.topic, cx.mutants);
-                if partition.configure(least) {
-                    released.insert(partition.log, GivenUp::default());
+                let (topic, min_isr) = properties.of(&partition.topic, cx.mutants);
+                if partition.configure(min_isr) {
+                    released.insert(partition.log, Wakeups::default());
                 }
                 store.configure(partition.log, topic);
             } else {
@@ -233,7 +235,7 @@ impl Replicas {
     ) {
         let index = PartitionIndex(index);
         if let Some(mut partition) = partitions.remove(id, index) {
-            released.insert(partition.log, partition.give_up());
+            released.insert(partition.log, partition.release_all());
         }
         if let Some(log) = store.find(id, index) {
             self.opening.remove(&log);
@@ -257,14 +259,14 @@ impl Replicas {
             return;
         };
         if !state.replicas.contains(&self.node.0) {
-            // It has moved to others: nobody must take this one for its leader.
+            // The replica was reassigned to other brokers. This node must stop acting as its leader.
             if partitions.find(id, PartitionIndex(index)).is_some()
                 && !cx.mutants.has(Mutant::LeadWhatHasMoved)
             {
                 if cx.mutants.has(Mutant::KeepReassignedLog) {
                     let removed = partitions.remove(id, PartitionIndex(index));
                     return released
-                        .extend(removed.map(|mut replica| (replica.log, replica.give_up())));
+                        .extend(removed.map(|mut replica| (replica.log, replica.release_all())));
                 }
                 if let Some(log) = store.find(id, PartitionIndex(index)) {
                     store.delete_moved(cx, log);
@@ -299,25 +301,25 @@ impl Replicas {
             let led = partition.leads();
             let is_new_epoch = partition.assignment().leader_epoch != assignment.leader_epoch;
             let end = store.view(log).map_or(Offset(0), |view| view.end);
-            let known = partition.high_watermark();
-            // Who is in sync counts by the number that there must be now.
-            let (_, least) = properties.of(&topic.name, cx.mutants);
+            let previous = partition.high_watermark();
+            // The new ISR must be checked against the `min.insync.replicas` of the same metadata.
+            let (_, min_isr) = properties.of(&topic.name, cx.mutants);
             if led && !partition.has_enough_replicas() && cx.mutants.has(Mutant::CommitByNewMinimum)
             {
-                partition.configure(least);
+                partition.configure(min_isr);
             }
-            if partition.assign(assignment, least, end, cx.now.mono)
+            if partition.assign(assignment, min_isr, end, cx.now.mono)
                 && partition.is_open()
                 && !cx.mutants.has(Mutant::ForgetEmptyEpochs)
             {
                 store.begin_epoch(cx, log, partition.assignment().leader_epoch);
             }
-            // A smaller in-sync set can let the high watermark go on, and with it whoever waits for it.
-            if partition.high_watermark() > known {
-                released.insert(log, GivenUp::default());
+            // A smaller ISR can advance the high watermark, which releases its waiters.
+            if partition.high_watermark() > previous {
+                released.insert(log, Wakeups::default());
             }
             if led && !partition.leads() {
-                released.insert(log, partition.give_up());
+                released.insert(log, partition.release_all());
             } else if is_new_epoch {
                 // A fetch session skips idle partitions, so it would not report FENCED_LEADER_EPOCH before the next append.
                 released.insert(log, partition.readers());
@@ -326,7 +328,7 @@ impl Replicas {
             return;
         }
         let config = properties.config;
-        let (properties, least) = properties.of(&topic.name, cx.mutants);
+        let (properties, min_isr) = properties.of(&topic.name, cx.mutants);
         let Some(source) = placement::locate(cx, store, self.node, topic, index) else {
             return;
         };
@@ -362,20 +364,20 @@ impl Replicas {
         };
         let name = topic.name.detached();
         let mut partition = Partition::new(self.node, name, id, index, log, assignment);
-        partition.configure(least);
+        partition.configure(min_isr);
         partitions.insert(partition);
         if matches!(source, Source::Found(_)) {
             self.open(cx, store, partitions, log);
         }
     }
 
-    /// Are logs being made?
+    /// Are logs being created?
     #[must_use]
-    pub fn makes_logs(&self) -> bool {
+    pub fn is_creating_logs(&self) -> bool {
         !self.opening.is_empty()
     }
 
-    /// A log is open, or has failed: its partition can be used, or tells why not.
+    /// A log has opened or failed to open. Its partition becomes usable or goes offline.
     pub fn open(
         &mut self,
         cx: &mut Cx,
@@ -402,7 +404,7 @@ impl Replicas {
         partitions.review(log);
     }
 
-    /// A log was cut on its leader's word. If this node leads by now, its epoch begins here.
+    /// A log was truncated to match its leader's. If this node has become the leader meanwhile, its epoch begins at `end`.
     pub fn truncated(
         cx: &mut Cx,
         store: &mut LogStore,
@@ -445,16 +447,16 @@ fn report_changes(cx: &mut Cx, node: NodeId, replica: &Partition, new: &Assignme
     }
 }
 
-/// What the log store is told of the configuration.
+/// The log store's part of the configuration.
 #[must_use]
 pub fn store_config(config: &Config) -> StoreConfig {
     let defaults = StoreConfig::default();
     let positive = |name: &str| u64::try_from(config.int(name)).unwrap_or(0);
-    let own = |name: &str| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
+    let int = |name: &str| u32::try_from(config.int(name)).unwrap_or(u32::MAX);
     let default_config = log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()));
     // Nothing may remove a record of the metadata log before a snapshot holds it.
     let metadata_config = log::LogConfig {
-        segment_bytes: own("metadata.log.segment.bytes"),
+        segment_bytes: int("metadata.log.segment.bytes"),
         segment_ms: config.int("metadata.log.segment.ms"),
         retention_ms: -1,
         retention_bytes: -1,
@@ -469,7 +471,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
         hot_bytes: config.cache_bytes() / 2,
         cold_bytes: config.cache_bytes() / 2,
         producer_id_expiration_ms: config.int("producer.id.expiration.ms"),
-        // Kafka takes 0, too: without a pause.
+        // Kafka accepts 0, meaning no pause between checkpoints.
         checkpoint_interval_ms: positive("log.flush.offset.checkpoint.interval.ms").max(1),
         retention_check_interval_ms: positive("log.retention.check.interval.ms"),
         stall_check_interval_ms: (positive("broker.session.timeout.ms") / 9).max(500),
@@ -478,7 +480,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
     }
 }
 
-/// The properties of topics' logs: a topic's are resolved once for all its partitions in a row.
+/// Resolves the log configuration of topics. It caches the last topic's, because its partitions are processed in a row.
 struct Properties<'a> {
     image: &'a Image,
     config: &'a Config,
@@ -494,18 +496,18 @@ impl<'a> Properties<'a> {
         }
     }
 
-    /// What a topic's logs are told, and its `min.insync.replicas`.
+    /// A topic's log configuration and its `min.insync.replicas`.
     fn of(&mut self, topic: &Str, mutants: &mut Mutants) -> (log::LogConfig, u32) {
-        if let Some((name, properties, least)) = &self.last
+        if let Some((name, properties, min_isr)) = &self.last
             && (name == topic || mutants.has(Mutant::KeepPropertiesOfNeighbour))
         {
-            return (properties.clone(), *least);
+            return (properties.clone(), *min_isr);
         }
         let resource = Resource::topic(topic.clone());
         let resolved = LogConfig::resolve(self.config, self.image.config(&resource));
         let properties = log::LogConfig::from(&resolved);
-        let least = resolved.min_insync_replicas;
-        self.last = Some((topic.clone(), properties.clone(), least));
-        (properties, least)
+        let min_isr = resolved.min_insync_replicas;
+        self.last = Some((topic.clone(), properties.clone(), min_isr));
+        (properties, min_isr)
     }
 }

@@ -5,7 +5,7 @@ use crate::ids::{NodeId, Offset};
 use crate::metadata::Image;
 use crate::mutant::{Mutant, Mutants};
 
-/// Where a consumer is.
+/// The location of a consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Location<'a> {
     /// Its `client.rack`.

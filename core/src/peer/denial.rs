@@ -2,7 +2,7 @@
 //!
 //! The sender of the request treats the error like any other, and retries.
 
-use super::Answer;
+use super::PeerResponse;
 use crate::wire::{self, ApiKey, ErrorCode};
 
 /// The first error code of a response lies within this many bytes: at most one topic name precedes it.
@@ -13,14 +13,14 @@ const DENIALS: [ErrorCode; 2] = [
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
 ];
 
-pub(super) fn is_denial(api: ApiKey, response: &Answer) -> bool {
+pub(super) fn is_denial(api: ApiKey, response: &PeerResponse) -> bool {
     may_be_denial(api, &response.frame)
         && first_error(api, response).is_some_and(|code| DENIALS.contains(&code))
 }
 
 /// Looks for the bytes of an error code, which spares almost every response a second decoding.
 fn may_be_denial(api: ApiKey, frame: &[u8]) -> bool {
-    // In a Fetch response with partitions, a high watermark of -1 follows the code. That tells it from an index or an epoch.
+    // In a Fetch response with partitions, a high watermark of -1 follows the code. That distinguishes it from an index or an epoch.
     let suffix: &[u8] = if api == ApiKey::Fetch && frame.len() > EMPTY_FETCH_BYTES_MAX {
         &[0xff; 8]
     } else {
@@ -35,7 +35,7 @@ fn may_be_denial(api: ApiKey, frame: &[u8]) -> bool {
     })
 }
 
-fn first_error(api: ApiKey, response: &Answer) -> Option<ErrorCode> {
+fn first_error(api: ApiKey, response: &PeerResponse) -> Option<ErrorCode> {
     macro_rules! error_of {
         ($request:ident $(. $list:ident)*) => {
             response.read::<wire::$request>()?$(.$list.first()?)*.error_code

@@ -1,6 +1,6 @@
 //! Rewrites a request, which its sender built for the newest version, for a node that supports only an older one.
 
-use super::Ask;
+use super::PeerRequest;
 use crate::wire::fetch_request::ReplicaState;
 
 /// KIP-903 moved the replica id of a Fetch into `replica_state`, and added broker epochs to the ISR of an AlterPartition.
@@ -10,25 +10,27 @@ const ISR_WITH_EPOCHS_FROM: i16 = 3;
 const REGISTRATION_LEVEL_ZERO_FROM: i16 = 4;
 const HEARTBEAT_CORDONED_DIRS_FROM: i16 = 2;
 
-impl Ask {
+impl PeerRequest {
     /// Moves values into the fields that `version` has. A value whose loss would change the request's meaning stays, so encoding fails.
     pub(super) fn downgrade(&mut self, version: i16) {
         match self {
-            Ask::Fetch(request) if version < FETCH_REPLICA_STATE_FROM => {
+            PeerRequest::Fetch(request) if version < FETCH_REPLICA_STATE_FROM => {
                 let state: ReplicaState = std::mem::take(&mut request.replica_state);
                 request.replica_id = state.replica_id;
             }
-            Ask::AlterPartition(request) if version < ISR_WITH_EPOCHS_FROM => {
+            PeerRequest::AlterPartition(request) if version < ISR_WITH_EPOCHS_FROM => {
                 let topics = request.topics.iter_mut();
                 for partition in topics.flat_map(|topic| &mut topic.partitions) {
                     let members = partition.new_isr_with_epochs.drain(..);
                     partition.new_isr = members.map(|member| member.broker_id).collect();
                 }
             }
-            Ask::BrokerRegistration(request) if version < REGISTRATION_LEVEL_ZERO_FROM => request
-                .features
-                .retain(|feature| feature.min_supported_version > 0),
-            Ask::BrokerHeartbeat(request) if version < HEARTBEAT_CORDONED_DIRS_FROM => {
+            PeerRequest::BrokerRegistration(request) if version < REGISTRATION_LEVEL_ZERO_FROM => {
+                request
+                    .features
+                    .retain(|feature| feature.min_supported_version > 0)
+            }
+            PeerRequest::BrokerHeartbeat(request) if version < HEARTBEAT_CORDONED_DIRS_FROM => {
                 request.cordoned_log_dirs = None;
             }
             _ => {}
@@ -46,9 +48,9 @@ mod tests {
         RequestHeader,
     };
 
-    /// What a node that supports at most `version` receives.
-    fn received<R: Request + Into<Ask>>(request: R, version: i16) -> R {
-        let mut request: Ask = request.into();
+    /// The request as a node that supports at most `version` receives it.
+    fn received<R: Request + Into<PeerRequest>>(request: R, version: i16) -> R {
+        let mut request: PeerRequest = request.into();
         request.downgrade(version);
         let frame = request.frame(version, 1, "test".into()).expect("it fits");
         let mut reader = Reader::new(frame.to_bytes().slice(4..));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_sasl::{Lookup, Mechanism, Outcome, Secret, Step};
 
-use super::{Answer, Ask};
+use super::{PeerRequest, PeerResponse};
 use crate::wire::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
 
 /// Version 1 of both requests has all that a login needs, and every node supports it.
@@ -22,7 +22,7 @@ pub(super) struct Login {
 
 /// The next action of a login.
 pub(super) enum Action {
-    Send(Ask),
+    Send(PeerRequest),
     /// Let the driver run this step.
     Check(Step),
     /// The session is open. It should be renewed after this time.
@@ -46,7 +46,7 @@ impl Login {
     /// `None` if the response is malformed.
     pub fn on_response(&mut self, frame: Bytes) -> Option<Action> {
         let version = VERSION;
-        let response = Answer { version, frame };
+        let response = PeerResponse { version, frame };
         let Some(state) = &mut self.state else {
             let response = response.read::<SaslHandshakeRequest>()?;
             self.state = Some(Secret::default());

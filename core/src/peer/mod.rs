@@ -1,13 +1,12 @@
-//! The channel to other nodes: a connection to each, made when there is something to ask, and made again when it was lost.
+//! The client for other nodes: one connection to each, opened when there is a request to send, and reopened after a failure.
 //!
-//! Owns connections that this node opened, what both sides of each can speak (KIP-35), who waits for which answer, time-outs, and the pause
-//! before the next attempt. Each request is asked at most once: whoever asked hears of every failure and decides itself whether to ask
-//! again. Never knows what a request means.
+//! Owns the outbound connections, their API versions (KIP-35), the requests in flight, timeouts and the reconnect backoff. Each request is sent
+//! at most once: the caller receives every failure, and decides whether to retry. Never interprets a request.
 
-mod ask;
 mod denial;
 mod downgrade;
 mod login;
+mod request;
 mod setup_timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,14 +15,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use trialog_sasl::{Mechanism, Outcome};
 
-pub use ask::{Answer, Ask};
+pub use request::{PeerRequest, PeerResponse};
 pub use setup_timeout::SetupTimeout;
 
 use self::login::{Action, Login};
 use crate::config::Channel;
 use crate::event::{ClusterEvent, Event, Level, PeerFailure};
 use crate::ids::{ConnId, NodeId};
-use crate::io::{CloseWhy, ConnectError, Cx, Effect, Room, SaslRole, Token, Wake};
+use crate::io::{CloseWhy, Component, ConnectError, Cx, Effect, SaslRole, Token, Wake};
 use crate::mutant::Mutant;
 use crate::pending::Pending;
 use crate::rng::Purpose;
@@ -32,20 +31,20 @@ use crate::wire::{
     ApiKey, ApiVersionsRequest, ErrorCode, Str, decode_response, response_correlation_id,
 };
 
-/// The first pause after a failed attempt; each further one is twice as long, up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Requests to one node that wait for an answer or a connection; more are refused at once.
+/// The backoff after the first failed attempt. It doubles with each further failure, up to [`BACKOFF_MAX`].
+const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The most requests to one node that may be queued or in flight. Further ones fail at once.
 const WAITING_MAX: usize = 1_000;
-/// No answer of a node is larger, in bytes: the largest batch has 128 MiB, and other partitions share its response.
+/// The largest accepted response: the largest batch has 128 MiB, and other partitions share its response.
 const FRAME_BYTES_MAX: u32 = 256 << 20;
 
-/// Why there is no answer. Whether the request was carried out is not known, but for [`Failure::Refused`].
+/// Why a request got no response. Except for [`Failure::NotSent`], the other node may have executed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It was not sent: the node is unknown, speaks no version of it, or too much waits for it.
-    Refused,
-    /// Nobody answered in time.
+    /// The node is unknown, supports no suitable version of the request, or has too many pending requests.
+    NotSent,
+    /// No response arrived in time.
     TimedOut,
     /// The connection was lost.
     Lost,
@@ -61,18 +60,18 @@ pub(crate) enum PeerInput {
     Closed(ConnId),
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply<W, K = NodeId> {
-    /// Who was asked.
+    /// The node that the request was for.
     pub from: K,
-    /// Whoever waits.
+    /// The value that the caller passed with the request.
     pub waiter: W,
-    /// The answer, or why there is none.
-    pub outcome: Result<Answer, Failure>,
+    /// The response, or why there is none.
+    pub outcome: Result<PeerResponse, Failure>,
 }
 
-/// The channels to all nodes that one room speaks to; `W` names what waits for an answer.
+/// One component's connections to other nodes. `W` identifies a request to the caller.
 /// Each key `K` has its own connection to the node that it converts to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers<W, K = NodeId> {
@@ -93,11 +92,11 @@ struct Peer<W> {
     host: String,
     port: u16,
     link: Link,
-    /// Not sent yet.
+    /// Requests that are not sent yet, oldest first.
     waiting: VecDeque<Waiting<W>>,
-    /// Sent and not answered, oldest first.
+    /// Requests in flight, oldest first.
     sent: VecDeque<Sent<W>>,
-    /// Attempts that failed since the last answer.
+    /// Failures since a connection was last established.
     failures: u32,
     /// How many of those failed to connect.
     connect_failures: u32,
@@ -105,8 +104,8 @@ struct Peer<W> {
     handshake_timeouts: u32,
     /// A failure has been reported, and no recovery since.
     is_failing: bool,
-    /// No attempt before this.
-    rests_until: Instant,
+    /// The end of the reconnect backoff.
+    backoff_until: Instant,
     /// The API keys of requests that could not be sent to this node, so that each is logged once.
     unsupported: BTreeSet<i16>,
 }
@@ -115,8 +114,8 @@ struct Peer<W> {
 enum Link {
     Down,
     Connecting(Token),
-    /// The node was asked what it speaks, and must have answered by then.
-    Greeting {
+    /// The ApiVersions request is in flight, and times out at `until`.
+    CheckingVersions {
         conn: ConnId,
         correlation_id: i32,
         until: Instant,
@@ -143,7 +142,7 @@ pub(crate) type Versions = BTreeMap<i16, (i16, i16)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Waiting<W> {
-    ask: Ask,
+    request: PeerRequest,
     until: Instant,
     waiter: W,
 }
@@ -158,17 +157,21 @@ struct Sent<W> {
 }
 
 impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
-    /// Nobody is known yet. Completions of connects come back to `room`; `client_id` is what other nodes are told.
+    /// A client that knows no node yet. Completions of connects are routed to `component`; `client_id` goes into each request header.
     #[must_use]
-    pub fn new(room: Room, client_id: String, setup_timeout: SetupTimeout) -> Peers<W, K> {
+    pub fn new(
+        component: Component,
+        client_id: String,
+        setup_timeout: SetupTimeout,
+    ) -> Peers<W, K> {
         Peers {
             client_id: Str::from(client_id),
             setup_timeout,
-            channel: room.channel(),
+            channel: component.channel(),
             mechanism: None,
             peers: BTreeMap::new(),
             conns: BTreeMap::new(),
-            connecting: Pending::new(room),
+            connecting: Pending::new(component),
             replies: VecDeque::new(),
             correlation_id: 0,
         }
@@ -181,14 +184,14 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         self
     }
 
-    /// Where a node is reached. If that is news, the old connection ends.
-    pub fn place(&mut self, cx: &mut Cx, node: K, host: &str, port: u16) {
+    /// Sets the address of a node. If it has changed, the old connection is closed.
+    pub fn set_address(&mut self, cx: &mut Cx, node: K, host: &str, port: u16) {
         let known = self.peers.get(&node);
         if known.is_some_and(|peer| peer.host == host && peer.port == port) {
             return;
         }
         let waiting = match known {
-            Some(_) => self.let_go(cx, node, Failure::Lost),
+            Some(_) => self.disconnect(cx, node, Failure::Lost),
             None => VecDeque::new(),
         };
         let peer = Peer {
@@ -201,14 +204,14 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             connect_failures: 0,
             handshake_timeouts: 0,
             is_failing: false,
-            rests_until: cx.now.mono,
+            backoff_until: cx.now.mono,
             unsupported: BTreeSet::new(),
         };
         self.peers.insert(node, peer);
-        self.go_on(cx, node);
+        self.resume(cx, node);
     }
 
-    /// Is it known where a node is reached?
+    /// Whether the node's address is known.
     #[must_use]
     pub fn knows(&self, node: K) -> bool {
         self.peers.contains_key(&node)
@@ -218,36 +221,40 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
     pub(crate) fn versions(&self, node: K) -> Option<&Versions> {
         match &self.peers.get(&node)?.link {
             Link::LoggingIn { versions, .. } | Link::Up { versions, .. } => Some(versions),
-            Link::Down | Link::Connecting(_) | Link::Greeting { .. } => None,
+            Link::Down | Link::Connecting(_) | Link::CheckingVersions { .. } => None,
         }
     }
 
-    /// Asks a node, as soon as there is a connection to it. One reply follows, within `patience`.
-    pub fn ask(
+    /// Sends a request to a node, as soon as there is a connection to it. Exactly one reply follows, within `timeout`.
+    pub fn send(
         &mut self,
         cx: &mut Cx,
         node: K,
-        ask: impl Into<Ask>,
-        patience: Duration,
+        request: impl Into<PeerRequest>,
+        timeout: Duration,
         waiter: W,
     ) {
-        let until = cx.now.mono + patience;
+        let until = cx.now.mono + timeout;
         match self.peers.get_mut(&node) {
             Some(peer) if peer.waiting.len() + peer.sent.len() < WAITING_MAX => {
-                let ask = ask.into();
-                peer.waiting.push_back(Waiting { ask, until, waiter });
-                self.go_on(cx, node);
+                let request = request.into();
+                peer.waiting.push_back(Waiting {
+                    request,
+                    until,
+                    waiter,
+                });
+                self.resume(cx, node);
             }
-            _ => self.reply(node, waiter, Err(Failure::Refused)),
+            _ => self.reply(node, waiter, Err(Failure::NotSent)),
         }
     }
 
-    /// The next of the replies, in the order in which they came.
+    /// The next reply, in order of arrival.
     pub fn next_reply(&mut self) -> Option<Reply<W, K>> {
         self.replies.pop_front()
     }
 
-    /// Is this a connection that was opened here?
+    /// Whether this client opened the connection.
     #[must_use]
     pub fn has(&self, conn: ConnId) -> bool {
         self.conns.contains_key(&conn)
@@ -267,7 +274,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         }
     }
 
-    /// A connection is open.
+    /// Handles a successful connect: sends ApiVersions.
     pub fn connected(&mut self, cx: &mut Cx, token: Token, conn: ConnId) {
         let node = self.connecting.complete(token, cx.mutants);
         let peer = node.and_then(|node| self.peers.get_mut(&node));
@@ -275,14 +282,14 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             .zip(peer)
             .filter(|(_, p)| p.link == Link::Connecting(token))
         else {
-            // Whoever wanted it wants another by now.
+            // The attempt was cancelled or superseded.
             let why = CloseWhy::Done;
             return cx.out.push(Effect::Close { conn, why });
         };
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let correlation_id = self.correlation_id;
         let until = cx.now.mono + self.setup_timeout.handshake(peer.handshake_timeouts);
-        peer.link = Link::Greeting {
+        peer.link = Link::CheckingVersions {
             conn,
             correlation_id,
             until,
@@ -290,18 +297,18 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         self.conns.insert(conn, node);
         let limit = FRAME_BYTES_MAX;
         cx.out.push(Effect::FrameLimit { conn, limit });
-        let greeting = Ask::from(ApiVersionsRequest {
+        let request = PeerRequest::from(ApiVersionsRequest {
             client_software_name: Str::from_static("trialog"),
             client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
             ..Default::default()
         });
         // Version 3 is understood by every node that has a metadata quorum.
-        if let Ok(parts) = greeting.frame(3, correlation_id, self.client_id.clone()) {
+        if let Ok(parts) = request.frame(3, correlation_id, self.client_id.clone()) {
             cx.out.push(Effect::Send { conn, parts });
         }
     }
 
-    /// A connection could not be opened.
+    /// Handles a failed connect.
     pub fn connect_failed(&mut self, cx: &mut Cx, token: Token, error: ConnectError) {
         let node = self.connecting.complete(token, cx.mutants);
         let is_awaited = |node: &K| {
@@ -313,7 +320,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 .entry(node)
                 .and_modify(|peer| peer.connect_failures += 1);
             let cause = match error {
-                ConnectError::Refused => PeerFailure::ConnectionRefused,
+                ConnectError::ConnectionRefused => PeerFailure::ConnectionRefused,
                 ConnectError::TimedOut => PeerFailure::ConnectTimeout,
                 ConnectError::Unresolved => PeerFailure::UnresolvedHost,
                 ConnectError::Tls => PeerFailure::TlsHandshake,
@@ -323,7 +330,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         }
     }
 
-    /// A frame came on a connection that was opened here.
+    /// Handles a frame from one of this client's connections.
     pub fn frame(&mut self, cx: &mut Cx, conn: ConnId, frame: Bytes) {
         let Some(node) = self.conns.get(&conn).copied() else {
             return;
@@ -331,9 +338,11 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
-        let answered = response_correlation_id(&frame).ok();
-        let taken = match &mut peer.link {
-            Link::Greeting { correlation_id, .. } if answered == Some(*correlation_id) => {
+        let received_id = response_correlation_id(&frame).ok();
+        let is_valid = match &mut peer.link {
+            Link::CheckingVersions { correlation_id, .. }
+                if received_id == Some(*correlation_id) =>
+            {
                 match versions(frame) {
                     Some(versions) => return self.start_login(cx, node, conn, versions),
                     None => false,
@@ -343,7 +352,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 login,
                 correlation_id,
                 ..
-            } if answered.is_some() && answered == *correlation_id => {
+            } if received_id.is_some() && received_id == *correlation_id => {
                 *correlation_id = None;
                 match login.on_response(frame) {
                     Some(action) => return self.continue_login(cx, node, action),
@@ -353,16 +362,16 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             Link::Up { .. } => {
                 let first = peer.sent.pop_front();
                 match first {
-                    Some(sent) if answered == Some(sent.correlation_id) => {
+                    Some(sent) if received_id == Some(sent.correlation_id) => {
                         let version = sent.version;
-                        let answer = Answer { version, frame };
-                        if denial::is_denial(sent.api, &answer) {
+                        let response = PeerResponse { version, frame };
+                        if denial::is_denial(sent.api, &response) {
                             let (peer, api) = (node.into(), sent.api);
                             cx.out
                                 .event(Event::Cluster(ClusterEvent::PeerDenied { peer, api }));
                         }
-                        self.reply(node, sent.waiter, Ok(answer));
-                        self.go_on(cx, node);
+                        self.reply(node, sent.waiter, Ok(response));
+                        self.resume(cx, node);
                         true
                     }
                     Some(sent) => {
@@ -374,8 +383,8 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             }
             _ => false,
         };
-        if !taken {
-            // It speaks another language than ours: nothing on this connection can be trusted.
+        if !is_valid {
+            // An unexpected or malformed response: nothing on this connection can be trusted.
             self.failed(cx, node, PeerFailure::InvalidResponse);
         }
     }
@@ -474,17 +483,17 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         peer.failures = 0;
         peer.connect_failures = 0;
         peer.handshake_timeouts = 0;
-        self.go_on(cx, node);
+        self.resume(cx, node);
     }
 
-    /// A connection that was opened here has ended.
+    /// Handles the end of one of this client's connections.
     pub fn closed(&mut self, cx: &mut Cx, conn: ConnId) {
         if let Some(node) = self.conns.remove(&conn) {
             self.failed(cx, node, PeerFailure::Disconnected);
         }
     }
 
-    /// Gives up what has waited long enough, and tries again where that is due.
+    /// Times out requests and handshakes, and reconnects where the backoff has ended.
     pub fn on_wakeup(&mut self, cx: &mut Cx) {
         let now = cx.now.mono;
         let nodes: Vec<K> = self.peers.keys().copied().collect();
@@ -497,20 +506,27 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 late.push(waiting.waiter);
             }
             let is_stuck = match &peer.link {
-                Link::Greeting { until, .. } | Link::LoggingIn { until, .. } => *until <= now,
+                Link::CheckingVersions { until, .. } | Link::LoggingIn { until, .. } => {
+                    *until <= now
+                }
                 _ => peer.sent.iter().any(|sent| sent.until <= now),
             };
-            if is_stuck && matches!(peer.link, Link::Greeting { .. } | Link::LoggingIn { .. }) {
+            if is_stuck
+                && matches!(
+                    peer.link,
+                    Link::CheckingVersions { .. } | Link::LoggingIn { .. }
+                )
+            {
                 peer.handshake_timeouts += 1;
             }
             for waiter in late {
                 self.reply(node, waiter, Err(Failure::TimedOut));
             }
             if is_stuck {
-                // What is answered later must not be taken for the answer to something else.
+                // Close the connection, so that a late response is not mistaken for that of another request.
                 self.failed(cx, node, PeerFailure::RequestTimeout);
             } else {
-                self.go_on(cx, node);
+                self.resume(cx, node);
             }
         }
     }
@@ -522,8 +538,10 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             let waiting = peer.waiting.front().map(|waiting| waiting.until);
             let sent = peer.sent.iter().map(|sent| sent.until).min();
             let link = match &peer.link {
-                Link::Greeting { until, .. } | Link::LoggingIn { until, .. } => Some(*until),
-                Link::Down if !peer.waiting.is_empty() => Some(peer.rests_until),
+                Link::CheckingVersions { until, .. } | Link::LoggingIn { until, .. } => {
+                    Some(*until)
+                }
+                Link::Down if !peer.waiting.is_empty() => Some(peer.backoff_until),
                 _ => None,
             };
             [waiting, sent, link].into_iter().flatten()
@@ -531,13 +549,13 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         due.min().map(|due| (due, Wake::Peers))
     }
 
-    /// Ends every connection; nothing is asked any more.
+    /// Closes all connections, and fails all requests.
     pub fn stop(&mut self, cx: &mut Cx) {
         self.forget(cx, |_| true);
     }
 
-    /// Whoever asked another node than this one need not wait for its answer: that node may be gone for good.
-    pub fn turn_to(&mut self, cx: &mut Cx, node: K) {
+    /// Forgets all nodes except this one, so that no request keeps waiting for a node that may be gone for good.
+    pub fn keep_only(&mut self, cx: &mut Cx, node: K) {
         self.forget(cx, |other| other != node);
     }
 
@@ -549,14 +567,14 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         let nodes = self.peers.keys().copied();
         let nodes: Vec<K> = nodes.filter(|node| is_forgotten(*node)).collect();
         for node in nodes {
-            for waiting in self.let_go(cx, node, Failure::Lost) {
+            for waiting in self.disconnect(cx, node, Failure::Lost) {
                 self.reply(node, waiting.waiter, Err(Failure::Lost));
             }
             self.peers.remove(&node);
         }
     }
 
-    fn reply(&mut self, from: K, waiter: W, outcome: Result<Answer, Failure>) {
+    fn reply(&mut self, from: K, waiter: W, outcome: Result<PeerResponse, Failure>) {
         self.replies.push_back(Reply {
             from,
             waiter,
@@ -564,13 +582,13 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         });
     }
 
-    /// Connects if that is needed and due, or sends what waits.
-    fn go_on(&mut self, cx: &mut Cx, node: K) {
+    /// Connects if requests are waiting and the backoff has ended, or sends the waiting requests.
+    fn resume(&mut self, cx: &mut Cx, node: K) {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
         match &peer.link {
-            Link::Down if !peer.waiting.is_empty() && peer.rests_until <= cx.now.mono => {
+            Link::Down if !peer.waiting.is_empty() && peer.backoff_until <= cx.now.mono => {
                 let token = self.connecting.wait(node);
                 peer.link = Link::Connecting(token);
                 let timeout = self
@@ -580,7 +598,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                     token,
                     host: peer.host.clone(),
                     port: peer.port,
-                    patience: timeout,
+                    timeout,
                 });
             }
             // KIP-368. A login admits no other request, so it waits for the responses in flight.
@@ -599,16 +617,16 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
             }
             Link::Up { conn, versions, .. } => {
                 let conn = *conn;
-                let mut refused = Vec::new();
+                let mut not_sent = Vec::new();
                 while let Some(mut waiting) = peer.waiting.pop_front() {
                     self.correlation_id = self.correlation_id.wrapping_add(1);
                     let correlation_id = self.correlation_id;
-                    let api = waiting.ask.api();
-                    let version = common(api, versions);
+                    let api = waiting.request.api();
+                    let version = common_version(api, versions);
                     let frame = version.and_then(|version| {
-                        waiting.ask.downgrade(version);
+                        waiting.request.downgrade(version);
                         let client_id = self.client_id.clone();
-                        let frame = waiting.ask.frame(version, correlation_id, client_id);
+                        let frame = waiting.request.frame(version, correlation_id, client_id);
                         Some((version, frame.ok()?))
                     });
                     let Some((version, parts)) = frame else {
@@ -616,7 +634,7 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                         if api != ApiKey::Vote && peer.unsupported.insert(api.code()) {
                             log_unsupported(cx, node.into(), api);
                         }
-                        refused.push(waiting.waiter);
+                        not_sent.push(waiting.waiter);
                         continue;
                     };
                     cx.out.push(Effect::Send { conn, parts });
@@ -628,15 +646,15 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                         waiter: waiting.waiter,
                     });
                 }
-                for waiter in refused {
-                    self.reply(node, waiter, Err(Failure::Refused));
+                for waiter in not_sent {
+                    self.reply(node, waiter, Err(Failure::NotSent));
                 }
             }
             _ => {}
         }
     }
 
-    /// The connection to a node is of no use any more. What was sent has failed; what was not waits for the next one.
+    /// Drops a failed connection and starts the backoff. Requests in flight fail; unsent ones wait for the next connection.
     fn failed(&mut self, cx: &mut Cx, node: K, cause: PeerFailure) {
         // The end of an idle connection is routine.
         if let Some(peer) = self.peers.get_mut(&node)
@@ -652,22 +670,22 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
                 failures: peer.failures + 1,
             }));
         }
-        let waiting = self.let_go(cx, node, Failure::Lost);
+        let waiting = self.disconnect(cx, node, Failure::Lost);
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
         peer.waiting = waiting;
-        let pause = PAUSE * 2_u32.saturating_pow(peer.failures.min(6));
+        let backoff = BACKOFF_INITIAL * 2_u32.saturating_pow(peer.failures.min(6));
         peer.failures += 1;
-        let pause = u64::try_from(pause.min(PAUSE_MAX).as_nanos()).unwrap_or(u64::MAX);
+        let backoff = u64::try_from(backoff.min(BACKOFF_MAX).as_nanos()).unwrap_or(u64::MAX);
         let (subject, nth) = (u64::from(node.into().0.unsigned_abs()), cx.now.mono.0);
-        let more = cx.rng.below(pause, Purpose::PeerPause, subject, nth);
-        peer.rests_until = cx.now.mono + Duration::from_nanos(pause / 2 + more / 2);
-        self.go_on(cx, node);
+        let jitter = cx.rng.below(backoff, Purpose::PeerPause, subject, nth);
+        peer.backoff_until = cx.now.mono + Duration::from_nanos(backoff / 2 + jitter / 2);
+        self.resume(cx, node);
     }
 
-    /// Ends the connection to a node, and what was sent on it. Returns what was not.
-    fn let_go(&mut self, cx: &mut Cx, node: K, why: Failure) -> VecDeque<Waiting<W>> {
+    /// Closes the connection to a node, and fails the requests in flight. Returns the unsent requests.
+    fn disconnect(&mut self, cx: &mut Cx, node: K, why: Failure) -> VecDeque<Waiting<W>> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return VecDeque::new();
         };
@@ -675,7 +693,9 @@ impl<W, K: Copy + Ord + Into<NodeId>> Peers<W, K> {
         let sent = std::mem::take(&mut peer.sent);
         let waiting = std::mem::take(&mut peer.waiting);
         match link {
-            Link::Greeting { conn, .. } | Link::LoggingIn { conn, .. } | Link::Up { conn, .. } => {
+            Link::CheckingVersions { conn, .. }
+            | Link::LoggingIn { conn, .. }
+            | Link::Up { conn, .. } => {
                 if self.conns.remove(&conn).is_some() {
                     let why = CloseWhy::Done;
                     cx.out.push(Effect::Close { conn, why });
@@ -705,23 +725,23 @@ fn log_unsupported(cx: &mut Cx, node: NodeId, api: ApiKey) {
     });
 }
 
-/// What a node says that it speaks; `None` if that is no such answer.
+/// Decodes an ApiVersions response; `None` if it is malformed or has an error.
 fn versions(frame: Bytes) -> Option<Versions> {
-    let (_, answer) = decode_response::<ApiVersionsRequest>(frame, 3).ok()?;
-    if answer.error_code != ErrorCode::NONE {
+    let (_, response) = decode_response::<ApiVersionsRequest>(frame, 3).ok()?;
+    if response.error_code != ErrorCode::NONE {
         return None;
     }
-    let keys = answer.api_keys.into_iter();
+    let keys = response.api_keys.into_iter();
     let keys = keys.map(|key| (key.api_key, (key.min_version, key.max_version)));
     Some(keys.collect())
 }
 
-/// The newest version that both sides speak.
-fn common(api: ApiKey, theirs: &Versions) -> Option<i16> {
-    let (least, most) = theirs.get(&api.code())?;
+/// The newest version that both nodes support.
+fn common_version(api: ApiKey, theirs: &Versions) -> Option<i16> {
+    let (min, max) = theirs.get(&api.code())?;
     let ours = api.versions();
-    let version = *ours.end().min(most);
-    (version >= *ours.start().max(least)).then_some(version)
+    let version = *ours.end().min(max);
+    (version >= *ours.start().max(min)).then_some(version)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Stories of the channel: a node that answers, one that is silent, one that speaks nonsense.
+//! Tests of the peer client against a node that responds, stays silent, or sends an invalid response.
 
 use super::*;
 use crate::io::Effects;
@@ -26,13 +26,13 @@ impl World {
         let mut world = World {
             now: Now::default(),
             peers: Peers::new(
-                Room::Quorum,
+                Component::Quorum,
                 "controller-1".to_owned(),
                 SetupTimeout::of(&config),
             ),
             effects: Vec::new(),
         };
-        world.with(|peers, cx| peers.place(cx, OTHER, "node-2", 9093));
+        world.with(|peers, cx| peers.set_address(cx, OTHER, "node-2", 9093));
         world
     }
 
@@ -50,10 +50,10 @@ impl World {
         result
     }
 
-    fn ask(&mut self, waiter: u32) {
+    fn send(&mut self, waiter: u32) {
         let request = EndQuorumEpochRequest::default();
-        let patience = Duration::from_secs(1);
-        self.with(|peers, cx| peers.ask(cx, OTHER, request, patience, waiter));
+        let timeout = Duration::from_secs(1);
+        self.with(|peers, cx| peers.send(cx, OTHER, request, timeout, waiter));
     }
 
     fn token(&mut self) -> Option<Token> {
@@ -83,7 +83,13 @@ impl World {
         frames.map(header).collect()
     }
 
-    fn answer(&mut self, api: ApiKey, version: i16, id: i32, response: &impl crate::wire::Message) {
+    fn respond(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        id: i32,
+        response: &impl crate::wire::Message,
+    ) {
         let frame = response_frame(api, version, id, response).expect("fits");
         let frame = frame.to_bytes().slice(4..);
         self.with(|peers, cx| peers.frame(cx, CONN, frame));
@@ -92,7 +98,7 @@ impl World {
     fn connect(&mut self) {
         let token = self.token().expect("it connects");
         self.with(|peers, cx| peers.connected(cx, token, CONN));
-        let greeting = self.sent();
+        let requests = self.sent();
         let api = |key: ApiKey| ApiVersion {
             api_key: key.code(),
             min_version: 0,
@@ -103,20 +109,20 @@ impl World {
             api_keys: vec![api(ApiKey::EndQuorumEpoch)],
             ..Default::default()
         };
-        let id = greeting[0].correlation_id;
-        self.answer(ApiKey::ApiVersions, 3, id, &response);
+        let id = requests[0].correlation_id;
+        self.respond(ApiKey::ApiVersions, 3, id, &response);
     }
 
     fn outcomes(&mut self) -> Vec<(u32, Result<i16, Failure>)> {
         let mut outcomes = Vec::new();
         while let Some(reply) = self.peers.next_reply() {
-            let version = reply.outcome.map(|answer| answer.version);
+            let version = reply.outcome.map(|response| response.version);
             outcomes.push((reply.waiter, version));
         }
         outcomes
     }
 
-    /// Lets time pass up to the next thing that is due.
+    /// Advances the clock to the next wakeup.
     fn wake(&mut self) {
         let (due, _) = self.peers.next_wakeup().expect("something is due");
         self.now.mono = self.now.mono.max(due);
@@ -125,39 +131,40 @@ impl World {
 }
 
 #[test]
-fn requests_leave_in_the_version_that_both_know_and_are_answered_in_order() {
+fn requests_use_a_common_version_and_complete_in_order() {
     let mut world = World::new();
-    world.ask(1);
-    world.ask(2);
+    world.send(1);
+    world.send(2);
     world.connect();
     let sent = world.sent();
     let versions: Vec<i16> = sent.iter().map(|header| header.version).collect();
     assert_eq!(versions, [0, 0]);
     for header in sent {
         let response = EndQuorumEpochResponse::default();
-        world.answer(ApiKey::EndQuorumEpoch, 0, header.correlation_id, &response);
+        world.respond(ApiKey::EndQuorumEpoch, 0, header.correlation_id, &response);
     }
     assert_eq!(world.outcomes(), [(1, Ok(0)), (2, Ok(0))]);
 }
 
 #[test]
-fn whoever_waits_hears_of_every_failure_once() {
+fn each_failure_is_reported_once() {
     let mut world = World::new();
-    // Nobody listens.
-    world.ask(1);
+    // The connect fails.
+    world.send(1);
     let token = world.token().expect("it connects");
-    world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
+    world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::ConnectionRefused));
     assert_eq!(world.outcomes(), []);
     while world.outcomes().is_empty() {
         world.wake();
         if let Some(token) = world.token() {
-            world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
+            world
+                .with(|peers, cx| peers.connect_failed(cx, token, ConnectError::ConnectionRefused));
         }
         assert!(world.now.mono <= Instant(0) + Duration::from_secs(2));
     }
-    // The answer does not come: what is asked later takes another connection.
+    // No response arrives, so later requests use a new connection.
     world.effects.clear();
-    world.ask(2);
+    world.send(2);
     while world.peers.next_wakeup().is_some() && world.effects.is_empty() {
         world.wake();
     }
@@ -168,7 +175,7 @@ fn whoever_waits_hears_of_every_failure_once() {
     assert!(!world.peers.has(CONN));
     // The connection is lost.
     world.effects.clear();
-    world.ask(3);
+    world.send(3);
     while world.effects.is_empty() {
         world.wake();
     }
@@ -182,10 +189,10 @@ fn whoever_waits_hears_of_every_failure_once() {
 fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
     let mut world = World::new();
     let next_timeout_ms = |world: &mut World| {
-        world.ask(1);
+        world.send(1);
         loop {
-            if let Some(Effect::Connect { patience, .. }) = world.effects.last() {
-                return patience.as_millis();
+            if let Some(Effect::Connect { timeout, .. }) = world.effects.last() {
+                return timeout.as_millis();
             }
             world.wake();
         }
@@ -193,7 +200,7 @@ fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
     for expected in [8_000..=12_000, 16_000..=24_000, 24_000..=30_000] {
         assert!(expected.contains(&next_timeout_ms(&mut world)));
         let token = world.token().expect("it connects");
-        world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::Refused));
+        world.with(|peers, cx| peers.connect_failed(cx, token, ConnectError::ConnectionRefused));
     }
     assert!(next_timeout_ms(&mut world) <= 30_000);
     world.connect();
@@ -205,20 +212,20 @@ fn the_setup_timeout_doubles_up_to_its_maximum_and_resets_after_a_success() {
 fn a_request_that_the_node_does_not_support_fails_at_once() {
     let mut world = World::new();
     let (request, timeout) = (crate::wire::FetchRequest::default(), Duration::from_secs(1));
-    world.with(|peers, cx| peers.ask(cx, OTHER, request, timeout, 1));
+    world.with(|peers, cx| peers.send(cx, OTHER, request, timeout, 1));
     assert_eq!(world.peers.versions(OTHER), None);
     world.connect();
-    assert_eq!(world.outcomes(), [(1, Err(Failure::Refused))]);
+    assert_eq!(world.outcomes(), [(1, Err(Failure::NotSent))]);
     assert_eq!(world.peers.versions(OTHER).map(Versions::len), Some(1));
 }
 
 #[test]
-fn an_answer_to_nobody_ends_the_connection() {
+fn an_unknown_correlation_id_closes_the_connection() {
     let mut world = World::new();
-    world.ask(1);
+    world.send(1);
     world.connect();
     let response = EndQuorumEpochResponse::default();
-    world.answer(ApiKey::EndQuorumEpoch, 0, 999, &response);
+    world.respond(ApiKey::EndQuorumEpoch, 0, 999, &response);
     assert_eq!(world.outcomes(), [(1, Err(Failure::Lost))]);
     assert!(!world.peers.has(CONN));
 }

@@ -4,7 +4,7 @@
 //! the previous change, and a record of the leader's own epoch, are committed first.
 
 use super::voters::{ReplicaKey, Voter, VoterSet};
-use super::{Asked, Control, MetadataLog, Quorum, Role};
+use super::{Control, MetadataLog, Quorum, Role, SentRequest};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::mutant::Mutant;
@@ -59,8 +59,9 @@ impl Quorum {
             ..Default::default()
         };
         let (id, timeout) = (voter.key.id, self.config.request_timeout);
-        self.peers.place(cx, id, &host, port);
-        self.peers.ask(cx, id, request, timeout, Asked::Versions);
+        self.peers.set_address(cx, id, &host, port);
+        self.peers
+            .send(cx, id, request, timeout, SentRequest::Versions);
         self.addition.0 = Stage::Probing(voter);
         Ok(())
     }

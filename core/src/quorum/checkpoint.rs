@@ -1,6 +1,7 @@
-//! Snapshots of the metadata log (KIP-630) and `bootstrap.checkpoint`, which has their form: a header, records, a footer.
+//! Encodes and decodes snapshots of the metadata log (KIP-630) and `bootstrap.checkpoint`, which has the same format: a header, records, a
+//! footer.
 //!
-//! Owns the bytes. Which records, and where the bytes go, is the caller's.
+//! The caller chooses the records and does the I/O.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,10 +12,10 @@ use crate::wire::{
     KRaftVersionRecord, MetadataRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
 };
 
-/// The name of the file that a node starts from when its log is empty.
+/// The file with the initial records of a node whose log is empty.
 pub const BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 
-/// The most records of one batch of a snapshot.
+/// The maximum number of records in one batch of a snapshot.
 pub const BATCH_RECORDS: usize = 1_000;
 
 /// `trialog recover` restarts the metadata log at the next multiple of this offset, which no log reaches by itself.
@@ -23,17 +24,17 @@ pub const RECOVERY_OFFSET_STEP: i64 = 1_000_000_000_000;
 /// `trialog recover` raises the quorum's epoch, and each partition's leader epoch, by this much.
 pub const RECOVERY_EPOCH_STEP: i32 = 1_000_000;
 
-/// Which part of the log a snapshot stands for.
+/// Identifies a snapshot by the prefix of the log that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// One past the last offset that is in it.
+    /// One past the last offset that it covers.
     pub end: Offset,
     /// The epoch of that last record.
     pub epoch: LeaderEpoch,
 }
 
 impl SnapshotId {
-    /// What a dynamic quorum starts from: voters, but no record.
+    /// The initial snapshot of a dynamic quorum. It has the voters, and covers no offset.
     pub const BOOTSTRAP: SnapshotId = SnapshotId {
         end: Offset(0),
         epoch: LeaderEpoch(0),
@@ -45,7 +46,7 @@ impl SnapshotId {
         format!("{:020}-{:010}.checkpoint", self.end.0, self.epoch.0)
     }
 
-    /// From a file's name.
+    /// Parses a file name.
     #[must_use]
     pub fn from_file_name(name: &str) -> Option<SnapshotId> {
         let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
@@ -59,12 +60,12 @@ impl SnapshotId {
     }
 }
 
-/// What a checkpoint file says.
+/// The content of a checkpoint file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// When the last record of the log that is in it was written, in ms.
+    /// The timestamp of the last log record that it covers, in ms.
     pub last_timestamp: i64,
-    /// Its `kraft.version`; 0 if it says nothing of it.
+    /// Its `kraft.version`; 0 if it has no such record.
     pub kraft_version: i16,
     /// Its voters; `None` without dynamic voters.
     pub voters: Option<VotersRecord>,
@@ -73,8 +74,7 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The bytes of the file, in one go. `epoch` goes into the batches (0 in `bootstrap.checkpoint`), each record is written in its
-    /// `version`.
+    /// Encodes the entire file at once. The batches get `epoch` (0 in `bootstrap.checkpoint`), and `version` selects each record's version.
     #[must_use]
     pub fn encode(
         &self,
@@ -93,21 +93,21 @@ impl Checkpoint {
             .map(|record| (record.clone(), version(record)));
         let records: Vec<_> = records.collect();
         let mut writer = CheckpointWriter::new(&head, epoch, now_ms);
-        for piece in records.chunks(BATCH_RECORDS) {
-            writer.add(piece);
+        for chunk in records.chunks(BATCH_RECORDS) {
+            writer.add(chunk);
         }
         writer.finish()
     }
 
-    /// Reads the bytes of a file, in one go.
+    /// Decodes an entire file at once.
     ///
     /// # Errors
     /// A checksum is wrong, header or footer is missing, or a record cannot be read.
     pub fn decode(file: &Bytes) -> Result<Checkpoint, String> {
         let mut reader = CheckpointReader::new(file.clone());
         let mut records = Vec::new();
-        while let Some(piece) = reader.go_on()? {
-            records.extend(piece);
+        while let Some(chunk) = reader.resume()? {
+            records.extend(chunk);
         }
         let Head {
             last_timestamp,
@@ -123,12 +123,12 @@ impl Checkpoint {
     }
 }
 
-/// What stands before the records of a checkpoint.
+/// The control data that precedes the records of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// When the last record of the log that is in it was written, in ms.
+    /// The timestamp of the last log record that it covers, in ms.
     pub last_timestamp: i64,
-    /// Its `kraft.version`; 0 if it says nothing of it.
+    /// Its `kraft.version`; 0 if it has no such record.
     pub kraft_version: i16,
     /// Its voters; `None` without dynamic voters.
     pub voters: Option<VotersRecord>,
@@ -137,9 +137,9 @@ pub struct Head {
 /// Reads a checkpoint batch by batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointReader {
-    /// What was read before the records so far; whole when the first records have come.
+    /// The head as read so far. It is complete once the first metadata records have been returned.
     pub head: Head,
-    left: Bytes,
+    remaining: Bytes,
     next: Offset,
     begun: bool,
     ended: bool,
@@ -151,19 +151,19 @@ impl CheckpointReader {
     pub fn new(file: Bytes) -> CheckpointReader {
         CheckpointReader {
             head: Head::default(),
-            left: file,
+            remaining: file,
             next: Offset(0),
             begun: false,
             ended: false,
         }
     }
 
-    /// The records of the next batch (none of a control batch); `None` after the footer.
+    /// The records of the next batch, which are empty for a control batch; `None` after the footer.
     ///
     /// # Errors
     /// A checksum is wrong, header or footer is missing, or a record cannot be read.
-    pub fn go_on(&mut self) -> Result<Option<Vec<MetadataRecord>>, String> {
-        let Some(view) = batch::batches(&self.left).next() else {
+    pub fn resume(&mut self) -> Result<Option<Vec<MetadataRecord>>, String> {
+        let Some(view) = batch::batches(&self.remaining).next() else {
             return if self.ended {
                 Ok(None)
             } else {
@@ -177,7 +177,7 @@ impl CheckpointReader {
                 self.next
             ));
         }
-        // Offsets precede what the checksum covers.
+        // The checksum does not cover the base offset.
         if view.header.base_offset != self.next {
             return Err(format!(
                 "found offset {}, expected {}",
@@ -188,11 +188,11 @@ impl CheckpointReader {
             return Err("records follow its footer".to_owned());
         }
         self.next = view.header.next_offset();
-        self.left = self.left.slice(view.bytes.len()..);
+        self.remaining = self.remaining.slice(view.bytes.len()..);
         let mut records = Vec::new();
         for Batch { content, .. } in decode(&view.bytes)? {
             match content {
-                Content::Records(own) if self.begun => records = own,
+                Content::Records(decoded) if self.begun => records = decoded,
                 Content::Records(_) => return Err("it does not begin with a header".to_owned()),
                 Content::Control(controls) => {
                     controls.into_iter().for_each(|control| self.take(control))
@@ -226,7 +226,7 @@ pub struct CheckpointWriter {
 }
 
 impl CheckpointWriter {
-    /// A file with `head`. `epoch` goes into the batches.
+    /// Starts a file with `head`. Its batches get `epoch`.
     #[must_use]
     pub fn new(head: &Head, epoch: LeaderEpoch, now_ms: i64) -> CheckpointWriter {
         let mut writer = CheckpointWriter {
@@ -250,14 +250,14 @@ impl CheckpointWriter {
         writer
     }
 
-    /// Adds a batch of `records`, each in its version; nothing if there are none.
+    /// Adds `records` as one batch, each in its given version. Does nothing if there are none.
     pub fn add(&mut self, records: &[(MetadataRecord, i16)]) {
         if !records.is_empty() {
             self.push(&encode_records(records, self.now_ms), records.len());
         }
     }
 
-    /// The file's bytes.
+    /// Adds the footer and returns the file's bytes.
     #[must_use]
     pub fn finish(mut self) -> Bytes {
         let foot = [Control::SnapshotFooter(SnapshotFooterRecord::default())];
@@ -265,7 +265,7 @@ impl CheckpointWriter {
         self.bytes.freeze()
     }
 
-    /// Adds a batch at the next offset. Base offset and epoch precede what the checksum covers.
+    /// Adds a batch at the next offset. The checksum does not cover the base offset and epoch, so it stays valid.
     fn push(&mut self, batch: &Bytes, records: usize) {
         let length = i32::try_from(batch.len() - batch::LOG_OVERHEAD).unwrap_or(i32::MAX);
         self.bytes

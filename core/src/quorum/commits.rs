@@ -1,15 +1,15 @@
-//! What is committed is handed on, in the order of the log, each batch once.
+//! Emits committed batches as events, in log order, each exactly once.
 //!
-//! A leader has its own batches at hand; whatever another leader wrote, or an earlier life, is read from the log, a piece a step. Owns no
-//! rule of what is committed.
+//! A leader keeps the batches that it appended in memory. Those of another leader or a previous incarnation are read from the log, one chunk
+//! per step. This module does not decide the high watermark.
 
 use super::divergence::Witness;
 use super::{
-    Batch, Content, Control, MetadataLog, PIECE_BYTES, Quorum, QuorumEvent, Role, records,
+    Batch, CHUNK_BYTES, Content, Control, MetadataLog, Quorum, QuorumEvent, Role, records,
 };
 use crate::event::{ClusterEvent, Event};
 use crate::ids::Offset;
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::log::{Read, ReadError, ReadOutcome, Records};
 
 impl Quorum {
@@ -18,74 +18,74 @@ impl Quorum {
         self.in_flight.iter()
     }
 
-    /// Hands on what was committed since; of what must be read, the next piece.
-    pub(super) fn hand_on<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| self.handing.is_none()) else {
+    /// Applies the newly committed batches that are in memory, and reads the next chunk of the others.
+    pub(super) fn apply_committed<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        let Some(log) = self.log.filter(|_| self.apply_read.is_none()) else {
             return;
         };
         let end = self.high_watermark;
-        while let Some(batch) = self.next_of_leader(end) {
-            self.hand(cx, batch, true);
+        while let Some(batch) = self.next_local_batch(end) {
+            self.apply_batch(cx, batch, true);
         }
-        let handed = self.handed;
+        let applied = self.applied;
         let below = self
             .in_flight
             .front()
             .map_or(end, |first| end.min(first.base));
-        if handed >= below {
+        if applied >= below {
             return;
         }
         let read = Read {
-            from: handed,
-            max_bytes: PIECE_BYTES,
+            from: applied,
+            max_bytes: CHUNK_BYTES,
             below,
             at_least_one: true,
             skips_empty: false,
-            room: Room::Quorum,
+            component: Component::Quorum,
         };
         match store.read(cx, log, read) {
-            Ok(ReadOutcome::Ready(records)) => self.on_committed_piece(cx, Ok(records)),
-            Ok(ReadOutcome::Later(id)) => self.handing = Some(id),
-            Err(error) => self.on_committed_piece(cx, Err(error)),
+            Ok(ReadOutcome::Ready(records)) => self.on_committed_chunk(cx, Ok(records)),
+            Ok(ReadOutcome::Later(id)) => self.apply_read = Some(id),
+            Err(error) => self.on_committed_chunk(cx, Err(error)),
         }
     }
 
-    fn next_of_leader(&mut self, end: Offset) -> Option<Batch> {
-        let handed = self.handed;
-        let is_next = |batch: &mut Batch| batch.base == handed && batch.last < end;
+    fn next_local_batch(&mut self, end: Offset) -> Option<Batch> {
+        let applied = self.applied;
+        let is_next = |batch: &mut Batch| batch.base == applied && batch.last < end;
         self.in_flight.pop_front_if(is_next)
     }
 
-    /// Takes a piece of the log that is committed; the next comes with the next step.
-    pub(super) fn on_committed_piece(&mut self, cx: &mut Cx, piece: Result<Records, ReadError>) {
-        if piece == Err(ReadError::Stopping) {
+    /// Applies a chunk of committed batches. The next step reads the next chunk.
+    pub(super) fn on_committed_chunk(&mut self, cx: &mut Cx, chunk: Result<Records, ReadError>) {
+        if chunk == Err(ReadError::Stopping) {
             return;
         }
-        let batches = piece
+        let batches = chunk
             .map_err(|error| format!("the metadata log cannot be read: {error:?}"))
             .and_then(|records| records::decode(&records.parts.to_bytes()));
         let batches = match batches {
             Ok(batches) if !batches.is_empty() => batches,
             Ok(_) => {
-                let at = self.handed;
+                let at = self.applied;
                 return self.fail(format!("the metadata log has no record at offset {at}"));
             }
             Err(message) => return self.fail(message),
         };
         for batch in batches {
-            // Of the last one a part may be read twice: what was handed on is not again.
-            if batch.base == self.handed && batch.last < self.high_watermark {
-                self.hand(cx, batch, false);
+            // A read may overlap the previous one, so skip batches that are already applied.
+            if batch.base == self.applied && batch.last < self.high_watermark {
+                self.apply_batch(cx, batch, false);
             }
         }
-        if self.handed < self.high_watermark {
+        if self.applied < self.high_watermark {
             self.resume_at = Some(cx.now.mono);
         }
     }
 
-    /// `own`: this node wrote it as the leader that it is.
-    fn hand(&mut self, cx: &mut Cx, batch: Batch, own: bool) {
-        self.handed = batch.last.next();
+    /// `is_local`: this node appended the batch in the epoch that it now leads.
+    fn apply_batch(&mut self, cx: &mut Cx, batch: Batch, is_local: bool) {
+        self.applied = batch.last.next();
         self.snapshots.last_timestamp = batch.timestamp;
         let Batch {
             base,
@@ -100,7 +100,7 @@ impl Quorum {
             timestamp,
         });
         match batch.content {
-            Content::Records(records) if own => {
+            Content::Records(records) if is_local => {
                 self.events.push_back(QuorumEvent::Committed {
                     last,
                     epoch,
@@ -114,7 +114,7 @@ impl Quorum {
             }),
             Content::Control(controls) => {
                 let opens = matches!(controls.first(), Some(Control::LeaderChange(_)));
-                if own && opens && matches!(self.role, Role::Leader(_)) {
+                if is_local && opens && matches!(self.role, Role::Leader(_)) {
                     self.events.push_back(QuorumEvent::Leads { epoch });
                 }
                 // A node that catches up does not report the sets that were superseded.

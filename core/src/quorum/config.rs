@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
 use crate::config::{Config, Listener};
 use crate::ids::{NodeId, Uuid};
-use crate::io::{ListenerBoot, Room};
+use crate::io::{Component, ListenerBoot};
 use crate::peer::SetupTimeout;
 
 /// The properties of the quorum.
@@ -24,9 +24,10 @@ pub struct QuorumConfig {
     pub is_broker: bool,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
-    /// `controller.quorum.election.timeout.ms`: a voter that knows no leader stands after this time, or up to twice as long.
+    /// `controller.quorum.election.timeout.ms`: a voter without a leader starts an election after one to two times this.
     pub election_timeout: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: a leader that did not answer for so long is given up, and one that a majority did not ask.
+    /// `controller.quorum.fetch.timeout.ms`: a follower abandons a leader that is silent for this long. A leader resigns if a majority has not
+    /// fetched for 1.5 times this.
     pub fetch_timeout: Duration,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
@@ -34,7 +35,7 @@ pub struct QuorumConfig {
     pub setup_timeout: SetupTimeout,
     /// `sasl.mechanism.controller.protocol`, if the controller listener has SASL.
     pub mechanism: Option<trialog_sasl::Mechanism>,
-    /// `controller.quorum.election.backoff.max.ms`: who was not elected stands again within this time.
+    /// `controller.quorum.election.backoff.max.ms`: the maximum backoff after a lost election.
     pub election_backoff_max: Duration,
     /// The first of `controller.listener.names`, by which this node reaches the voters.
     pub listener: String,
@@ -57,7 +58,7 @@ impl QuorumConfig {
     #[must_use]
     pub fn of(config: &Config, bound: &[ListenerBoot]) -> QuorumConfig {
         let at_least =
-            |name: &str, least: u64| u64::try_from(config.int(name)).unwrap_or(least).max(least);
+            |name: &str, min: u64| u64::try_from(config.int(name)).unwrap_or(min).max(min);
         let time = |name: &str| Duration::from_millis(at_least(name, 1));
         let with_binding = |mut listener: Listener| {
             let bound = bound.iter().find(|bound| bound.name == listener.name);
@@ -80,7 +81,7 @@ impl QuorumConfig {
             election_timeout: time("controller.quorum.election.timeout.ms"),
             fetch_timeout: time("controller.quorum.fetch.timeout.ms"),
             setup_timeout: SetupTimeout::of(config),
-            mechanism: config.channel_mechanism(Room::Quorum.channel()),
+            mechanism: config.channel_mechanism(Component::Quorum.channel()),
             request_timeout: time("controller.quorum.request.timeout.ms"),
             election_backoff_max: time("controller.quorum.election.backoff.max.ms"),
             bootstrap_servers: servers

@@ -16,7 +16,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::follower::Fetching;
-use super::{Asked, CheckpointReader, Control, MetadataLog, Phase, Quorum, QuorumEvent, Role};
+use super::{
+    CheckpointReader, Control, MetadataLog, Phase, Quorum, QuorumEvent, Role, SentRequest,
+};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::log::ReadId;
@@ -40,7 +42,7 @@ pub(super) struct Witness {
     pub timestamp: i64,
 }
 
-/// What this node knows about its history, apart from the high watermark.
+/// The evidence about this node's history, apart from the high watermark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Divergence {
     /// The files on disk show the log to be committed below this offset.
@@ -144,7 +146,7 @@ impl Quorum {
             leader,
             request.into(),
             timeout,
-            Asked::Witness { epoch },
+            SentRequest::Witness { epoch },
         );
         true
     }
@@ -166,13 +168,15 @@ impl Quorum {
         };
         let records = partition.records.unwrap_or_default().to_bytes();
         let first = batch::batches(&records).next().and_then(Result::ok);
-        let differs = self.divergence.witness.is_some_and(|own| {
-            let is_committed = own.base < self.committed_end();
+        let differs = self.divergence.witness.is_some_and(|local| {
+            let is_committed = local.base < self.committed_end();
             match first.as_ref().map(Witness::of) {
-                Some(theirs) if theirs == own => false,
+                Some(theirs) if theirs == local => false,
                 // A later leader may have replaced an uncommitted batch. The leader compares no epochs for offset 0.
-                Some(theirs) if own.base == Offset(0) => is_committed || theirs.epoch == own.epoch,
-                Some(theirs) => is_committed || theirs.epoch <= own.epoch,
+                Some(theirs) if local.base == Offset(0) => {
+                    is_committed || theirs.epoch == local.epoch
+                }
+                Some(theirs) => is_committed || theirs.epoch <= local.epoch,
                 // The leader has trimmed that offset, or has not reached it. The next fetch decides.
                 None => is_committed && partition.diverging_epoch.epoch >= 0,
             }
@@ -237,8 +241,8 @@ impl Quorum {
              To keep this node's metadata, stop all nodes, and either put the controller's original disk back, or run `trialog recover --from DIR` on the controller, with a copy of this node's log directory. \
              To continue with the controller's metadata instead, stop all nodes, run `trialog recover` on the controller, so that it repeats no producer id or epoch, and then `trialog recover --join` on every other node: partitions of topics that the controller lacks are then renamed to *-stray and no longer served"
         );
-        // Only a snapshot is judged by this broker's registration and topics.
-        let message = match self.copying.is_some() && !self.is_voter() {
+        // Only the check of a snapshot uses this broker's registration and topics.
+        let message = match self.snapshot_fetch.is_some() && !self.is_voter() {
             true => format!(
                 "the active controller knows neither this broker nor its topics. If this broker was unregistered and its topics were deleted, run `trialog recover --join` on it, and start it. Otherwise {message}"
             ),
@@ -269,7 +273,7 @@ impl Quorum {
 /// True if `broker` has partitions of `topics`, and the snapshot has neither its registration nor any of them.
 fn lacks_broker(snapshot: Bytes, broker: NodeId, topics: &BTreeSet<Uuid>) -> bool {
     let mut reader = CheckpointReader::new(snapshot);
-    let mut records = std::iter::from_fn(|| reader.go_on().ok().flatten()).flatten();
+    let mut records = std::iter::from_fn(|| reader.resume().ok().flatten()).flatten();
     !topics.is_empty()
         && !records.any(|record| match record {
             MetadataRecord::RegisterBroker(record) => record.broker_id == broker.0,

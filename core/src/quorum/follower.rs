@@ -1,15 +1,13 @@
-//! A follower copies the leader's log: it fetches, appends, syncs, and only then asks for more, so that what it asks from is what it has
-//! synced. KIP-595.
+//! Replicates the leader's log. A follower fetches, appends and syncs before it fetches again, so its fetch offset is always synced. KIP-595.
 //!
-//! Where its log has something that the leader's has not, that goes first: the leader tells up to where both are the same. Nothing that was
-//! committed can go so.
+//! If its log has diverged, the leader returns the diverging epoch, and the follower truncates first. It never truncates committed records.
 
 use std::time::Duration;
 
 use super::joining::Joining;
 use super::membership::address_in;
 use super::voting::TOPIC;
-use super::{Asked, MetadataLog, Phase, Quorum, Role, SnapshotId, records};
+use super::{MetadataLog, Phase, Quorum, Role, SentRequest, SnapshotId, records};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
@@ -26,24 +24,24 @@ use crate::wire::{
 };
 use crate::work::ValidBatch;
 
-/// So long the leader may wait for something new before it answers, in ms. As with Kafka.
+/// The `max_wait_ms` of a Fetch, as in Kafka.
 const WAIT_MS: i32 = 500;
-/// At most so many bytes are fetched at a time. As with Kafka.
+/// The `max_bytes` of a Fetch, as in Kafka.
 const FETCH_BYTES: i32 = 8 << 20;
-/// After an answer that brought nothing to go on with.
-pub(super) const PAUSE: Duration = Duration::from_millis(50);
+/// The backoff after a failed request.
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What a follower knows of its leader.
+/// A follower's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Following {
     pub(super) leader: NodeId,
-    /// When it last answered as the leader, or was found.
-    pub(super) heard_at: Instant,
-    /// It has answered since it was found: until then this node knows no more of it than whoever asks for votes.
-    pub(super) answers: bool,
+    /// The time of the leader's last successful response, or when this node began to follow it.
+    pub(super) last_contact_at: Instant,
+    /// The leader has responded since this node began to follow it. Until then there is no evidence that it is alive, so pre-votes are granted.
+    pub(super) has_responded: bool,
     pub(super) fetching: Fetching,
-    /// This node has everything that was committed when the leader last answered.
-    pub(super) complete: bool,
+    /// This node has caught up with a high watermark of the leader's epoch.
+    pub(super) is_caught_up: bool,
     pub(super) joining: Joining,
     /// Until then an observer trusts that the leader has its history. After a failure or a pause, another process may respond.
     pub(super) verified_until: Instant,
@@ -51,19 +49,19 @@ pub(super) struct Following {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fetching {
-    /// Once this time has come, and everything is synced.
+    /// The next Fetch is sent at this time, or later when the log is synced.
     Due(Instant),
-    Asked,
+    InFlight,
     /// The leader's batch at the offset of the witness is requested.
     Verifying,
-    /// The log is being cut.
+    /// The log is being truncated.
     Truncating,
-    /// A snapshot comes in the place of the log.
-    Copying,
+    /// A snapshot is being fetched to replace the log.
+    Snapshot,
 }
 
 /// Why fetched records were not appended.
-enum CopyError {
+enum AppendFailure {
     /// The log is closing. This is normal during a shutdown, so it is not logged.
     Stopping,
     /// Any other reason, for the operator.
@@ -71,7 +69,7 @@ enum CopyError {
 }
 
 impl Quorum {
-    /// Somebody else leads.
+    /// Becomes a follower of `leader` in `epoch`.
     pub(super) fn follow<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -93,10 +91,10 @@ impl Quorum {
         (self.state.epoch, self.state.leader) = (epoch, leader);
         self.become_role(Role::Follower(Following {
             leader,
-            heard_at: cx.now.mono,
-            answers: false,
+            last_contact_at: cx.now.mono,
+            has_responded: false,
             fetching: Fetching::Due(cx.now.mono),
-            complete: false,
+            is_caught_up: false,
             joining: Joining::default(),
             verified_until: Instant(0),
         }));
@@ -105,35 +103,35 @@ impl Quorum {
         self.fetch_if_due(cx, store);
     }
 
-    pub(super) fn follower_due(&self, following: &Following) -> Instant {
-        let silent = following.heard_at + self.config.fetch_timeout;
-        let silent = silent.max(self.search.next_at);
+    pub(super) fn follower_deadline(&self, following: &Following) -> Instant {
+        let deadline = following.last_contact_at + self.config.fetch_timeout;
+        let deadline = deadline.max(self.search.next_at);
         match following.fetching {
-            Fetching::Due(at) if self.synced >= self.next && !self.is_saving() => silent.min(at),
-            _ => silent,
+            Fetching::Due(at) if self.synced >= self.next && !self.is_saving() => deadline.min(at),
+            _ => deadline,
         }
     }
 
-    pub(super) fn follower_wakes<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+    pub(super) fn on_follower_timer<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let Role::Follower(following) = &self.role else {
             return;
         };
-        if cx.now.mono.since(following.heard_at) >= self.config.fetch_timeout {
-            if self.may_stand() {
+        if cx.now.mono.since(following.last_contact_at) >= self.config.fetch_timeout {
+            if self.may_campaign() {
                 cx.out.mark(Mark::LeaderLost);
                 let pre_vote = !cx.mutants.has(Mutant::SkipPreVote);
-                return self.stand(cx, store, pre_vote);
+                return self.start_election(cx, store, pre_vote);
             }
             self.seek_leader(cx, store);
         }
         self.fetch_if_due(cx, store);
     }
 
-    /// Fetches what comes next, if it is time and everything before is synced.
+    /// Sends the next Fetch if it is due and the log is synced.
     pub(super) fn fetch_if_due<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let synced = self.synced >= self.next || cx.mutants.has(Mutant::FetchBeforeSync);
-        let takes_part = self.phase == Phase::Voting && !self.is_storing_copy();
-        let ready = takes_part && synced && !self.is_saving();
+        let is_active = self.phase == Phase::Voting && !self.is_storing_snapshot();
+        let ready = is_active && synced && !self.is_saving();
         let Role::Follower(following) = &self.role else {
             return;
         };
@@ -141,9 +139,9 @@ impl Quorum {
         if !ready || !is_due {
             return;
         }
-        if self.blank && following.complete {
-            // From now on it can vote: no committed record is missing.
-            self.blank = false;
+        if self.lacks_state && following.is_caught_up {
+            // No committed record is missing, so this node can vote from now on.
+            self.lacks_state = false;
             return self.save(cx, store);
         }
         let (leader, epoch, from) = (following.leader, self.state.epoch, self.next);
@@ -153,13 +151,13 @@ impl Quorum {
         self.reconcile_membership(cx);
         let request = self.fetch_request(store, WAIT_MS, FETCH_BYTES);
         let wait = Duration::from_millis(u64::from(WAIT_MS.unsigned_abs()));
-        let patience = self.config.request_timeout + wait;
+        let timeout = self.config.request_timeout + wait;
         if let Role::Follower(following) = &mut self.role {
-            following.fetching = Fetching::Asked;
-            following.verified_until = cx.now.mono + patience;
+            following.fetching = Fetching::InFlight;
+            following.verified_until = cx.now.mono + timeout;
         }
-        let waiter = Asked::Fetch { epoch, from };
-        self.send(cx, leader, request.into(), patience, waiter);
+        let waiter = SentRequest::Fetch { epoch, from };
+        self.send(cx, leader, request.into(), timeout, waiter);
     }
 
     /// A Fetch from the end of this node's log.
@@ -198,7 +196,7 @@ impl Quorum {
         }
     }
 
-    /// Takes what other voters answered.
+    /// Handles the responses from other nodes.
     pub(super) fn take_replies<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         while let Some(reply) = self.peers.next_reply() {
             self.on_reply(cx, store, &reply);
@@ -209,75 +207,85 @@ impl Quorum {
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        reply: &Reply<Asked>,
+        reply: &Reply<SentRequest>,
     ) {
         let from = reply.from;
-        let answer = reply.outcome.as_ref().ok();
-        self.contacts.on_reply(from, answer.is_some());
+        let response = reply.outcome.as_ref().ok();
+        self.contacts.on_reply(from, response.is_some());
         match reply.waiter {
-            Asked::Vote { epoch, pre } => {
-                if let Some(answer) = answer.and_then(|answer| answer.read::<VoteRequest>()) {
-                    self.report_cluster_id(cx, store, from, answer.error_code);
-                    self.voted(cx, store, from, (epoch, pre), &answer);
-                } else if pre && reply.outcome == Err(Failure::Refused) && self.peers.knows(from) {
+            SentRequest::Vote { epoch, pre } => {
+                if let Some(response) = response.and_then(|response| response.read::<VoteRequest>())
+                {
+                    self.report_cluster_id(cx, store, from, response.error_code);
+                    self.on_vote_response(cx, store, from, (epoch, pre), &response);
+                } else if pre && reply.outcome == Err(Failure::NotSent) && self.peers.knows(from) {
                     // A voter without pre-vote (Kafka 3.9) responds only to a real election (KIP-996).
                     self.count_vote(cx, store, from, (epoch, pre), true);
                 }
             }
-            Asked::BeginEpoch { epoch: _ } => {
-                let answer = answer.and_then(|answer| answer.read::<BeginQuorumEpochRequest>());
-                let Some(answer) = answer else {
+            SentRequest::BeginEpoch { epoch: _ } => {
+                let response =
+                    response.and_then(|response| response.read::<BeginQuorumEpochRequest>());
+                let Some(response) = response else {
                     return;
                 };
-                self.report_cluster_id(cx, store, from, answer.error_code);
-                if let Some(told) = answer
+                self.report_cluster_id(cx, store, from, response.error_code);
+                if let Some(partition) = response
                     .topics
                     .first()
                     .and_then(|topic| topic.partitions.first())
                 {
-                    let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
-                    self.hears(cx, store, epoch, leader, address_in!(answer, leader));
+                    let (epoch, leader) = (
+                        LeaderEpoch(partition.leader_epoch),
+                        NodeId(partition.leader_id),
+                    );
+                    self.on_epoch_report(cx, store, epoch, leader, address_in!(response, leader));
                 }
             }
-            Asked::Versions => {
-                let response = answer.and_then(|answer| answer.read::<ApiVersionsRequest>());
+            SentRequest::Versions => {
+                let response = response.and_then(|response| response.read::<ApiVersionsRequest>());
                 self.on_versions(cx, store, response);
             }
-            Asked::Membership { epoch, api } => self.on_membership_reply(cx, epoch, api, reply),
-            Asked::Fetch { epoch, .. } | Asked::Witness { epoch } => {
-                let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
-                if let Some(answer) = &answer {
-                    self.report_cluster_id(cx, store, from, answer.error_code);
+            SentRequest::Membership { epoch, api } => {
+                self.on_membership_reply(cx, epoch, api, reply)
+            }
+            SentRequest::Fetch { epoch, .. } | SentRequest::Witness { epoch } => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                if let Some(response) = &response {
+                    self.report_cluster_id(cx, store, from, response.error_code);
                 }
-                if answer.is_none() && !self.may_stand() {
+                if response.is_none() && !self.may_campaign() {
                     self.seek_leader(cx, store);
                 }
                 match reply.waiter {
-                    Asked::Fetch { from, .. } => self.fetched(cx, store, (epoch, from), answer),
-                    _ => self.on_witness(cx, store, epoch, answer),
+                    SentRequest::Fetch { from, .. } => {
+                        self.on_fetch_response(cx, store, (epoch, from), response)
+                    }
+                    _ => self.on_witness(cx, store, epoch, response),
                 }
             }
-            Asked::Leader => {
-                let answer = answer.and_then(|answer| answer.read::<FetchRequest>());
-                if let Some(answer) = &answer {
-                    self.report_cluster_id(cx, store, from, answer.error_code);
+            SentRequest::Leader => {
+                let response = response.and_then(|response| response.read::<FetchRequest>());
+                if let Some(response) = &response {
+                    self.report_cluster_id(cx, store, from, response.error_code);
                 }
-                self.on_leader_named(cx, store, from, answer);
+                self.on_leader_named(cx, store, from, response);
             }
-            Asked::Snapshot { epoch, position } => {
-                let answer = answer.and_then(|answer| answer.read::<FetchSnapshotRequest>());
-                self.on_snapshot_piece(cx, store, (epoch, position), answer);
+            SentRequest::Snapshot { epoch, position } => {
+                let response =
+                    response.and_then(|response| response.read::<FetchSnapshotRequest>());
+                self.on_snapshot_chunk(cx, store, (epoch, position), response);
             }
-            Asked::EndEpoch { epoch, is_retry } => {
+            SentRequest::EndEpoch { epoch, is_retry } => {
                 // The idle connection to a voter that has rebooted fails at its first use.
-                if answer.is_none() && !is_retry && epoch == self.state.epoch {
+                if response.is_none() && !is_retry && epoch == self.state.epoch {
                     let voter = self.voters().get(from).map(|voter| voter.key);
                     let request = self.end_epoch_request(voter.as_slice());
-                    self.tell(
+                    self.send_when_saved(
                         cx,
                         from,
                         request,
-                        Asked::EndEpoch {
+                        SentRequest::EndEpoch {
                             epoch,
                             is_retry: true,
                         },
@@ -287,48 +295,51 @@ impl Quorum {
         }
     }
 
-    /// The leader has answered a fetch, or has not.
-    pub(super) fn fetched<L: MetadataLog>(
+    /// Handles the leader's Fetch response; `None` if the request failed.
+    pub(super) fn on_fetch_response<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         (epoch, from): (LeaderEpoch, Offset),
-        answer: Option<FetchResponse>,
+        response: Option<FetchResponse>,
     ) {
         let Role::Follower(following) = &self.role else {
             return;
         };
-        if epoch != self.state.epoch || following.fetching != Fetching::Asked || from != self.next {
+        if epoch != self.state.epoch
+            || following.fetching != Fetching::InFlight
+            || from != self.next
+        {
             return;
         }
-        let Some(told) = self.accept_response(cx, store, answer) else {
+        let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
-        if told.diverging_epoch.epoch >= 0 {
-            return self.diverged(cx, store, &told);
+        if partition.diverging_epoch.epoch >= 0 {
+            return self.on_diverging_epoch(cx, store, &partition);
         }
-        if told.snapshot_id.end_offset >= 0 {
+        if partition.snapshot_id.end_offset >= 0 {
             let id = SnapshotId {
-                end: Offset(told.snapshot_id.end_offset),
-                epoch: LeaderEpoch(told.snapshot_id.epoch),
+                end: Offset(partition.snapshot_id.end_offset),
+                epoch: LeaderEpoch(partition.snapshot_id.epoch),
             };
             let recoveries = |offset: Offset| offset.0 / super::checkpoint::RECOVERY_OFFSET_STEP;
             if self.next > Offset(0) && recoveries(id.end) > recoveries(self.next) {
                 return self.fail(super::startup::predates_recovery(self.next));
             }
             if id.end > self.high_watermark && !cx.mutants.has(Mutant::PassOverSnapshot) {
-                self.begin_copy(cx, store, id);
+                self.begin_snapshot_fetch(cx, store, id);
             }
             return;
         }
         self.set_fetching(Fetching::Due(cx.now.mono));
         self.clear_divergence(cx, store);
-        let records = told.records.unwrap_or_default();
-        if let Err(error) = self.copy(cx, store, &records) {
+        let records = partition.records.unwrap_or_default();
+        if let Err(error) = self.append_fetched(cx, store, &records) {
             if let Role::Follower(following) = &mut self.role {
                 following.fetching = Fetching::Due(cx.now.mono + Duration::from_secs(1));
             }
-            if let CopyError::Rejected(why) = error {
+            if let AppendFailure::Rejected(why) = error {
                 super::note(
                     cx,
                     format!(
@@ -342,16 +353,17 @@ impl Quorum {
             return self.fail(message);
         }
         let rule = Mutant::ReplayUncommitted;
-        let told_end = cx
-            .mutants
-            .instead(rule, Offset(told.high_watermark), || self.next);
-        if told_end > self.high_watermark {
-            self.high_watermark = told_end.min(self.next);
+        let leader_high_watermark =
+            cx.mutants
+                .instead(rule, Offset(partition.high_watermark), || self.next);
+        if leader_high_watermark > self.high_watermark {
+            self.high_watermark = leader_high_watermark.min(self.next);
         }
         self.save_committed_end(cx, store);
-        let complete = told_end <= self.next && self.is_of_epoch(store, told_end);
+        let is_caught_up =
+            leader_high_watermark <= self.next && self.is_of_epoch(store, leader_high_watermark);
         if let Role::Follower(following) = &mut self.role {
-            following.complete |= complete;
+            following.is_caught_up |= is_caught_up;
         }
         self.advance(cx, store);
         self.fetch_if_due(cx, store);
@@ -367,7 +379,7 @@ impl Quorum {
         let Role::Follower(following) = &mut self.role else {
             return None;
         };
-        following.fetching = Fetching::Due(cx.now.mono + PAUSE);
+        following.fetching = Fetching::Due(cx.now.mono + RETRY_BACKOFF);
         let verified_until = std::mem::take(&mut following.verified_until);
         let mut response = response.filter(|response| response.error_code == ErrorCode::NONE)?;
         let topic = std::mem::take(&mut response.responses).into_iter().next()?;
@@ -380,12 +392,13 @@ impl Quorum {
             return None;
         }
         following.verified_until = verified_until;
-        self.heard(cx);
+        self.on_leader_contact(cx);
         self.lost_state.reports.clear();
         Some(partition)
     }
 
-    /// Is a record of the present epoch committed below `end`? A leader that was just elected may not know yet what was committed before.
+    /// Is a record of the current epoch below `end`? Until one is committed, a new leader's high watermark may lag behind the committed
+    /// records.
     fn is_of_epoch<L: MetadataLog>(&self, store: &L, end: Offset) -> bool {
         let epoch = self.state.epoch;
         let former = LeaderEpoch(epoch.0 - 1);
@@ -394,12 +407,12 @@ impl Quorum {
     }
 
     /// Appends batches as the leader wrote them.
-    fn copy<L: MetadataLog>(
+    fn append_fetched<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         records: &Parts,
-    ) -> Result<(), CopyError> {
+    ) -> Result<(), AppendFailure> {
         let Some(log) = self.log.filter(|_| !records.is_empty()) else {
             return Ok(());
         };
@@ -410,18 +423,18 @@ impl Quorum {
                 break;
             }
             let view =
-                view.map_err(|error| CopyError::Rejected(format!("invalid batch: {error:?}")))?;
+                view.map_err(|error| AppendFailure::Rejected(format!("invalid batch: {error:?}")))?;
             let header = view.header;
             if header.base_offset != self.next || header.leader_epoch > self.state.epoch {
-                return Err(CopyError::Rejected(format!(
+                return Err(AppendFailure::Rejected(format!(
                     "received a batch at offset {} in epoch {}, expected offset {}",
                     header.base_offset, header.leader_epoch, self.next
                 )));
             }
             let batch = ValidBatch::trusted(&view.bytes).filter(|_| view.crc_holds());
             let batch =
-                batch.ok_or_else(|| CopyError::Rejected("a batch is damaged".to_owned()))?;
-            let controls = records::controls(&view).map_err(CopyError::Rejected)?;
+                batch.ok_or_else(|| AppendFailure::Rejected("a batch is damaged".to_owned()))?;
+            let controls = records::controls(&view).map_err(AppendFailure::Rejected)?;
             let append = Append {
                 batch,
                 epoch: header.leader_epoch,
@@ -430,9 +443,9 @@ impl Quorum {
             let appended = store.append(cx, log, append);
             let appended = appended.map_err(|error| {
                 if matches!(error, AppendError::Stopping) {
-                    CopyError::Stopping
+                    AppendFailure::Stopping
                 } else {
-                    CopyError::Rejected(error.to_string())
+                    AppendFailure::Rejected(error.to_string())
                 }
             })?;
             self.snapshots.note_bytes(view.bytes.len());
@@ -442,15 +455,20 @@ impl Quorum {
         Ok(())
     }
 
-    /// The leader's log differs from ours: up to where?
-    fn diverged<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, told: &PartitionData) {
+    /// Truncates the log to the point where it diverges from the leader's.
+    fn on_diverging_epoch<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        partition: &PartitionData,
+    ) {
         let Some(log) = self.log else {
             return;
         };
-        let theirs = &told.diverging_epoch;
-        let (_, own) = store.epoch_end(log, LeaderEpoch(theirs.epoch));
-        let same = Offset(theirs.end_offset).min(own.max(Offset(0)));
-        if same < self.committed_end() || same >= self.next {
+        let diverging = &partition.diverging_epoch;
+        let (_, local_end) = store.epoch_end(log, LeaderEpoch(diverging.epoch));
+        let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
+        if common_end < self.committed_end() || common_end >= self.next {
             return self.reject_leader(cx, store);
         }
         if cx.mutants.has(Mutant::KeepDivergingTail) {
@@ -461,7 +479,7 @@ impl Quorum {
             following.fetching = Fetching::Truncating;
         }
         self.truncating = true;
-        store.truncate(cx, log, same);
+        store.truncate(cx, log, common_end);
     }
 
     pub(super) fn set_fetching(&mut self, fetching: Fetching) {
@@ -470,14 +488,14 @@ impl Quorum {
         }
     }
 
-    /// The leader has answered.
-    pub(super) fn heard(&mut self, cx: &Cx) {
+    /// Records a successful response from the leader.
+    pub(super) fn on_leader_contact(&mut self, cx: &Cx) {
         if let Role::Follower(following) = &mut self.role {
-            (following.heard_at, following.answers) = (cx.now.mono, true);
+            (following.last_contact_at, following.has_responded) = (cx.now.mono, true);
         }
     }
 
-    /// The log was cut: it ends here now.
+    /// The truncation has finished, and the log ends at `end`.
     pub(super) fn on_truncated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, end: Offset) {
         (self.next, self.synced, self.truncating) = (end, end, false);
         self.divergence.truncate(end);

@@ -3,7 +3,7 @@
 use super::{Phase, Quorum, Role};
 
 impl Quorum {
-    /// Asserts the invariants of a node that takes part in the quorum.
+    /// Asserts the invariants of a node that has finished its startup.
     ///
     /// # Panics
     /// If one is broken, which is a bug of the node.
@@ -12,8 +12,8 @@ impl Quorum {
             return;
         }
         let (applied, committed, synced, end) =
-            (self.handed, self.high_watermark, self.synced, self.next);
-        // A lone voter applies its whole log before it commits the first record of its epoch.
+            (self.applied, self.high_watermark, self.synced, self.next);
+        // A single voter applies its entire log before it commits the first record of its epoch.
         assert!(
             (applied <= committed || self.is_alone()) && committed <= end && synced <= end,
             "the metadata log is applied to {applied}, committed to {committed}, synced to {synced} and ends at {end}"

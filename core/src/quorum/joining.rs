@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use super::voters::listeners_of;
-use super::{Asked, Quorum, Role};
+use super::{Quorum, Role, SentRequest};
 use crate::ids::LeaderEpoch;
 use crate::io::Cx;
-use crate::peer::{Ask, Failure, Reply};
+use crate::peer::{Failure, PeerRequest, Reply};
 use crate::time::Instant;
 use crate::wire::{
     AddRaftVoterRequest, ApiKey, ErrorCode, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
@@ -39,7 +39,7 @@ impl Quorum {
         };
         let (leader, joining) = (following.leader, &following.joining);
         // Until the log has caught up, its voter set may be outdated.
-        let is_due = following.complete && !joining.in_flight && joining.next_at <= cx.now.mono;
+        let is_due = following.is_caught_up && !joining.in_flight && joining.next_at <= cx.now.mono;
         if !is_due || !self.config.is_controller {
             return;
         }
@@ -51,13 +51,13 @@ impl Quorum {
             return;
         };
         let (epoch, api) = (self.state.epoch, request.api());
-        self.tell(cx, leader, request, Asked::Membership { epoch, api });
+        self.send_when_saved(cx, leader, request, SentRequest::Membership { epoch, api });
         if let Role::Follower(following) = &mut self.role {
             following.joining.in_flight = true;
         }
     }
 
-    fn membership_request(&self, has_updated: bool) -> Option<Ask> {
+    fn membership_request(&self, has_updated: bool) -> Option<PeerRequest> {
         let (me, is_dynamic) = (self.replica_key(), self.kraft_version() > 0);
         let (known, cluster_id) = (self.voters().get(me.id), self.cluster_id.clone());
         if self.is_voter() {
@@ -85,13 +85,13 @@ impl Quorum {
         }
         Some(match known {
             // This node was a voter with its previous disk.
-            Some(previous) => Ask::from(RemoveRaftVoterRequest {
+            Some(previous) => PeerRequest::from(RemoveRaftVoterRequest {
                 cluster_id,
                 voter_id: me.id.0,
                 voter_directory_id: previous.key.directory,
                 ..Default::default()
             }),
-            None => Ask::from(AddRaftVoterRequest {
+            None => PeerRequest::from(AddRaftVoterRequest {
                 cluster_id,
                 timeout_ms: i32::try_from(self.config.request_timeout.as_millis())
                     .unwrap_or(i32::MAX),
@@ -110,7 +110,7 @@ impl Quorum {
         cx: &mut Cx,
         epoch: LeaderEpoch,
         api: ApiKey,
-        reply: &Reply<Asked>,
+        reply: &Reply<SentRequest>,
     ) {
         let Role::Follower(following) = &mut self.role else {
             return;
@@ -119,7 +119,7 @@ impl Quorum {
             return;
         }
         let result = match (&reply.outcome, api) {
-            (Err(Failure::Refused), _) => Some((ErrorCode::UNSUPPORTED_VERSION, None)),
+            (Err(Failure::NotSent), _) => Some((ErrorCode::UNSUPPORTED_VERSION, None)),
             (Err(_), _) => None,
             (Ok(response), ApiKey::AddRaftVoter) => response
                 .read::<AddRaftVoterRequest>()

@@ -1,13 +1,13 @@
-//! The leader of an epoch: the record that opens it, what each voter has synced, and the high watermark that follows from that.
+//! The leader of an epoch: its leader change record, the voters' progress, and the high watermark.
 //!
-//! Every voter counts by what it has synced, the leader too: else a power cut of all could leave a majority without a record that was
-//! committed. A leader that a majority does not ask any more leads no more: it could not know of another.
+//! Each voter, including the leader, counts with its synced offset. Otherwise a power loss of all nodes could leave a majority without a
+//! committed record. A leader resigns when a majority stops fetching, because it would not learn of a successor.
 
 use super::changes::version_and_voters;
 use super::progress::Replicas;
 use super::voters::listeners_of;
 use super::voting::TOPIC;
-use super::{Asked, Batch, Control, MetadataLog, Phase, Quorum, ReplicaKey, Role, VoterSet};
+use super::{Batch, Control, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, VoterSet};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::{NodeId, Offset};
 use crate::io::Cx;
@@ -20,29 +20,29 @@ use crate::wire::{
     begin_quorum_epoch_request, end_quorum_epoch_request,
 };
 
-/// What a leader knows of its epoch.
+/// A leader's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Leading {
-    /// Its first record is in the log.
+    /// The epoch's first record is appended.
     pub(super) opened: bool,
-    /// Where: what is committed is known once that is.
+    /// The offset of that record. The high watermark is reliable once the record is committed.
     pub(super) first: Offset,
-    /// Whose votes it has.
+    /// The voters that elected this leader.
     votes: Vec<NodeId>,
     pub(super) replicas: Replicas,
     /// The static voters that have sent UpdateRaftVoter to this leader.
     pub(super) reported: VoterSet,
-    /// When the followers are looked at next.
-    pub(super) looks_at: Instant,
+    /// The time of the next [`Quorum::check_quorum`].
+    pub(super) check_at: Instant,
 }
 
 impl Quorum {
-    /// Elected, by these votes: the epoch opens once `quorum-state` says so.
+    /// Becomes the leader with these votes. The epoch opens once `quorum-state` is synced.
     pub(super) fn lead<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, votes: Vec<NodeId>) {
         let me = self.config.node_id;
         self.state.leader = me;
         self.state.set_vote(None);
-        self.blank = false;
+        self.lacks_state = false;
         self.lost_state.reports.clear();
         self.become_role(Role::Leader(Leading {
             opened: false,
@@ -50,13 +50,13 @@ impl Quorum {
             votes,
             replicas: Replicas::default(),
             reported: VoterSet::default(),
-            looks_at: cx.now.mono,
+            check_at: cx.now.mono,
         }));
         self.track_voters(cx);
         self.save(cx, store);
     }
 
-    /// The leader's voter set is new.
+    /// Starts to track the progress of any new voters.
     pub(super) fn track_voters(&mut self, cx: &Cx) {
         let voters = self.other_voters();
         if let Role::Leader(leading) = &mut self.role {
@@ -115,29 +115,29 @@ impl Quorum {
                     leader,
                     epoch,
                 }));
-            self.look_at_followers(cx);
+            self.check_quorum(cx);
         }
     }
 
-    /// Tells those who have not asked lately that this node leads, and resigns if they are a majority.
-    pub(super) fn look_at_followers(&mut self, cx: &mut Cx) {
+    /// Resigns if a majority has not fetched recently. Otherwise sends BeginQuorumEpoch to the silent voters.
+    pub(super) fn check_quorum(&mut self, cx: &mut Cx) {
         if self.is_removed() {
             return self.resign(cx);
         }
         let timeout = self.config.fetch_timeout;
         let (epoch, needed) = (self.state.epoch, self.voters().majority());
-        let (mut others, own_vote) = (self.other_voters(), usize::from(self.is_voter()));
+        let (mut others, local_vote) = (self.other_voters(), usize::from(self.is_voter()));
         let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        leading.looks_at = cx.now.mono + timeout / 4;
+        leading.check_at = cx.now.mono + timeout / 4;
         let replicas = &leading.replicas;
         let silent_for = |voter: &ReplicaKey| cx.now.mono.since(replicas.get(*voter).active_at);
-        // Kafka's one and a half fetch timeouts (KIP-835): the followers give up their leader after one.
+        // 1.5 fetch timeouts, as in Kafka (KIP-835). Followers abandon their leader after one.
         let active = others
             .iter()
             .filter(|voter| silent_for(voter) < timeout * 3 / 2);
-        if active.count() + own_vote < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
+        if active.count() + local_vote < needed && !cx.mutants.has(Mutant::LeadWithoutMajority) {
             cx.out.mark(Mark::ControllerResigned);
             super::note(cx, "This node resigned as the active controller: a majority of voters has not fetched from it in time. Check the other controllers and the network.".to_owned());
             return self.unattached(cx);
@@ -166,12 +166,12 @@ impl Quorum {
                 ),
                 ..Default::default()
             };
-            self.tell(cx, voter.id, request, Asked::BeginEpoch { epoch });
+            self.send_when_saved(cx, voter.id, request, SentRequest::BeginEpoch { epoch });
         }
     }
 
-    /// The high watermark follows what a majority has synced. Nothing of an earlier epoch is committed before the first record of this one is
-    /// (Raft, figure 8): only batches of this epoch are in flight.
+    /// Advances the high watermark to the offset that a majority has synced. Records of an earlier epoch commit only with the first record of
+    /// this one (Raft, figure 8), because `in_flight` has only batches of this epoch.
     pub(super) fn advance<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         if let Role::Leader(leading) = &self.role {
             let common = self.majority_end(cx, &leading.replicas);
@@ -189,12 +189,12 @@ impl Quorum {
             && let Role::Leader(leading) = &mut self.role
         {
             // It resigns in the next step, after the followers have received the high watermark.
-            leading.looks_at = cx.now.mono;
+            leading.check_at = cx.now.mono;
         }
         if let Some(log) = self.log {
             store.note_high_watermark(log, self.high_watermark);
         }
-        self.hand_on(cx, store);
+        self.apply_committed(cx, store);
     }
 
     /// The offset below which a majority of the voters has synced the log. A leader that is not a voter does not count.
@@ -203,16 +203,16 @@ impl Quorum {
         let voters = cx
             .mutants
             .instead(rule, self.voters(), || self.committed_voters());
-        let own = cx
+        let local_end = cx
             .mutants
             .instead(Mutant::CountOwnUnsynced, self.synced, || self.next);
         let ends = voters.keys().map(|voter| match voter.matches(me) {
-            true => own,
+            true => local_end,
             false => replicas.get(voter).end,
         });
         let mut ends: Vec<Offset> = ends.collect();
         if !voters.contains(me) && cx.mutants.has(Mutant::CountRemovedLeader) {
-            ends.push(own);
+            ends.push(local_end);
         }
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.get(voters.majority() - 1)
@@ -220,7 +220,7 @@ impl Quorum {
             .unwrap_or(Offset(0))
     }
 
-    /// The node stops: another voter should lead, the one first that has most.
+    /// Stops this node's part in the quorum. A leader resigns first, unless it is the only voter.
     pub fn stop(&mut self, cx: &mut Cx) {
         if self.phase != Phase::Voting || (self.is_alone() && matches!(self.role, Role::Leader(_)))
         {
@@ -240,12 +240,12 @@ impl Quorum {
             std::cmp::Reverse((leading.replicas.get(*voter).end, voter.id))
         });
         let request = self.end_epoch_request(&successors);
-        let sent = Asked::EndEpoch {
+        let sent = SentRequest::EndEpoch {
             epoch: self.state.epoch,
             is_retry: false,
         };
         for voter in self.other_voters() {
-            self.tell(cx, voter.id, request.clone(), sent);
+            self.send_when_saved(cx, voter.id, request.clone(), sent);
         }
         self.unattached(cx);
     }

@@ -76,7 +76,7 @@ impl Quorum {
         match is_restored {
             // The next start may no longer see those signs.
             true => store.remove_file(cx, log, state_file::COPY_NAME),
-            false => (self.state, self.blank) = (copy.state, false),
+            false => (self.state, self.lacks_state) = (copy.state, false),
         }
     }
 
@@ -90,9 +90,9 @@ impl Quorum {
         if !std::mem::take(&mut self.lost_state.is_missing) || log_end == Offset(0) {
             return;
         }
-        self.blank |= self.last_epoch(store) > self.state.epoch;
-        self.blank = self.blank && !cx.mutants.has(Mutant::VoteWithoutState);
-        let (level, result) = match (self.is_alone(), self.blank) {
+        self.lacks_state |= self.last_epoch(store) > self.state.epoch;
+        self.lacks_state = self.lacks_state && !cx.mutants.has(Mutant::VoteWithoutState);
+        let (level, result) = match (self.is_alone(), self.lacks_state) {
             (true, _) => (
                 Level::Info,
                 "This node is the only voter, and continues from its metadata log.",
@@ -146,7 +146,7 @@ impl Quorum {
         if !self.unreported_voters().is_empty() || cx.mutants.has(Mutant::AwaitLeaderWithoutState) {
             return;
         }
-        self.blank = false;
+        self.lacks_state = false;
         self.lost_state.min_log_end = self.lost_state.reports.values().copied().max();
         if self.state.leader == NodeId::NONE {
             // The forgotten vote may be from this epoch.
@@ -165,7 +165,7 @@ impl Quorum {
 
     /// Does this node have metadata, but no record of its votes?
     pub(super) fn is_surveying(&self) -> bool {
-        self.blank && self.config.is_controller && self.next > Offset(0)
+        self.lacks_state && self.config.is_controller && self.next > Offset(0)
     }
 
     /// The voters whose report the survey still needs.

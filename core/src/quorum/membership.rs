@@ -1,4 +1,4 @@
-//! This node's view of the membership: who votes, and at which address each node is reached.
+//! This node's view of the membership: the voters, and the address of each node.
 
 use super::voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};
 use super::{KRAFT_VERSION_MAX, Quorum};
@@ -73,7 +73,7 @@ impl Quorum {
 
     /// May this node start an election? A removed voter may until it knows that its removal is committed, because it could be the only
     /// node with that record (Ongaro's dissertation, section 4.2.2).
-    pub(super) fn may_stand(&self) -> bool {
+    pub(super) fn may_campaign(&self) -> bool {
         let mut sets = self.history.since(self.high_watermark);
         self.config.is_controller && sets.any(|entry| entry.voters.contains(self.replica_key()))
     }
@@ -125,7 +125,7 @@ impl Quorum {
     pub fn advertised_listeners(&self) -> Vec<Listener> {
         let config = &self.config;
         let voter = self.voters().get(config.node_id);
-        // The only voter's recorded host may be its own earlier choice, which nobody else could correct.
+        // The only voter's recorded host may be its own earlier choice, which no other node could correct.
         let voter = voter.filter(|_| self.is_voter() && !self.is_alone());
         let resolve = |(listener, bound_host): &(Listener, String)| {
             let mut listener = listener.clone();

@@ -1,16 +1,16 @@
-//! The metadata log as a quorum keeps it: KRaft (KIP-595), with static or dynamic voters (KIP-853).
+//! The metadata quorum: KRaft (KIP-595), with static or dynamic voters (KIP-853).
 //!
-//! Owns the epoch (in `quorum-state`, on disk before anything of it leaves this node), who leads it, the leader-change record that opens
-//! an epoch, the order in which batches are handed on, and the high watermark: what a majority of the voters has synced. One voter is the
-//! degenerate case: it elects itself, and its own log is the majority. Knows nothing of what the records mean.
+//! Owns the epoch and its leader, the leader change record that opens an epoch, the order in which batches are applied, and the high watermark,
+//! which is the offset that a majority of the voters has synced. An epoch is synced to `quorum-state` before any message of it is sent. A
+//! single voter elects itself and is its own majority. The quorum does not interpret metadata records.
 
 mod changes;
 pub mod checkpoint;
 mod cluster_id;
 mod commits;
 mod config;
-mod copying;
 mod divergence;
+mod fetch_snapshot;
 mod follower;
 mod history;
 mod invariants;
@@ -40,10 +40,10 @@ pub use changes::{AppendedChange, Rejection};
 use checkpoint::CheckpointReader;
 pub use checkpoint::{Checkpoint, SnapshotId};
 pub use config::QuorumConfig;
-use copying::Copying;
+use fetch_snapshot::SnapshotFetch;
 pub(crate) use outage::Outage;
 pub use records::{Batch, Content, Control};
-pub use serving::Fetched;
+pub use serving::FetchOutcome;
 pub use state_file::QuorumState;
 pub use store::{DirectoryOrigin, MetadataLog};
 pub(crate) use voters::endpoints_of;
@@ -63,10 +63,10 @@ use voting::Campaign;
 
 use crate::event::{Event, Level};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
-use crate::io::{Cx, Room, Wake};
+use crate::io::{Component, Cx, Wake};
 use crate::log::{Append, AppendError, LogEvent, Origin, ReadError, ReadId, Records};
 use crate::mutant::Mutant;
-use crate::peer::{Ask, Peers};
+use crate::peer::{PeerRequest, Peers};
 use crate::time::Instant;
 use crate::wire::{ApiKey, MetadataRecord, Str};
 use crate::work::ValidBatch;
@@ -74,13 +74,14 @@ use crate::work::ValidBatch;
 /// The greatest `kraft.version` that is implemented: voters as records, with the directory of each (KIP-853).
 pub const KRAFT_VERSION_MAX: i16 = 1;
 
-/// How much of the log is read at a time when it is replayed, in bytes: some hundred records.
-const PIECE_BYTES: u32 = 64 << 10;
+/// The size of one read during replay: a few hundred records.
+const CHUNK_BYTES: u32 = 64 << 10;
 
-/// What the quorum tells: what is in the log already, that it leads, what it committed since.
+/// The quorum's output to the node: replayed records, leadership changes and commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumEvent {
-    /// A batch of metadata records that an earlier life or another leader wrote. It is committed; that of a lone voter is when it leads.
+    /// A batch of metadata records from a previous incarnation or another leader. It is committed, except on a single voter, where it commits
+    /// with [`QuorumEvent::Leads`].
     Loaded {
         /// Offset of its last record.
         last: Offset,
@@ -89,18 +90,18 @@ pub enum QuorumEvent {
         /// Its records.
         records: Vec<MetadataRecord>,
     },
-    /// The first record of this node's epoch is committed, and with it everything that was loaded: the controller may write.
+    /// The first record of this node's epoch is committed, and with it all loaded records. The controller may write.
     Leads {
         /// The new epoch.
         epoch: LeaderEpoch,
     },
     /// The log has other voters, whose requests this node must serve from now on.
     Joined,
-    /// Everything comes anew, up to [`QuorumEvent::Whole`]: the leader's log begins after the end of this one.
-    Anew,
-    /// The snapshot that took the place of the log is handed on.
-    Whole,
-    /// This node leads no more. What it appended and no event has called committed may be lost, or be committed by another leader.
+    /// The leader's snapshot replaces the log. The image must be rebuilt from the events up to [`QuorumEvent::SnapshotLoaded`].
+    SnapshotStarted,
+    /// All records of the snapshot that replaced the log have been emitted.
+    SnapshotLoaded,
+    /// This node is no longer the leader. Its uncommitted appends may be lost, or be committed by another leader.
     Resigned,
     /// A batch of metadata records that this node appended as the leader is committed.
     Committed {
@@ -111,11 +112,11 @@ pub enum QuorumEvent {
         /// Its records.
         records: Vec<MetadataRecord>,
     },
-    /// The node cannot go on: what, why, what to do.
+    /// The node cannot continue. The message gives the problem, its cause and the remedy.
     Fatal(String),
 }
 
-/// How far the start has come.
+/// The progress of startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Stopped,
@@ -131,39 +132,39 @@ enum Phase {
     Snapshot(ReadId),
     /// The newest snapshot does not fit the log. It is read for its voters.
     Inspecting(ReadId),
-    /// The records of the snapshot are handed on.
+    /// The records of the snapshot are being emitted.
     Restoring,
-    /// The log is emptied, to begin behind this snapshot.
+    /// The log is being emptied, to start at the end of this snapshot.
     Emptying(SnapshotId),
     /// `bootstrap.checkpoint` is read.
     Bootstrap(ReadId),
     /// The log is searched for voter sets from this offset on; `None`: the next read is due.
     Scanning(Offset, Option<ReadId>),
-    /// A lone voter reads its log, all of which is committed when it leads; `None`: the next piece is due.
+    /// A single voter replays its log, all of which commits when it leads; `None`: the next read is due.
     Loading(Option<ReadId>),
-    /// It takes part: its [`Role`] says how.
+    /// Startup is complete, and the node acts in its [`Role`].
     Voting,
     Failed,
 }
 
-/// What a voter is in its epoch.
+/// A node's role in its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Role {
-    /// It knows no leader, and stands when its time comes.
+    /// It knows no leader. At `election_at` a voter starts an election, and an observer searches for the leader.
     Unattached {
-        stands_at: Instant,
+        election_at: Instant,
     },
-    /// It asks the others for their votes.
+    /// It requests votes or pre-votes.
     Candidate(Campaign),
-    /// It copies the leader's log.
+    /// It replicates the leader's log.
     Follower(Following),
     Leader(Leading),
 }
 
-/// What a request to another voter was for.
+/// The request to another node that a response belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Asked {
+pub enum SentRequest {
     Vote { epoch: LeaderEpoch, pre: bool },
     BeginEpoch { epoch: LeaderEpoch },
     Fetch { epoch: LeaderEpoch, from: Offset },
@@ -177,8 +178,8 @@ pub enum Asked {
 
 /// One voter or observer of the metadata quorum.
 ///
-/// Invariants: whatever leaves this node in an epoch, that epoch is in `quorum-state` on disk; no voter leads an epoch in two lives;
-/// `handed <= high_watermark <= next`.
+/// Invariants: an epoch is synced to `quorum-state` before any message of it is sent; no voter leads the same epoch in two incarnations;
+/// `applied <= high_watermark <= next`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
     config: QuorumConfig,
@@ -187,21 +188,21 @@ pub struct Quorum {
     directory_id: Uuid,
     cluster_id: Option<Str>,
     state: QuorumState,
-    /// This node has no record of its votes: it has never taken part, or it has lost `quorum-state` and not recovered from that yet.
-    blank: bool,
+    /// This node has no record of its votes: it has never been in the quorum, or it has lost `quorum-state` and not recovered from that yet.
+    lacks_state: bool,
     lost_state: LostState,
     divergence: Divergence,
     contacts: Contacts,
     role: Role,
-    /// The operator was told what that means.
+    /// A warning about why this node cannot vote or be elected has been logged.
     warned: bool,
     /// The writes of `quorum-state` and its copy that are in progress.
     saving: Vec<ReadId>,
-    /// It has changed since.
+    /// `state` has changed since those writes began.
     unsaved: bool,
-    /// What leaves when it is on disk.
-    held: Vec<(NodeId, Ask, Duration, Asked)>,
-    peers: Peers<Asked>,
+    /// The requests to send once `quorum-state` is synced, each with its destination and timeout.
+    held: Vec<(NodeId, PeerRequest, Duration, SentRequest)>,
+    peers: Peers<SentRequest>,
     /// The voters whose last response was INCONSISTENT_CLUSTER_ID.
     foreign_voters: BTreeSet<NodeId>,
     search: Search,
@@ -211,26 +212,26 @@ pub struct Quorum {
     /// The log is being truncated.
     truncating: bool,
     bootstrap: Vec<MetadataRecord>,
-    /// Where the next record goes; while the log is loaded, where to read on.
+    /// The log end offset. During startup, the offset at which replay continues.
     next: Offset,
     /// The log survives power loss up to here.
     synced: Offset,
     high_watermark: Offset,
-    /// Everything before it was handed on.
-    handed: Offset,
-    /// What comes next is read.
-    handing: Option<ReadId>,
-    /// Batches that were appended as the leader and not handed on, in order; those of control records too.
+    /// All batches below this offset have been emitted as events.
+    applied: Offset,
+    /// The read of committed batches that is in progress.
+    apply_read: Option<ReadId>,
+    /// The batches, including control batches, that this leader has appended and not applied yet, in log order.
     in_flight: VecDeque<Batch>,
     events: VecDeque<QuorumEvent>,
     snapshots: Snapshots,
-    /// A snapshot that comes from the leader.
-    copying: Option<Copying>,
-    /// What is restored takes the place of what was handed on before.
-    anew: bool,
+    /// The snapshot that is being fetched from the leader.
+    snapshot_fetch: Option<SnapshotFetch>,
+    /// The snapshot being restored replaces the records that were applied before.
+    is_replacing_image: bool,
     /// The epoch of the last record in the snapshot that was loaded.
     restored_epoch: LeaderEpoch,
-    /// The next piece is due.
+    /// When the next chunk of startup or replay is due.
     resume_at: Option<Instant>,
 }
 
@@ -245,8 +246,8 @@ impl Quorum {
             voted_directory: Uuid::ZERO,
         };
         let client_id = format!("controller-{}", config.node_id);
-        let peers =
-            Peers::new(Room::Quorum, client_id, config.setup_timeout).with_login(config.mechanism);
+        let peers = Peers::new(Component::Quorum, client_id, config.setup_timeout)
+            .with_login(config.mechanism);
         Quorum {
             history: VoterHistory::new(config.static_voter_set()),
             config,
@@ -255,13 +256,13 @@ impl Quorum {
             directory_id: Uuid::ZERO,
             cluster_id: None,
             state,
-            blank: true,
+            lacks_state: true,
             lost_state: LostState::default(),
             divergence: Divergence::default(),
             contacts: Contacts::default(),
             warned: false,
             role: Role::Unattached {
-                stands_at: Instant(u64::MAX),
+                election_at: Instant(u64::MAX),
             },
             saving: Vec::new(),
             unsaved: false,
@@ -276,24 +277,24 @@ impl Quorum {
             next: Offset(0),
             synced: Offset(0),
             high_watermark: Offset(0),
-            handed: Offset(0),
-            handing: None,
+            applied: Offset(0),
+            apply_read: None,
             in_flight: VecDeque::new(),
             events: VecDeque::new(),
             snapshots: Snapshots::default(),
-            copying: None,
-            anew: false,
+            snapshot_fetch: None,
+            is_replacing_image: false,
             restored_epoch: LeaderEpoch(0),
             resume_at: None,
         }
     }
 
-    /// The channel to the other voters has news.
+    /// Passes a connection event to `peers` through `act`, then handles the resulting responses.
     pub fn on_peers<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        act: impl FnOnce(&mut Peers<Asked>, &mut Cx),
+        act: impl FnOnce(&mut Peers<SentRequest>, &mut Cx),
     ) {
         act(&mut self.peers, cx);
         self.take_replies(cx, store);
@@ -301,7 +302,7 @@ impl Quorum {
 
     /// The connections to other voters.
     #[must_use]
-    pub fn peers(&self) -> &Peers<Asked> {
+    pub fn peers(&self) -> &Peers<SentRequest> {
         &self.peers
     }
 
@@ -313,25 +314,25 @@ impl Quorum {
         self.phase = Phase::State(store.read_file(cx, log, state_file::FILE_NAME));
     }
 
-    /// What happened, in order.
+    /// The next event, in order.
     pub fn next_event(&mut self) -> Option<QuorumEvent> {
         self.events.pop_front()
     }
 
-    /// The log that it keeps.
+    /// The metadata log.
     #[must_use]
     pub fn log(&self) -> Option<LogId> {
         self.log
     }
 
-    /// Is this node the one that may append?
+    /// Is this node a leader that may append?
     #[must_use]
     pub fn is_leading(&self) -> bool {
         let leads = matches!(&self.role, Role::Leader(leading) if leading.opened);
         leads && self.phase == Phase::Voting
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
@@ -347,7 +348,7 @@ impl Quorum {
         self.state.epoch
     }
 
-    /// Where the next record goes.
+    /// The log end offset.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.next
@@ -359,11 +360,11 @@ impl Quorum {
         self.high_watermark
     }
 
-    /// Has this node, as a follower, learnt everything that was committed when the leader last answered?
+    /// Has this follower caught up with the leader's epoch, and applied all records that it knows to be committed?
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let complete = matches!(&self.role, Role::Follower(following) if following.complete);
-        complete && self.handed >= self.high_watermark && self.events.is_empty()
+        let complete = matches!(&self.role, Role::Follower(following) if following.is_caught_up);
+        complete && self.applied >= self.high_watermark && self.events.is_empty()
     }
 
     /// The records that an empty cluster starts with; none if formatting wrote none.
@@ -372,37 +373,37 @@ impl Quorum {
         &self.bootstrap
     }
 
-    /// When it wants to be woken: the next piece of the log or of a snapshot is due, or something about the other voters.
+    /// The next wakeup: for a chunk of the log or of a snapshot, for the role's timer, or for a connection.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<(Instant, Wake)> {
-        let piece = self.resume_at.map(|at| (at, Wake::Continue));
+        let chunk = self.resume_at.map(|at| (at, Wake::Continue));
         if self.phase != Phase::Voting {
-            return piece;
+            return chunk;
         }
-        let role = self.role_due().map(|at| (at, Wake::Quorum));
-        let wakes = [piece, role, self.peers.next_wakeup()];
+        let role = self.role_deadline().map(|at| (at, Wake::Quorum));
+        let wakes = [chunk, role, self.peers.next_wakeup()];
         wakes.into_iter().flatten().min()
     }
 
-    /// Goes on with the next piece of the log or of a snapshot, if one is due, and with the other voters.
+    /// Processes the next chunk of the log or of a snapshot, if one is due, and then the expired timers.
     pub fn on_wakeup<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         if self.resume_at.take().is_some() {
             match self.phase {
                 Phase::Restoring => self.restore(cx, store),
                 Phase::Scanning(from, None) => self.scan(cx, store, from),
                 Phase::Loading(None) => self.load(cx, store),
-                Phase::Voting => self.hand_on(cx, store),
+                Phase::Voting => self.apply_committed(cx, store),
                 _ => {}
             }
         }
         if self.phase == Phase::Voting {
             self.peers.on_wakeup(cx);
             self.take_replies(cx, store);
-            self.role_wakes(cx, store);
+            self.on_role_timer(cx, store);
         }
     }
 
-    /// Takes what the store tells. False if it concerns others.
+    /// Handles an event of the log store. False if it is for another component.
     pub fn on_log_event<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -428,7 +429,7 @@ impl Quorum {
         }
     }
 
-    /// A file that was asked for is here. False if it is not ours.
+    /// Handles the result of a file read. False if the quorum did not request it.
     fn on_file_read<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -452,7 +453,7 @@ impl Quorum {
         true
     }
 
-    /// A file was replaced. False if it is not ours.
+    /// Handles the result of a file replacement. False if the quorum did not request it.
     fn on_file_replaced<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -462,18 +463,18 @@ impl Quorum {
     ) -> bool {
         if !self.saving.contains(&id) {
             return self.on_offset_written(id)
-                || self.on_copy_stored(cx, store, id, result)
+                || self.on_fetched_snapshot_stored(cx, store, id, result)
                 || self.on_snapshot_stored(cx, store, id, result);
         }
         match result {
             Ok(()) if self.saving.len() > 1 => self.saving.retain(|write| *write != id),
-            Ok(()) => self.saved(cx, store),
+            Ok(()) => self.on_saved(cx, store),
             Err(why) => self.fail(format!("quorum-state cannot be written: {why}. Repair the disk of the metadata log and start again")),
         }
         true
     }
 
-    /// A read of the log is done. False if it is not ours.
+    /// Handles the result of a log read. False if the quorum did not request it.
     fn on_read<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -481,21 +482,25 @@ impl Quorum {
         id: ReadId,
         result: &Result<Records, ReadError>,
     ) -> bool {
-        if self.handing.take_if(|handing| *handing == id).is_some() {
-            self.on_committed_piece(cx, result.clone());
+        if self
+            .apply_read
+            .take_if(|apply_read| *apply_read == id)
+            .is_some()
+        {
+            self.on_committed_chunk(cx, result.clone());
             return true;
         }
         match self.phase {
             Phase::Scanning(from, Some(read)) if read == id => {
                 self.on_scanned(cx, store, from, result.clone());
             }
-            Phase::Loading(Some(read)) if read == id => self.on_piece(cx, store, result.clone()),
+            Phase::Loading(Some(read)) if read == id => self.on_chunk(cx, store, result.clone()),
             _ => return false,
         }
         true
     }
 
-    /// The log survives a killed process up to `end`.
+    /// The log survives a process crash up to `end`.
     fn on_written<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -503,7 +508,7 @@ impl Quorum {
         log: LogId,
         end: Offset,
     ) -> bool {
-        // etcd #14370: a single voter that commits what its disk has not promised.
+        // etcd #14370: a single voter commits records that are not synced.
         if cx.mutants.has(Mutant::AckBeforeSync) {
             return self.on_durable(cx, store, log, end);
         }
@@ -529,7 +534,7 @@ impl Quorum {
         true
     }
 
-    /// A leader that cannot keep its log must stop.
+    /// Stops the node if the failed log is the metadata log.
     fn on_lost(&mut self, log: LogId, message: &str) -> bool {
         if self.log != Some(log) {
             return false;
@@ -538,8 +543,8 @@ impl Quorum {
         true
     }
 
-    /// Appends `records`, which must not be none, as one batch and names the offset of its last. They are committed when an event says
-    /// so. If the log takes nothing, an event says that the node cannot go on, and the offset is never committed.
+    /// Appends `records`, which must not be empty, as one batch and returns its last offset. [`QuorumEvent::Committed`] reports the commit. If
+    /// the append fails, [`QuorumEvent::Fatal`] follows and the offset never commits.
     pub fn append<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -578,9 +583,9 @@ impl Quorum {
         bytes: &Bytes,
         content: Content,
     ) -> Offset {
-        let batch = ValidBatch::trusted(bytes).expect("a batch that was just made is whole");
+        let batch = ValidBatch::trusted(bytes).expect("a batch that was just encoded is valid");
         let expected = Offset(self.next.0 + i64::from(batch.header.last_offset_delta));
-        // Whoever appends has not heard yet that another node leads: nothing is written, and nobody is told that it was.
+        // The caller has not seen `Resigned` yet. Nothing is written, and the offset is never reported as committed.
         let Some(log) = self.log.filter(|_| self.is_leading()) else {
             return expected;
         };
@@ -593,7 +598,7 @@ impl Quorum {
             Ok(appended) => {
                 assert_eq!(
                     appended.base, self.next,
-                    "nobody else appends to the metadata log"
+                    "only the quorum appends to the metadata log"
                 );
                 let batch = Batch {
                     base: appended.base,
@@ -606,15 +611,15 @@ impl Quorum {
                 self.snapshots.note_bytes(bytes.len());
                 self.in_flight.push_back(batch);
             }
-            // What comes too late for a stop is never committed, and nobody was promised it.
+            // An append during shutdown never commits, so it is never acknowledged.
             Err(AppendError::Stopping) => {}
             Err(error) => self.fail(format!("the metadata log cannot be appended to: {error}")),
         }
         expected
     }
 
-    /// The latest epoch that this voter has seen. KAFKA-10527: an epoch whose unsynced tail was lost must not be used again, so every life takes
-    /// a new one.
+    /// The latest epoch that this voter has seen. KAFKA-10527: an epoch whose unsynced tail was lost must not be reused, so every incarnation
+    /// leads a new one.
     fn last_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
         let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
         self.state.epoch.max(in_log).max(self.restored_epoch)

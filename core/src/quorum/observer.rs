@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::membership::address_in;
-use super::{Address, Asked, MetadataLog, Quorum, Role};
+use super::{Address, MetadataLog, Quorum, Role, SentRequest};
 use crate::ids::{LeaderEpoch, NodeId};
 use crate::io::Cx;
 use crate::mark::Mark;
@@ -50,8 +50,8 @@ impl Quorum {
         if is_due {
             self.search.next_at = cx.now.mono + BACKOFF;
         }
-        if let Role::Unattached { stands_at } = &mut self.role {
-            *stands_at = self.search.next_at;
+        if let Role::Unattached { election_at } = &mut self.role {
+            *election_at = self.search.next_at;
         }
         if is_due && !(self.leader().is_some() && cx.mutants.has(Mutant::ObserveDeadLeader)) {
             self.request_leader(cx, store);
@@ -74,7 +74,7 @@ impl Quorum {
         for node in nodes {
             if Some(node) != self.leader() && self.search.in_flight.insert(node) {
                 let request = self.fetch_request(store, 0, 0);
-                self.tell(cx, node, request, Asked::Leader);
+                self.send_when_saved(cx, node, request, SentRequest::Leader);
             }
         }
     }
@@ -149,7 +149,7 @@ impl Quorum {
                 self.unattached(cx);
             }
         }
-        self.hears(cx, store, epoch, leader, address)
+        self.on_epoch_report(cx, store, epoch, leader, address)
     }
 
     /// Names a voter or a bootstrap server at the start of a sentence.

@@ -25,7 +25,8 @@ impl Outage {
         let has_leader = match &quorum.role {
             Role::Leader(_) => true,
             Role::Follower(following) => {
-                following.answers && now.since(following.heard_at) < quorum.config.fetch_timeout
+                following.has_responded
+                    && now.since(following.last_contact_at) < quorum.config.fetch_timeout
             }
             Role::Unattached { .. } | Role::Candidate(_) => false,
         };
@@ -73,7 +74,7 @@ impl Contacts {
 }
 
 impl Quorum {
-    /// What this node can see of the cause of an outage, and what the operator can do, in complete sentences.
+    /// The visible cause of an outage and the advice for the operator, in complete sentences.
     fn outage_cause(&self) -> String {
         let mut sentences = Vec::from_iter(self.describe_moved_address());
         let mut missing = 0;
@@ -122,7 +123,7 @@ impl Quorum {
         Some(format!("Voter {voter} at {host}:{port} {problem}."))
     }
 
-    /// Says so if the other voters have an outdated address for this one.
+    /// Reports if the other voters have an outdated address for this one.
     fn describe_moved_address(&self) -> Option<String> {
         let is_recorded = self.kraft_version() > 0 && self.config.static_voters.is_empty();
         let voter = self.voters().get(self.config.node_id);

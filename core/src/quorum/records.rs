@@ -1,6 +1,6 @@
 //! Batches of the metadata log: Kafka's record batches with framed metadata records or control records (KIP-595, KIP-631).
 //!
-//! Owns both directions. Never compresses (as Kafka never does here) and never touches a file.
+//! Encodes and decodes them. Like Kafka, it never compresses them. It does no I/O.
 
 use bytes::Bytes;
 
@@ -22,10 +22,10 @@ const KRAFT_VOTERS: i16 = 6;
 /// The version of a control record's key, and of the control records that are written here.
 const CONTROL_VERSION: i16 = 0;
 
-/// One control record of the quorum's own.
+/// A KRaft control record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// The first record of an epoch: who leads.
+    /// The first record of an epoch. It names the leader.
     LeaderChange(LeaderChangeMessage),
     /// The first record of a snapshot.
     SnapshotHeader(SnapshotHeaderRecord),
@@ -35,11 +35,11 @@ pub enum Control {
     KRaftVersion(KRaftVersionRecord),
     /// The voters from here on (KIP-853).
     Voters(VotersRecord),
-    /// Of a type that is unknown here; passed over.
+    /// A record of an unknown type, which is skipped.
     Unknown(i16),
 }
 
-/// What a batch holds.
+/// The records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// Metadata records.
@@ -66,7 +66,7 @@ pub struct Batch {
 /// A batch of metadata records at base offset 0, ready to append; `records` must not be empty.
 ///
 /// # Panics
-/// If a record does not fit the version that it comes with: a broken rule of the controller.
+/// If a record cannot be encoded in its version, which is a bug in the controller.
 #[must_use]
 pub fn encode_records(records: &[(MetadataRecord, i16)], timestamp: i64) -> Bytes {
     let record = |(record, version): &(MetadataRecord, i16)| RecordToWrite {
@@ -100,7 +100,7 @@ pub fn encode_control(records: &[Control], timestamp: i64) -> Bytes {
 /// The batches of `block`, whose checksums the caller has checked.
 ///
 /// # Errors
-/// The block ends in the middle of a batch, or a record cannot be read: the sentence says where.
+/// The block ends inside a batch, or a record cannot be decoded. The message gives the position.
 pub fn decode(block: &Bytes) -> Result<Vec<Batch>, String> {
     batch::batches(block)
         .map(|view| {
@@ -133,18 +133,18 @@ fn decode_batch(view: &BatchView) -> Result<Batch, String> {
     if header.compression() != Some(Compression::None) {
         return Err("it is compressed".to_owned());
     }
-    let mut left = view.records();
+    let mut remaining = view.records();
     let mut records = Vec::new();
     let mut controls = Vec::new();
-    while !left.is_empty() {
-        let (key, value, size) = key_and_value(&left).ok_or("a record is truncated")?;
+    while !remaining.is_empty() {
+        let (key, value, size) = key_and_value(&remaining).ok_or("a record is truncated")?;
         if header.is_control() {
             controls.push(Control::decode(
                 key.unwrap_or_default(),
                 value.unwrap_or_default(),
             )?);
         } else {
-            // Copied out: what is kept of a record must not hold the whole block that it was read in.
+            // Copy the value, so that a retained record does not keep the entire read buffer alive.
             let value = Bytes::copy_from_slice(&value.ok_or("a record has no value")?);
             records.push(
                 MetadataRecord::decode_value(value)
@@ -152,7 +152,7 @@ fn decode_batch(view: &BatchView) -> Result<Batch, String> {
                     .0,
             );
         }
-        left = left.slice(size..);
+        remaining = remaining.slice(size..);
     }
     let count = records.len() + controls.len();
     if usize::try_from(header.count) != Ok(count)
@@ -242,7 +242,7 @@ fn read<M: Message>(value: Bytes) -> Result<M, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Key, value and size of the record at the front of `bytes`; `None` if it is cut off.
+/// The key, value and size of the first record in `bytes`; `None` if it is truncated.
 #[allow(clippy::type_complexity)]
 fn key_and_value(bytes: &Bytes) -> Option<(Option<Bytes>, Option<Bytes>, usize)> {
     let mut at = 0;

@@ -1,12 +1,12 @@
-//! The leader's log, read by those who copy it; and what is known of the quorum, for tools. KIP-595, KIP-642.
+//! Serves Fetch and DescribeQuorum for the metadata log. KIP-595, KIP-642.
 //!
-//! Holds no request: whoever asks waits elsewhere, and asks again when something has changed.
+//! Holds no request: `api` delays a fetch, and calls again when the state has changed.
 
 use super::progress::Progress;
 use super::voters::listeners_of;
 use super::{MetadataLog, Quorum, ReplicaKey, Role, SnapshotId};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::log::{Read, ReadId, ReadOutcome};
 use crate::mutant::Mutant;
 use crate::time::Now;
@@ -18,26 +18,26 @@ use crate::wire::fetch_response::{
 };
 use crate::wire::{ErrorCode, FetchRequest, Parts};
 
-/// What a replica that fetches is told.
+/// The outcome of a replica's fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fetched {
-    /// This, at once.
-    Told(Box<PartitionData>),
-    /// Nothing yet: it may wait.
-    Nothing(Box<PartitionData>),
-    /// This, with what the disk brings.
+pub enum FetchOutcome {
+    /// The response is ready.
+    Ready(Box<PartitionData>),
+    /// There is nothing new. The fetch may be delayed, and gets this response if it expires.
+    Empty(Box<PartitionData>),
+    /// The response is complete once this disk read has returned its records.
     Reading(ReadId, Box<PartitionData>),
 }
 
 impl Quorum {
-    /// A replica asks for the log from where its own ends.
+    /// Handles a replica's Fetch.
     pub fn on_fetch<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         request: &FetchRequest,
-    ) -> Fetched {
-        let mut told = PartitionData {
+    ) -> FetchOutcome {
+        let mut response = PartitionData {
             high_watermark: -1,
             current_leader: LeaderIdAndEpoch {
                 leader_id: self.leader().unwrap_or(NodeId::NONE).0,
@@ -48,11 +48,11 @@ impl Quorum {
             aborted_transactions: Some(Vec::new()),
             ..Default::default()
         };
-        let asked = request.topics.first();
-        let asked = asked.filter(|topic| topic.topic_id == Uuid::METADATA_TOPIC);
-        let asked = asked.and_then(|topic| topic.partitions.first());
-        let epoch = asked.map(|asked| LeaderEpoch(asked.current_leader_epoch));
-        told.error_code = match (epoch, self.log) {
+        let requested = request.topics.first();
+        let requested = requested.filter(|topic| topic.topic_id == Uuid::METADATA_TOPIC);
+        let requested = requested.and_then(|topic| topic.partitions.first());
+        let epoch = requested.map(|requested| LeaderEpoch(requested.current_leader_epoch));
+        response.error_code = match (epoch, self.log) {
             (None, _) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             (Some(epoch), _) if epoch != LeaderEpoch::NONE && epoch < self.state.epoch => {
                 ErrorCode::FENCED_LEADER_EPOCH
@@ -62,40 +62,42 @@ impl Quorum {
             (Some(_), None) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             (Some(_), Some(_)) => ErrorCode::NONE,
         };
-        let (Some(asked), Some(log), ErrorCode::NONE) = (asked, self.log, told.error_code) else {
-            return Fetched::Told(Box::new(told));
+        let (Some(requested), Some(log), ErrorCode::NONE) =
+            (requested, self.log, response.error_code)
+        else {
+            return FetchOutcome::Ready(Box::new(response));
         };
-        let from = Offset(asked.fetch_offset);
+        let from = Offset(requested.fetch_offset);
         let (start, _) = store.bounds(log);
-        told.log_start_offset = start.0;
-        let last = LeaderEpoch(asked.last_fetched_epoch);
+        response.log_start_offset = start.0;
+        let last = LeaderEpoch(requested.last_fetched_epoch);
         let oldest = self.snapshots.oldest();
-        // The log does not tell any more which record was the last one before its start; the snapshot that ends there does.
+        // Only the snapshot that ends at the log start has the epoch of the record before it.
         let differs = |id: SnapshotId| last < id.epoch || (from == id.end && last != id.epoch);
         let is_behind = from < start || oldest.is_some_and(differs);
         if start > Offset(0) && is_behind {
             if let Some(id) = self.snapshots.newest() {
-                told.snapshot_id = TheirSnapshotId {
+                response.snapshot_id = TheirSnapshotId {
                     end_offset: id.end.0,
                     epoch: id.epoch.0,
                     ..Default::default()
                 };
             }
-            return Fetched::Told(Box::new(told));
+            return FetchOutcome::Ready(Box::new(response));
         }
         let (epoch, end) = store.epoch_end(log, last);
-        // What a snapshot stands for is committed, and so the same everywhere.
+        // A snapshot covers only committed records, which cannot diverge.
         let follows_snapshot = self.snapshots.has(SnapshotId {
             end: from,
             epoch: last,
         });
         if from > Offset(0) && !follows_snapshot && (epoch < last || end < from) {
-            told.diverging_epoch = EpochEndOffset {
+            response.diverging_epoch = EpochEndOffset {
                 epoch: epoch.0.max(0),
                 end_offset: end.0.max(0),
                 ..Default::default()
             };
-            return Fetched::Told(Box::new(told));
+            return FetchOutcome::Ready(Box::new(response));
         }
         let replica = match request.replica_state.replica_id {
             -1 => request.replica_id,
@@ -104,44 +106,48 @@ impl Quorum {
         self.note_progress(
             cx,
             store,
-            ReplicaKey::new(replica, asked.replica_directory_id),
+            ReplicaKey::new(replica, requested.replica_directory_id),
             from,
         );
-        // A leader that has just started may know less than what is committed: it says nothing of it before its first record is.
-        let knows = self.has_committed_epoch();
-        let committed = if knows { self.high_watermark.0 } else { -1 };
-        told.high_watermark = committed;
-        told.last_stable_offset = committed;
+        // A new leader's high watermark may lag behind the committed records, so it reports none until its first record is committed.
+        let is_reliable = self.has_committed_epoch();
+        let committed = if is_reliable {
+            self.high_watermark.0
+        } else {
+            -1
+        };
+        response.high_watermark = committed;
+        response.last_stable_offset = committed;
         let read = Read {
             from,
-            max_bytes: u32::try_from(asked.partition_max_bytes).unwrap_or(0),
+            max_bytes: u32::try_from(requested.partition_max_bytes).unwrap_or(0),
             below: self.served_end(),
             at_least_one: true,
             skips_empty: false,
-            room: Room::Api,
+            component: Component::Api,
         };
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) if records.parts.is_empty() => {
-                // A replica that does not say what it knows to be committed is told when its wait is over.
-                let knows = Offset(asked.high_watermark);
-                match knows < Offset(committed) {
-                    true => Fetched::Told(Box::new(told)),
-                    false => Fetched::Nothing(Box::new(told)),
+                // A replica whose request has no high watermark learns the new one when its fetch expires.
+                let replica_high_watermark = Offset(requested.high_watermark);
+                match replica_high_watermark < Offset(committed) {
+                    true => FetchOutcome::Ready(Box::new(response)),
+                    false => FetchOutcome::Empty(Box::new(response)),
                 }
             }
             Ok(ReadOutcome::Ready(records)) => {
-                told.records = Some(records.parts);
-                Fetched::Told(Box::new(told))
+                response.records = Some(records.parts);
+                FetchOutcome::Ready(Box::new(response))
             }
-            Ok(ReadOutcome::Later(id)) => Fetched::Reading(id, Box::new(told)),
+            Ok(ReadOutcome::Later(id)) => FetchOutcome::Reading(id, Box::new(response)),
             Err(error) => {
-                told.error_code = ErrorCode(error.code());
-                Fetched::Told(Box::new(told))
+                response.error_code = ErrorCode(error.code());
+                FetchOutcome::Ready(Box::new(response))
             }
         }
     }
 
-    /// A replica has synced everything before `end`: it would not ask from there else.
+    /// Records a replica's fetch offset `end`. A replica fetches only from an offset that it has synced.
     fn note_progress<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -183,9 +189,9 @@ impl Quorum {
             .unwrap_or(replica)
     }
 
-    /// What a fetch that waits might wait for: a new record, a new high watermark, another leader.
+    /// The state whose change can complete a delayed fetch: the epoch, leadership, the served log end and the high watermark.
     #[must_use]
-    pub fn news(&self) -> (LeaderEpoch, bool, Offset, Offset) {
+    pub fn fetch_state(&self) -> (LeaderEpoch, bool, Offset, Offset) {
         let leads = self.is_leading();
         (
             self.state.epoch,
@@ -204,19 +210,19 @@ impl Quorum {
         }
     }
 
-    /// The quorum as its leader sees it; others name the leader.
+    /// The DescribeQuorum response. A node that does not lead only names the leader.
     #[must_use]
     pub fn describe(&self, now: Now) -> (Described, Vec<Node>) {
         let me = self.replica_key();
-        let mut told = Described {
+        let mut response = Described {
             leader_id: self.leader().unwrap_or(NodeId::NONE).0,
             leader_epoch: self.state.epoch.0,
             high_watermark: self.high_watermark.0,
             ..Default::default()
         };
         let Role::Leader(leading) = &self.role else {
-            told.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            return (told, Vec::new());
+            response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+            return (response, Vec::new());
         };
         let state = |(key, progress): (ReplicaKey, Progress)| ReplicaState {
             replica_id: key.id.0,
@@ -226,25 +232,25 @@ impl Quorum {
             last_caught_up_timestamp: progress.caught_up_at.map_or(-1, |at| at.wall.0),
             ..Default::default()
         };
-        let own = Progress {
+        let local = Progress {
             end: self.next,
             active_at: now.mono,
             fetched: Some((now, self.next)),
             caught_up_at: Some(now),
         };
         let voters = self.voters().keys().map(|key| match key.matches(me) {
-            true => (key, own),
+            true => (key, local),
             false => (key, leading.replicas.get(key)),
         });
-        told.current_voters = voters.map(state).collect();
+        response.current_voters = voters.map(state).collect();
         let mut observers = leading.replicas.observers(now.mono, self.voters());
-        observers.extend((!self.is_voter()).then_some((me, own)));
-        told.observers = observers.into_iter().map(state).collect();
+        observers.extend((!self.is_voter()).then_some((me, local)));
+        response.observers = observers.into_iter().map(state).collect();
         let nodes = self.voters().iter().map(|voter| Node {
             node_id: voter.key.id.0,
             listeners: listeners_of!(voter.endpoints, Listener),
             ..Default::default()
         });
-        (told, nodes.collect())
+        (response, nodes.collect())
     }
 }

@@ -1,6 +1,6 @@
-//! Snapshots of the metadata log (KIP-630): the start from the newest, writing a new one when the log has grown, and what may go then.
+//! Snapshots of the metadata log (KIP-630): loading the newest at startup, writing a new one when the log has grown, and retention.
 //!
-//! A snapshot is on disk before a record that it stands for may go. Both ways it is taken batch by batch, so that a step stays short
+//! A snapshot is on disk before any record that it covers is deleted. Snapshots are read and written batch by batch, so that a step stays short
 //! with a large image.
 
 use bytes::Bytes;
@@ -15,36 +15,36 @@ use crate::mutant::Mutant;
 use crate::time::Instant;
 use crate::wire::MetadataRecord;
 
-/// How many snapshots stay: the newest, and one to fall back on by hand.
+/// The number of snapshots to keep: the newest, and one for a manual fallback.
 const KEPT: usize = 2;
 
-/// What is known of the snapshots on disk, and what is under way.
+/// The snapshots on disk, and those being read or written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Snapshots {
     /// On disk, oldest first.
     taken: Vec<Taken>,
     reading: Option<(SnapshotId, Box<CheckpointReader>)>,
     writing: Option<Writing>,
-    /// Bytes of the log after the newest.
+    /// The bytes appended to the log since the newest snapshot.
     bytes_since: u64,
-    /// When the newest was taken, or this life began.
+    /// When the newest snapshot was taken, or this incarnation started.
     taken_at: Option<Instant>,
-    /// When the last committed record was written, in ms.
+    /// The timestamp of the last committed record, in ms.
     pub(super) last_timestamp: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Taken {
     id: SnapshotId,
-    /// Its last record was written no later, in ms.
+    /// An upper bound for the timestamp of its last record, in ms.
     last_timestamp: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Writing {
-    /// Put together batch by batch.
+    /// It is being encoded batch by batch.
     Encoding(SnapshotId, Box<CheckpointWriter>),
-    /// On its way to the disk.
+    /// It is being written to disk.
     Storing(SnapshotId, ReadId),
 }
 
@@ -54,7 +54,7 @@ impl Snapshots {
         self.taken.last().map(|taken| taken.id)
     }
 
-    /// The oldest on disk: the log goes back to its end.
+    /// The oldest on disk. The log has all records after it.
     pub(super) fn oldest(&self) -> Option<SnapshotId> {
         self.taken.first().map(|taken| taken.id)
     }
@@ -76,7 +76,7 @@ impl Snapshots {
 }
 
 impl Quorum {
-    /// Should the image be written down? Kafka's two reasons: so many bytes, or so long with something new.
+    /// Is a snapshot due? As in Kafka, either enough bytes were appended, or the interval has passed and the log has new records.
     #[must_use]
     pub fn is_snapshot_due(&self, now: Instant) -> bool {
         let Snapshots {
@@ -94,13 +94,12 @@ impl Quorum {
             || (interval > 0 && waited >= u128::from(interval))
     }
 
-    /// Begins to write down the image at `id`, which every committed record up to there has made. False if the newest snapshot holds it
-    /// already, or there is nothing in it.
+    /// Starts a snapshot of the image at `id`. False if the newest snapshot already covers that offset, or the image is empty.
     pub fn begin_snapshot(&mut self, cx: &mut Cx, id: SnapshotId) -> bool {
         self.snapshots.bytes_since = 0;
         self.snapshots.taken_at = Some(cx.now.mono);
         let newest = self.snapshots.taken.last();
-        // A follower may have copied much before it hears that the first record is committed: its image is still empty.
+        // A follower may replicate many records before it learns that the first is committed. Its image is still empty then.
         if id.end <= Offset(0) || newest.is_some_and(|newest| newest.id.end >= id.end) {
             return false;
         }
@@ -115,14 +114,14 @@ impl Quorum {
         true
     }
 
-    /// Adds the next of the records that give the image again: at most [`checkpoint::BATCH_RECORDS`] or a few more.
+    /// Adds the image's next records as one batch: at most about [`checkpoint::BATCH_RECORDS`].
     pub fn add_to_snapshot(&mut self, records: &[(MetadataRecord, i16)]) {
         if let Some(Writing::Encoding(_, writer)) = &mut self.snapshots.writing {
             writer.add(records);
         }
     }
 
-    /// Every record was added: the snapshot goes to disk.
+    /// Writes the snapshot to disk, after all its records were added.
     pub fn finish_snapshot<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.snapshots.writing = match (self.log, self.snapshots.writing.take()) {
             (Some(log), Some(Writing::Encoding(id, writer))) => {
@@ -133,8 +132,8 @@ impl Quorum {
         };
     }
 
-    /// A snapshot is on disk, or cannot be: the log stays as it is then, and the next one is tried when it is due. False if the
-    /// file was not ours.
+    /// Handles the result of a snapshot's write. After a failure the log is kept, and the next snapshot is tried when due. False for any other
+    /// file.
     pub(super) fn on_snapshot_stored<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -145,27 +144,27 @@ impl Quorum {
         let Some(Writing::Storing(id, _)) = self
             .snapshots
             .writing
-            .take_if(|writing| matches!(writing, Writing::Storing(_, own) if *own == read))
+            .take_if(|writing| matches!(writing, Writing::Storing(_, write) if *write == read))
         else {
             return false;
         };
         if result.is_ok() {
             let last_timestamp = self.snapshots.last_timestamp;
             self.snapshots.taken.push(Taken { id, last_timestamp });
-            self.retire(cx, store, id);
+            self.apply_retention(cx, store, id);
         }
         true
     }
 
-    /// Lets go what the newest snapshot makes superfluous: old snapshots, and the log before it if that has grown beyond its limit,
-    /// or if all that the snapshot before it holds is older than what is kept.
-    fn retire<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, newest: SnapshotId) {
+    /// Deletes old snapshots. Also deletes the log before the oldest remaining one, if the log exceeds `metadata.max.retention.bytes` or the
+    /// previous snapshot is older than `metadata.max.retention.ms`.
+    fn apply_retention<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, newest: SnapshotId) {
         let Some(log) = self.log else {
             return;
         };
         let old = self.snapshots.taken.len().saturating_sub(KEPT);
         let taken = &mut self.snapshots.taken;
-        let mut gone: Vec<Taken> = match old > 0 && cx.mutants.has(Mutant::KeepOldestSnapshots) {
+        let mut expired: Vec<Taken> = match old > 0 && cx.mutants.has(Mutant::KeepOldestSnapshots) {
             false => taken.drain(..old).collect(),
             true => taken.split_off(KEPT),
         };
@@ -183,9 +182,9 @@ impl Quorum {
                 u64::try_from(age).is_ok_and(|age| age > limit)
             });
         if too_old {
-            gone.push(self.snapshots.taken.remove(0));
+            expired.push(self.snapshots.taken.remove(0));
         }
-        for Taken { id, .. } in gone {
+        for Taken { id, .. } in expired {
             store.remove_file(cx, log, &id.file_name());
         }
         if too_large || too_old {
@@ -197,7 +196,7 @@ impl Quorum {
         }
     }
 
-    /// Looks for the newest snapshot, and clears away what an interrupted one left.
+    /// Finds the newest snapshot, and removes the files of interrupted ones.
     pub(super) fn find_snapshot<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -230,7 +229,7 @@ impl Quorum {
         match newest {
             Some(id) if id.end > end || has_diverged(id) => {
                 match self.config.static_voters.len() > 1 {
-                    true => self.begin_behind(cx, store, log, id),
+                    true => self.reset_to_snapshot(cx, store, log, id),
                     false => {
                         self.phase = Phase::Inspecting(store.read_file(cx, log, &id.file_name()));
                     }
@@ -259,12 +258,12 @@ impl Quorum {
         let id = self.snapshots.newest().ok_or("no snapshot was requested")?;
         let bytes = readable(&id.file_name(), file)?.cloned();
         let mut reader = CheckpointReader::new(bytes.unwrap_or_default());
-        let is_readable = reader.go_on().is_ok();
+        let is_readable = reader.resume().is_ok();
         self.history =
             VoterHistory::from_snapshot(self.config.static_voter_set(), id, &reader.head);
         let (_, end) = store.bounds(log);
         if is_readable && !self.is_alone() {
-            self.begin_behind(cx, store, log, id);
+            self.reset_to_snapshot(cx, store, log, id);
             return Ok(());
         }
         if id.end > end {
@@ -276,7 +275,7 @@ impl Quorum {
         self.on_snapshot(cx, store, file)
     }
 
-    /// The log is empty: what this snapshot says is all there is.
+    /// The log has been emptied. Removes the other snapshots and loads snapshot `id`.
     pub(super) fn restart_from<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -308,7 +307,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// The newest snapshot is here.
+    /// Starts to restore the newest snapshot from its file.
     pub(super) fn on_snapshot<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -333,13 +332,13 @@ impl Quorum {
         Ok(())
     }
 
-    /// Hands on the next batch of the snapshot; the next comes with the next step.
+    /// Emits the next batch of the snapshot, one per step.
     pub(super) fn restore<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let Some((id, reader)) = &mut self.snapshots.reading else {
             return;
         };
         let id = *id;
-        match reader.go_on() {
+        match reader.resume() {
             Ok(Some(records)) => {
                 if id == SnapshotId::BOOTSTRAP {
                     // These records are not committed: the first leader appends them.
@@ -358,7 +357,7 @@ impl Quorum {
                 let head = std::mem::take(&mut reader.head);
                 self.snapshots.reading = None;
                 self.snapshots.last_timestamp = head.last_timestamp;
-                // The others are not read: nothing in them is newer.
+                // The older snapshots are not read, but none has a later timestamp.
                 for taken in &mut self.snapshots.taken {
                     taken.last_timestamp = head.last_timestamp;
                 }
@@ -368,9 +367,9 @@ impl Quorum {
                 let rule = Mutant::SkipRecordBehindSnapshot;
                 let second = || id.end.next().min(end);
                 self.next = cx.mutants.instead(rule, id.end, second);
-                (self.handed, self.high_watermark) = (id.end, id.end);
-                if std::mem::take(&mut self.anew) {
-                    self.events.push_back(QuorumEvent::Whole);
+                (self.applied, self.high_watermark) = (id.end, id.end);
+                if std::mem::take(&mut self.is_replacing_image) {
+                    self.events.push_back(QuorumEvent::SnapshotLoaded);
                 }
                 self.restored_epoch = id.epoch.max(LeaderEpoch(0));
                 if let Err(message) = self.read_bootstrap(cx, store) {

@@ -1,15 +1,15 @@
 //! Startup: `quorum-state`, the newest snapshot, the bootstrap records, and the voter sets in the log.
 //!
-//! The only voter then replays its entire log and leads. Any other node replays the log once it learns what is committed.
+//! A single voter then replays its entire log and leads. Any other node replays the log once it learns the high watermark.
 
 use bytes::Bytes;
 
 use super::{
-    Batch, Checkpoint, Content, KRAFT_VERSION_MAX, MetadataLog, PIECE_BYTES, Phase, Quorum,
+    Batch, CHUNK_BYTES, Checkpoint, Content, KRAFT_VERSION_MAX, MetadataLog, Phase, Quorum,
     QuorumEvent, QuorumState, checkpoint, divergence, readable, records, state_file,
 };
 use crate::ids::Offset;
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::log::{Read, ReadError, ReadOutcome, Records};
 use crate::mutant::Mutant;
 use crate::wire::batch;
@@ -26,13 +26,13 @@ impl Quorum {
     ) -> Result<(), String> {
         if let Some(bytes) = readable(state_file::FILE_NAME, file)? {
             let text = String::from_utf8_lossy(bytes);
-            self.blank = false;
+            self.lacks_state = false;
             self.state = QuorumState::parse(&text).map_err(|why| {
                 format!("quorum-state is damaged: {why}. It records this voter's epoch and vote; restore it from a backup")
             })?;
         }
         let log = self.log.ok_or("the metadata log is not open")?;
-        self.lost_state.is_missing = self.blank && self.config.is_controller;
+        self.lost_state.is_missing = self.lacks_state && self.config.is_controller;
         self.phase = match self.config.is_controller {
             true => Phase::VoteCopy(store.read_file(cx, log, state_file::COPY_NAME)),
             false => Phase::Committed(store.read_file(cx, log, divergence::COMMITTED_NAME)),
@@ -109,7 +109,7 @@ impl Quorum {
             below: end,
             at_least_one: true,
             skips_empty: false,
-            room: Room::Quorum,
+            component: Component::Quorum,
         };
         match store.read(cx, log, read) {
             Ok(ReadOutcome::Ready(records)) => self.on_scanned(cx, store, from, Ok(records)),
@@ -168,8 +168,8 @@ impl Quorum {
             return self.fail(predates_recovery(log_end));
         }
         let is_dynamic = self.kraft_version() > 0;
-        // In a dynamic quorum the directory id tells a new disk from the voter. A restored backup keeps that id, but it has records.
-        self.blank &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
+        // In a dynamic quorum the directory id distinguishes a new disk from the voter. A restored backup keeps that id, but it has records.
+        self.lacks_state &= log_end > Offset(0) || (!is_dynamic && !self.voters().is_empty());
         self.assess_missing_state(cx, store, log_end);
         if log_end > self.high_watermark
             && !self.is_alone()
@@ -185,7 +185,7 @@ impl Quorum {
             self.load(cx, store);
         } else {
             self.events.push_back(QuorumEvent::Joined);
-            self.take_part(cx, store);
+            self.join(cx, store);
         }
     }
 
@@ -199,32 +199,32 @@ impl Quorum {
         }
         let read = Read {
             from: self.next,
-            max_bytes: PIECE_BYTES,
+            max_bytes: CHUNK_BYTES,
             below: end,
             at_least_one: true,
             skips_empty: false,
-            room: Room::Quorum,
+            component: Component::Quorum,
         };
         match store.read(cx, log, read) {
-            Ok(ReadOutcome::Ready(records)) => self.on_piece(cx, store, Ok(records)),
+            Ok(ReadOutcome::Ready(records)) => self.on_chunk(cx, store, Ok(records)),
             Ok(ReadOutcome::Later(id)) => self.phase = Phase::Loading(Some(id)),
-            Err(error) => self.on_piece(cx, store, Err(error)),
+            Err(error) => self.on_chunk(cx, store, Err(error)),
         }
     }
 
-    /// Takes a piece of the log; the next comes with the next step.
-    pub(super) fn on_piece<L: MetadataLog>(
+    /// Replays a chunk of the log. The next step reads the next chunk.
+    pub(super) fn on_chunk<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
-        piece: Result<Records, ReadError>,
+        chunk: Result<Records, ReadError>,
     ) {
         self.phase = Phase::Loading(None);
-        // A stop in the middle of the start: there is nothing left to load for.
-        if piece == Err(ReadError::Stopping) {
+        // The node is stopping during startup, so replay ends.
+        if chunk == Err(ReadError::Stopping) {
             return;
         }
-        let batches = piece
+        let batches = chunk
             .map_err(|error| format!("the metadata log cannot be read: {error:?}"))
             .and_then(|records| {
                 let progress = records.next > self.next;
@@ -269,13 +269,13 @@ impl Quorum {
     /// The only voter leads in a new epoch: its own vote is the majority.
     fn lead_alone<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.phase = Phase::Voting;
-        self.handed = self.next;
+        self.applied = self.next;
         self.state.epoch = self.last_epoch(store);
         self.state.epoch.0 += 1;
         self.lead(cx, store, vec![self.config.node_id]);
     }
 
-    /// Rejects a directory with which this node could never take part.
+    /// Rejects a directory with which this node could never join the quorum.
     fn check_voters(&self, log_end: Offset) -> Result<(), String> {
         self.check_kraft_version()?;
         let (me, voters) = (self.replica_key(), self.voters());

@@ -1,7 +1,6 @@
-//! `quorum-state`: the epoch that this voter is in and whom it voted for, as Kafka writes it (JSON, versions 0 and 1).
-//! Also its copy, `trialog-vote`.
+//! `quorum-state`: this voter's epoch and vote, in Kafka's format (JSON, versions 0 and 1). Also its copy, `trialog-vote`.
 //!
-//! Owns the text only; that it is on disk before anything of its epoch is the [quorum](super::Quorum)'s.
+//! Only formats and parses the text. The [quorum](super::Quorum) syncs it before sending any message of its epoch.
 
 use super::ReplicaKey;
 use super::lost_state::LogEnd;
@@ -12,14 +11,14 @@ pub const FILE_NAME: &str = "quorum-state";
 /// The name of its copy, in the same directory. No pattern for the original should match it.
 pub const COPY_NAME: &str = "trialog-vote";
 
-/// What the file says.
+/// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumState {
     /// The latest epoch that this voter knows.
     pub epoch: LeaderEpoch,
-    /// Who leads it; [`NodeId::NONE`] if that is not known.
+    /// The leader of that epoch; [`NodeId::NONE`] if it is unknown.
     pub leader: NodeId,
-    /// Whom it voted for in it; [`NodeId::NONE`] if nobody.
+    /// The candidate that it voted for in that epoch; [`NodeId::NONE`] if it has not voted.
     pub voted: NodeId,
     /// The log directory of that node; only with kraft.version 1.
     pub voted_directory: Uuid,
@@ -62,7 +61,7 @@ impl QuorumState {
     /// Reads the file's text.
     ///
     /// # Errors
-    /// It is no such file, or of a version that is unknown here.
+    /// The text is malformed, or has an unknown version.
     pub fn parse(text: &str) -> Result<QuorumState, String> {
         let fields =
             fields(text.lines().next().unwrap_or_default()).ok_or("it is not a JSON object")?;
@@ -133,7 +132,7 @@ impl VoteCopy {
     }
 }
 
-/// The members of a JSON object, values as they are written. Enough for a file that machines write: keys have no escapes.
+/// The members of a JSON object, with unparsed values. Escapes in keys are not supported, which is enough for a generated file.
 fn fields(text: &str) -> Option<Vec<(&str, &str)>> {
     let inside = text.trim().strip_prefix('{')?.strip_suffix('}')?;
     let mut fields = Vec::new();

@@ -30,7 +30,7 @@ impl Quorum {
         match &self.role {
             Role::Leader(_) => self.events.is_empty(),
             Role::Follower(following) => {
-                self.is_caught_up() && now.since(following.heard_at) < Duration::from_secs(1)
+                self.is_caught_up() && now.since(following.last_contact_at) < Duration::from_secs(1)
             }
             Role::Unattached { .. } | Role::Candidate(_) => false,
         }

@@ -1,4 +1,4 @@
-//! What the quorum asks of the log store: the few calls that it makes, so that its rules can be shown without a disk.
+//! The quorum's interface to the log store. It is a trait so that the quorum can be tested without a disk.
 
 use std::collections::BTreeSet;
 
@@ -22,43 +22,43 @@ pub struct DirectoryOrigin {
 
 /// The metadata log and the small files beside it.
 pub trait MetadataLog {
-    /// Reads a small file of the log's own directory.
+    /// Reads a small file in the partition directory of `log`.
     fn read_file(&mut self, cx: &mut Cx, log: LogId, name: &str) -> ReadId;
-    /// Reads a small file of the log directory that `log` lies in.
+    /// Reads a small file in the log directory that contains `log`.
     fn read_root_file(&mut self, cx: &mut Cx, log: LogId, name: &str) -> ReadId;
-    /// Replaces a small file of the log's own directory, as durably as can be.
+    /// Durably replaces a small file in the partition directory of `log`.
     fn replace_file(&mut self, cx: &mut Cx, log: LogId, name: &str, content: Bytes) -> ReadId;
-    /// Names of the snapshots, and of what is left of unfinished ones, beside the log when it was opened.
+    /// The names of the snapshot files, including unfinished ones, that were found when the log was opened.
     fn snapshot_names(&self, log: LogId) -> Vec<String>;
-    /// Removes a small file of the log's own directory.
+    /// Removes a small file from the partition directory of `log`.
     fn remove_file(&mut self, cx: &mut Cx, log: LogId, name: &str);
-    /// Bytes of the log.
+    /// The size of the log.
     fn size_bytes(&self, log: LogId) -> u64;
-    /// Lets go of the records before `offset`.
+    /// Deletes the records before `offset`.
     fn delete_before(&mut self, cx: &mut Cx, log: LogId, offset: Offset);
-    /// First offset, and one past the last.
+    /// The log start offset and the log end offset.
     fn bounds(&self, log: LogId) -> (Offset, Offset);
     /// The epoch of the last batch.
     fn last_epoch(&self, log: LogId) -> LeaderEpoch;
-    /// Where an epoch ends in the log, or the greatest one below it that is there; (-1, -1) if there is none.
+    /// The greatest epoch in the log up to `epoch`, and its end offset; (-1, -1) if there is none.
     fn epoch_end(&self, log: LogId, epoch: LeaderEpoch) -> (LeaderEpoch, Offset);
-    /// Takes back every batch that ends above `to`; [`LogEvent::Truncated`](crate::log::LogEvent::Truncated) follows.
+    /// Removes every batch that ends above `to`. [`LogEvent::Truncated`](crate::log::LogEvent::Truncated) follows.
     fn truncate(&mut self, cx: &mut Cx, log: LogId, to: Offset);
-    /// Removes every record; the log begins anew at `start`. The same event follows.
+    /// Removes every record, and restarts the log at `start`. The same event follows.
     fn truncate_fully(&mut self, cx: &mut Cx, log: LogId, start: Offset);
     /// The id of the cluster.
     fn cluster_id(&self) -> Option<Str>;
-    /// Reads whole batches.
+    /// Reads complete batches.
     fn read(&mut self, cx: &mut Cx, log: LogId, read: Read) -> Result<ReadOutcome, ReadError>;
     /// Appends a batch.
     fn append(&mut self, cx: &mut Cx, log: LogId, append: Append) -> Result<Appended, AppendError>;
-    /// The id of the log directory that `log` lies in; [`Uuid::ZERO`] if it has none.
+    /// The id of the log directory that contains `log`; [`Uuid::ZERO`] if it has none.
     fn directory_id(&self, log: LogId) -> Uuid;
-    /// What is known about the origin of that log directory.
+    /// The signs that this log directory was restored from a backup.
     fn origin(&self, log: LogId) -> DirectoryOrigin;
     /// The topics of the partitions in all log directories. [`Uuid::ZERO`] stands for ids that are not read yet.
     fn topic_ids(&self) -> BTreeSet<Uuid>;
-    /// Keeps the high watermark for the log's own uses.
+    /// Passes the high watermark to the log.
     fn note_high_watermark(&mut self, log: LogId, offset: Offset);
 }
 
@@ -90,7 +90,7 @@ impl MetadataLog for LogStore {
     }
 
     fn delete_before(&mut self, cx: &mut Cx, log: LogId, offset: Offset) {
-        // The log is no shorter for a refusal: it is asked again with the next snapshot.
+        // If the store rejects this, the next snapshot tries again.
         let _ = self.delete_records(cx, log, offset);
     }
 

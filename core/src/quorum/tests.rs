@@ -1,5 +1,4 @@
-//! Stories of the metadata log: bytes that Apache Kafka 4.3.1 wrote and what they say; a voter that starts, commits and crashes over a log
-//! that the test holds. Touches no disk.
+//! Tests of the metadata log: decoding bytes that Apache Kafka 4.3.1 wrote, and a voter that starts, commits and crashes on an in-memory log.
 
 mod interop;
 mod snapshots;
@@ -11,7 +10,7 @@ use bytes::Bytes;
 use super::*;
 use crate::config::Config;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
-use crate::io::{Effects, Room};
+use crate::io::{Component, Effects};
 use crate::log::{AppendError, Appended, Read, ReadOutcome};
 use crate::mutant::Mutants;
 use crate::rng::Rng;
@@ -38,7 +37,7 @@ fn bytes(hex: &str) -> Bytes {
         .collect()
 }
 
-/// The bytes without what depends on the clock: timestamps and, with them, checksums.
+/// The bytes with timestamps and checksums zeroed, because they depend on the clock.
 fn timeless(file: &Bytes) -> Vec<u8> {
     let mut out = file.to_vec();
     for view in batches(file) {
@@ -85,7 +84,7 @@ fn damage_of_a_checkpoint_is_found() {
         .map(|view| view.expect("a batch").at)
         .collect();
     for at in 0..golden.len() {
-        // The epoch precedes what the checksum covers, and means nothing here.
+        // The checksum does not cover the epoch, which is unused here.
         if starts
             .iter()
             .any(|start| (start + 12..start + 16).contains(&at))
@@ -102,7 +101,7 @@ fn damage_of_a_checkpoint_is_found() {
     for end in 0..golden.len() {
         assert!(
             Checkpoint::decode(&golden.slice(..end)).is_err(),
-            "cut at {end}"
+            "truncated at {end}"
         );
     }
 }
@@ -134,7 +133,7 @@ fn a_log_of_kafka_is_read() {
 }
 
 #[test]
-fn hostile_batches_are_refused_and_never_panic() {
+fn hostile_batches_are_rejected_and_never_panic() {
     let golden = bytes(LOG);
     for at in 0..golden.len() {
         for flip in [0x01, 0x80, 0xff] {
@@ -203,7 +202,7 @@ struct Fake {
     epoch: i32,
     files: BTreeMap<String, Bytes>,
     start: i64,
-    asked: Vec<(ReadId, String)>,
+    file_reads: Vec<(ReadId, String)>,
     replacing: Option<(ReadId, String, Bytes)>,
     reads: Vec<(ReadId, Read)>,
     high_watermark: Offset,
@@ -218,7 +217,7 @@ impl Fake {
         ReadId {
             log: None,
             nth: self.next_id,
-            room: Room::Quorum,
+            component: Component::Quorum,
         }
     }
 
@@ -226,17 +225,17 @@ impl Fake {
         self.ends.last().copied().unwrap_or(0)
     }
 
-    /// Power is lost when only the first `kept` batches are on disk; a file that is being replaced is not.
+    /// Simulates power loss: only the first `kept` batches survive, and a file replacement in progress is lost.
     fn crash(&mut self, kept: usize) {
         self.batches.truncate(kept);
         self.ends.truncate(kept);
         self.replacing = None;
-        self.asked.clear();
+        self.file_reads.clear();
         self.reads.clear();
     }
 
-    /// One batch at a time: a log of many pieces.
-    fn piece(&self, read: Read) -> Records {
+    /// Returns one batch per read, so that the log takes many chunks.
+    fn chunk(&self, read: Read) -> Records {
         let at = self
             .ends
             .iter()
@@ -253,7 +252,7 @@ impl Fake {
 impl MetadataLog for Fake {
     fn read_file(&mut self, _: &mut Cx, _: LogId, name: &str) -> ReadId {
         let id = self.id();
-        self.asked.push((id, name.to_owned()));
+        self.file_reads.push((id, name.to_owned()));
         id
     }
     fn read_root_file(&mut self, cx: &mut Cx, _: LogId, name: &str) -> ReadId {
@@ -271,14 +270,14 @@ impl MetadataLog for Fake {
         LeaderEpoch(self.epoch)
     }
     fn read(&mut self, _: &mut Cx, _: LogId, read: Read) -> Result<ReadOutcome, ReadError> {
-        // Every other piece comes from disk.
+        // Every second read completes asynchronously.
         if self.next_id.is_multiple_of(2) {
             let id = self.id();
             self.reads.push((id, read));
             return Ok(ReadOutcome::Later(id));
         }
         self.next_id += 1;
-        Ok(ReadOutcome::Ready(self.piece(read)))
+        Ok(ReadOutcome::Ready(self.chunk(read)))
     }
     fn append(&mut self, _: &mut Cx, _: LogId, append: Append) -> Result<Appended, AppendError> {
         if self.full {
@@ -346,7 +345,7 @@ struct World {
     quorum: Quorum,
     store: Fake,
     mutants: Mutants,
-    told: Vec<QuorumEvent>,
+    events: Vec<QuorumEvent>,
 }
 
 fn voting(static_voters: &[i32]) -> QuorumConfig {
@@ -369,7 +368,7 @@ impl World {
             quorum: Quorum::new(voting(static_voters)),
             store: Fake::default(),
             mutants: Mutants::NONE,
-            told: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -383,18 +382,18 @@ impl World {
         };
         let result = call(&mut self.quorum, &mut cx, &mut self.store);
         while let Some(event) = self.quorum.next_event() {
-            self.told.push(event);
+            self.events.push(event);
         }
         result
     }
 
-    /// Starts and lets everything that waits complete, up to where `quorum-state` is written.
+    /// Starts the quorum and completes its operations, up to the write of `quorum-state`.
     fn start_up_to_election(&mut self) {
         self.start_up_to_first_read();
         loop {
             if let Some((id, read)) = self.store.reads.pop() {
-                let piece = self.store.piece(read);
-                assert!(self.event(LogEvent::ReadDone(id, Ok(piece))));
+                let chunk = self.store.chunk(read);
+                assert!(self.event(LogEvent::ReadDone(id, Ok(chunk))));
             } else if self.quorum.next_wakeup().is_some() {
                 self.with(|quorum, cx, store| quorum.on_wakeup(cx, store));
             } else {
@@ -403,11 +402,11 @@ impl World {
         }
     }
 
-    /// Starts and lets everything that waits complete, up to where the log is read.
+    /// Starts the quorum and completes its operations, up to the first read of the log.
     fn start_up_to_first_read(&mut self) {
         self.with(|quorum, cx, store| quorum.start(cx, store, LOG_ID));
         loop {
-            if let Some((id, name)) = self.store.asked.pop() {
+            if let Some((id, name)) = self.store.file_reads.pop() {
                 let content = match name.as_str() {
                     "bootstrap.checkpoint" => Some(bytes(BOOTSTRAP)),
                     _ => self.store.files.get(&name).cloned(),
@@ -437,7 +436,7 @@ impl World {
     fn restart(&mut self, kept: usize) {
         self.store.crash(kept);
         self.quorum = Quorum::new(self.quorum.config.clone());
-        self.told.clear();
+        self.events.clear();
     }
 
     fn append(&mut self) -> Offset {
@@ -489,25 +488,25 @@ fn a_voter_elects_itself_and_commits_what_is_durable() {
         "the leader change is Kafka's"
     );
     assert!(
-        world.told.is_empty(),
-        "nobody leads before the epoch is committed"
+        world.events.is_empty(),
+        "the node does not lead before the epoch is committed"
     );
     world.durable(1);
-    assert_eq!(world.told, [leads(1)]);
+    assert_eq!(world.events, [leads(1)]);
 
     let last = world.append();
     assert_eq!((last, world.quorum.next_offset()), (Offset(2), Offset(3)));
     world.durable(2);
     assert_eq!(
-        (world.told.len(), world.quorum.high_watermark()),
+        (world.events.len(), world.quorum.high_watermark()),
         (1, Offset(1)),
         "half a batch is no batch"
     );
     world.event(LogEvent::Written(LOG_ID, Offset(9)));
-    assert_eq!(world.told.len(), 1, "written is not durable");
+    assert_eq!(world.events.len(), 1, "written is not durable");
     world.durable(3);
     assert!(
-        matches!(&world.told[1..], [QuorumEvent::Committed { last: Offset(2), epoch: LeaderEpoch(1), records }] if records.len() == 2)
+        matches!(&world.events[1..], [QuorumEvent::Committed { last: Offset(2), epoch: LeaderEpoch(1), records }] if records.len() == 2)
     );
     assert_eq!(
         (world.quorum.high_watermark(), world.store.high_watermark),
@@ -520,30 +519,30 @@ fn a_voter_elects_itself_and_commits_what_is_durable() {
 }
 
 #[test]
-fn a_log_is_loaded_in_pieces_and_an_epoch_is_never_used_twice() {
+fn a_log_is_loaded_in_chunks_and_an_epoch_is_never_used_twice() {
     let mut world = World::new(&[1]);
     world.start();
     for _ in 0..5 {
         world.append();
     }
-    for life in 2..5 {
-        // Everything of this life is lost but what the first one made durable; its epoch is not.
+    for epoch in 2..5 {
+        // Only the first incarnation's records survive, but `quorum-state` keeps the latest epoch.
         world.restart(6);
         world.start();
         let loaded = |event: &&QuorumEvent| matches!(event, QuorumEvent::Loaded { .. });
-        assert_eq!(world.told.iter().filter(loaded).count(), 5);
+        assert_eq!(world.events.iter().filter(loaded).count(), 5);
         assert_eq!(
             (world.quorum.epoch(), world.quorum.next_offset()),
-            (LeaderEpoch(life), Offset(12))
+            (LeaderEpoch(epoch), Offset(12))
         );
         world.durable(11);
         assert_eq!(
-            world.told.len(),
+            world.events.len(),
             5,
             "what was loaded is committed with the first record of this epoch, not before"
         );
         world.durable(12);
-        assert_eq!(world.told.last(), Some(&leads(life)));
+        assert_eq!(world.events.last(), Some(&leads(epoch)));
         world.append();
     }
 }
@@ -570,7 +569,7 @@ fn a_stop_while_the_log_is_read_is_no_failure() {
     world.start_up_to_first_read();
     let (id, _) = world.store.reads.pop().expect("the log is read");
     assert!(world.event(LogEvent::ReadDone(id, Err(ReadError::Stopping))));
-    assert_eq!(world.told, []);
+    assert_eq!(world.events, []);
     assert_eq!(world.quorum.next_wakeup(), None);
 }
 
@@ -591,7 +590,7 @@ fn a_dynamic_quorum_takes_its_voters_from_the_snapshot_and_writes_them_once() {
     );
     world.durable(3);
     assert_eq!(
-        (world.told.as_slice(), world.quorum.kraft_version()),
+        (world.events.as_slice(), world.quorum.kraft_version()),
         (&[leads(1)][..], 1)
     );
     let text = world.store.files[state_file::FILE_NAME].clone();
@@ -610,26 +609,26 @@ fn a_dynamic_quorum_takes_its_voters_from_the_snapshot_and_writes_them_once() {
         checkpoint.encode(LeaderEpoch(0), 7, |_| 0),
     );
     wiped.start();
-    assert!(matches!(&wiped.told[..], [QuorumEvent::Fatal(why)] if why.contains("cannot vote")));
+    assert!(matches!(&wiped.events[..], [QuorumEvent::Fatal(why)] if why.contains("cannot vote")));
 }
 
 #[test]
-fn what_this_release_cannot_be_is_refused() {
-    let refused = |prepare: &dyn Fn(&mut World)| {
+fn startup_fails_on_missing_voters_or_corrupt_files() {
+    let fatal_error = |prepare: &dyn Fn(&mut World)| {
         let mut world = World::new(&[1]);
         prepare(&mut world);
         world.start();
-        match world.told.as_slice() {
+        match world.events.as_slice() {
             [QuorumEvent::Fatal(why)] => why.clone(),
             other => panic!("{other:?}"),
         }
     };
     assert!(
-        refused(&|world| world.quorum = Quorum::new(voting(&[])))
+        fatal_error(&|world| world.quorum = Quorum::new(voting(&[])))
             .contains("controller.quorum.voters is not set")
     );
     assert!(
-        refused(&|world| {
+        fatal_error(&|world| {
             world
                 .store
                 .files
@@ -638,7 +637,7 @@ fn what_this_release_cannot_be_is_refused() {
         .contains("quorum-state is damaged")
     );
     assert!(
-        refused(&|world| {
+        fatal_error(&|world| {
             world.store.files.insert(
                 SnapshotId::BOOTSTRAP.file_name(),
                 Bytes::from_static(b"rot"),
@@ -650,7 +649,7 @@ fn what_this_release_cannot_be_is_refused() {
         world.store.batches.push(Bytes::from_static(b"no batch"));
         world.store.ends.push(1);
     };
-    assert!(refused(&no_batch).contains("invalid batch"));
+    assert!(fatal_error(&no_batch).contains("invalid batch"));
 }
 
 #[test]
@@ -661,16 +660,16 @@ fn a_leader_that_cannot_keep_its_log_stops() {
         let mut world = World::new(&[1]);
         world.start();
         assert!(world.event(event));
-        assert!(matches!(&world.told[..], [QuorumEvent::Fatal(why)] if why.contains("EIO")));
+        assert!(matches!(&world.events[..], [QuorumEvent::Fatal(why)] if why.contains("EIO")));
         world.append();
         world.durable(9);
-        assert_eq!(world.told.len(), 1, "nothing more is committed");
+        assert_eq!(world.events.len(), 1, "nothing more is committed");
     }
     let mut world = World::new(&[1]);
     world.start();
     world.store.full = true;
     world.append();
-    assert!(matches!(world.told.last(), Some(QuorumEvent::Fatal(_))));
+    assert!(matches!(world.events.last(), Some(QuorumEvent::Fatal(_))));
 }
 
 #[test]
@@ -681,13 +680,13 @@ fn the_mutant_commits_what_is_only_written() {
     world.append();
     world.event(LogEvent::Written(LOG_ID, Offset(3)));
     assert!(matches!(
-        world.told.last(),
+        world.events.last(),
         Some(QuorumEvent::Committed { .. })
     ));
 }
 
 impl World {
-    /// Lets the snapshot that is due be written, as the node does.
+    /// Writes a snapshot if one is due, as the node does.
     fn snapshot(&mut self, end: i64) -> bool {
         if !self.quorum.is_snapshot_due(Instant(0)) {
             return false;
@@ -698,9 +697,9 @@ impl World {
         };
         let records = vec![(MetadataRecord::from(NoOpRecord::default()), 0); 2500];
         assert!(self.with(|quorum, cx, _| quorum.begin_snapshot(cx, id)));
-        for piece in records.chunks(1000) {
+        for chunk in records.chunks(1000) {
             assert!(!self.quorum.is_snapshot_due(Instant(0)), "one at a time");
-            self.quorum.add_to_snapshot(piece);
+            self.quorum.add_to_snapshot(chunk);
         }
         self.with(|quorum, cx, store| quorum.finish_snapshot(cx, store));
         let (read, name, content) = self.store.replacing.take().expect("it is stored");

@@ -1,12 +1,13 @@
-//! Who leads: votes, and the epoch that they are given in. KIP-595, with the pre-vote of KIP-996.
+//! Elections: votes and epochs. KIP-595, with the pre-vote of KIP-996.
 //!
-//! Owns `quorum-state`: nothing that says something of an epoch leaves this node before that is on disk. A static voter whose disk was replaced
-//! must not elect a leader that lacks committed records: without `quorum-state` it votes only for a candidate whose log is as empty as its
-//! own, and a candidate with an empty log needs every vote. So the first leader of a new cluster is elected by all its voters together, and
-//! each of them knows from then on that it has taken part. `lost_state` has the rules for a voter that has records but lacks the file.
+//! Owns `quorum-state`, which is synced before any message that depends on it is sent.
 //!
-//! In a dynamic quorum a request names the directory of its voter instead, and a node votes for and follows nodes that its own log
-//! does not list yet (KIP-853).
+//! A static voter whose disk was replaced must not elect a leader that lacks committed records. So a voter without `quorum-state` and with an
+//! empty log votes only for a candidate with an empty log, and such a candidate needs every vote. The first leader of a new cluster is thus
+//! elected by all its voters, each of which then has the file. `lost_state` has the rules for a voter that has records but lacks the file.
+//!
+//! In a dynamic quorum a request names its voter's directory instead, and a node votes for and follows nodes that its own log does not list yet
+//! (KIP-853).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use bytes::Bytes;
 
 use super::membership::{LeaderAddress, address_in};
 use super::{
-    Address, Asked, MetadataLog, Phase, Quorum, ReplicaKey, Role, endpoints_of, state_file,
+    Address, MetadataLog, Phase, Quorum, ReplicaKey, Role, SentRequest, endpoints_of, state_file,
 };
 use crate::event::{ClusterEvent, Event, Level};
 use crate::ids::{LeaderEpoch, NodeId, Offset, Uuid};
 use crate::io::Cx;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
-use crate::peer::Ask;
+use crate::peer::PeerRequest;
 use crate::rng::Purpose;
 use crate::time::Instant;
 use crate::wire::{
@@ -33,29 +34,29 @@ use crate::wire::{
 /// The metadata log's topic.
 pub(super) const TOPIC: &str = "__cluster_metadata";
 
-/// Votes that were asked for.
+/// The state of this node's election or pre-vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Campaign {
-    /// It only asks whether it would be elected: no epoch has begun.
+    /// This is a pre-vote, which begins no epoch.
     pub(super) pre: bool,
     granted: BTreeSet<NodeId>,
-    refused: BTreeSet<NodeId>,
-    /// It is given up then.
+    rejected: BTreeSet<NodeId>,
+    /// The election counts as lost at this time.
     ends_at: Instant,
 }
 
 impl Quorum {
-    /// An observer, or one of several voters, begins to take part.
-    pub(super) fn take_part<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+    /// Ends the startup of an observer, or of one of several voters.
+    pub(super) fn join<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.phase = Phase::Voting;
         if let Some(log) = self.log {
-            // A log opens when all that is in it is synced.
+            // An opened log is fully synced.
             self.next = store.bounds(log).1;
             self.synced = self.next;
         }
         let epoch = self.last_epoch(store);
         if epoch > self.state.epoch {
-            // Only a disk that lost `quorum-state` has records of a later epoch. What it voted there is not known: it votes no more in it.
+            // The log has a later epoch only if `quorum-state` was lost. The vote of that epoch is unknown, so this node casts no other in it.
             self.state.epoch = epoch;
             self.state.leader = NodeId::NONE;
             let vote = self.config.is_controller.then(|| self.replica_key());
@@ -65,80 +66,78 @@ impl Quorum {
         match &self.role {
             Role::Follower(following) if self.state.leader != NodeId::NONE => {
                 // The snapshot proves that the leader is alive, so this voter keeps rejecting pre-votes (KIP-996).
-                let is_alive = following.answers
-                    && cx.now.mono.since(following.heard_at) < self.config.fetch_timeout;
+                let is_alive = following.has_responded
+                    && cx.now.mono.since(following.last_contact_at) < self.config.fetch_timeout;
                 self.follow(cx, store, self.state.epoch, self.state.leader);
                 if is_alive {
-                    self.heard(cx);
+                    self.on_leader_contact(cx);
                 }
             }
             _ => self.unattached(cx),
         }
     }
 
-    /// Waits for a leader, and stands if none shows.
+    /// Becomes unattached: waits for a leader, and starts an election if none appears.
     pub(super) fn unattached(&mut self, cx: &mut Cx) {
         let wait = self.config.election_timeout;
-        let stands_at = match self.may_stand() {
+        let election_at = match self.may_campaign() {
             false => cx.now.mono,
-            true => cx.now.mono + wait + self.chance(cx, wait),
+            true => cx.now.mono + wait + self.jitter(cx, wait),
         };
-        self.become_role(Role::Unattached { stands_at });
+        self.become_role(Role::Unattached { election_at });
     }
 
-    /// A time below `most`, another for each voter and moment.
-    pub(super) fn chance(&self, cx: &Cx, most: Duration) -> Duration {
-        let most = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
+    /// A random duration below `max`, keyed by node and time.
+    pub(super) fn jitter(&self, cx: &Cx, max: Duration) -> Duration {
+        let max = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
         let subject = u64::from(self.config.node_id.0.unsigned_abs());
-        let nanos = cx
-            .rng
-            .below(most, Purpose::Election, subject, cx.now.mono.0);
+        let nanos = cx.rng.below(max, Purpose::Election, subject, cx.now.mono.0);
         Duration::from_nanos(nanos)
     }
 
-    /// Is something else from now on. A leader that no longer leads says so.
+    /// Changes the role. A leader that has opened its epoch emits `Resigned`.
     pub(super) fn become_role(&mut self, role: Role) {
-        let led = std::mem::replace(&mut self.role, role);
-        if matches!(led, Role::Leader(leading) if leading.opened) {
+        let previous = std::mem::replace(&mut self.role, role);
+        if matches!(previous, Role::Leader(leading) if leading.opened) {
             self.in_flight.clear();
             self.events.push_back(super::QuorumEvent::Resigned);
         }
     }
 
-    /// When [`Quorum::role_wakes`] is due.
-    pub(super) fn role_due(&self) -> Option<Instant> {
+    /// When [`Quorum::on_role_timer`] is due.
+    pub(super) fn role_deadline(&self) -> Option<Instant> {
         match &self.role {
-            _ if self.is_storing_copy() => None,
-            Role::Unattached { stands_at } => Some(*stands_at),
+            _ if self.is_storing_snapshot() => None,
+            Role::Unattached { election_at } => Some(*election_at),
             Role::Candidate(campaign) => Some(campaign.ends_at),
-            Role::Follower(following) => Some(self.follower_due(following)),
+            Role::Follower(following) => Some(self.follower_deadline(following)),
             Role::Leader(_) if self.is_alone() => None,
-            Role::Leader(leading) => Some(leading.looks_at),
+            Role::Leader(leading) => Some(leading.check_at),
         }
     }
 
-    /// Does what is due by the role's own time.
-    pub(super) fn role_wakes<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        if self.role_due().is_none_or(|due| due > cx.now.mono) {
+    /// Handles the role's timer, if it has expired.
+    pub(super) fn on_role_timer<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+        if self.role_deadline().is_none_or(|due| due > cx.now.mono) {
             return;
         }
         match &self.role {
-            Role::Unattached { .. } if !self.may_stand() => self.seek_leader(cx, store),
-            Role::Unattached { .. } => self.stand(cx, store, true),
-            Role::Candidate(_) => self.defeated(cx, store),
-            Role::Follower(_) => self.follower_wakes(cx, store),
-            Role::Leader(_) => self.look_at_followers(cx),
+            Role::Unattached { .. } if !self.may_campaign() => self.seek_leader(cx, store),
+            Role::Unattached { .. } => self.start_election(cx, store, true),
+            Role::Candidate(_) => self.on_election_lost(cx, store),
+            Role::Follower(_) => self.on_follower_timer(cx, store),
+            Role::Leader(_) => self.check_quorum(cx),
         }
     }
 
-    /// Asks for votes: in a new epoch, or only whether there would be enough.
-    pub(super) fn stand<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
+    /// Requests pre-votes if `pre` is set, and otherwise votes in a new epoch.
+    pub(super) fn start_election<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, pre: bool) {
         let me = self.config.node_id;
         // Such a node still sends pre-votes, which report its log end to the others.
         let is_unfit = self.is_surveying()
             || self.is_below_survey((self.last_written_epoch(store), self.next));
-        if self.is_storing_copy() || self.truncating || (is_unfit && !pre) {
-            // It waits until a leader finds it.
+        if self.is_storing_snapshot() || self.truncating || (is_unfit && !pre) {
+            // Wait for a leader instead.
             return self.unattached(cx);
         }
         if !pre {
@@ -153,15 +152,15 @@ impl Quorum {
             let epoch = self.state.epoch;
             cx.out
                 .event(Event::Cluster(ClusterEvent::ElectionStarted { epoch }));
-            self.blank = false;
+            self.lacks_state = false;
             self.save(cx, store);
         }
         let wait = self.config.election_timeout;
         let campaign = Campaign {
             pre,
             granted: BTreeSet::new(),
-            refused: BTreeSet::new(),
-            ends_at: cx.now.mono + wait + self.chance(cx, wait),
+            rejected: BTreeSet::new(),
+            ends_at: cx.now.mono + wait + self.jitter(cx, wait),
         };
         self.become_role(Role::Candidate(campaign));
         let epoch = self.state.epoch;
@@ -189,23 +188,23 @@ impl Quorum {
                 }],
                 ..Default::default()
             };
-            self.tell(cx, voter.id, request, Asked::Vote { epoch, pre });
+            self.send_when_saved(cx, voter.id, request, SentRequest::Vote { epoch, pre });
         }
         if self.is_voter() {
             self.count_vote(cx, store, me, (epoch, pre), true);
         }
     }
 
-    /// The epoch of the last record, of the snapshot where the log has none: it may have been cut back to where it begins.
+    /// The epoch of the last record. It comes from a snapshot if the log is empty, for example after a truncation to its start.
     pub(super) fn last_written_epoch<L: MetadataLog>(&self, store: &L) -> LeaderEpoch {
         let in_log = self.log.map_or(LeaderEpoch(0), |log| store.last_epoch(log));
         let before = self.snapshots.epoch_before(self.next);
         in_log.max(self.restored_epoch).max(before)
     }
 
-    /// Not elected: it stands again after a while of its own, so that two do not stand together for ever. Who has only asked goes back to the
-    /// leader that it had, which others may still hear.
-    fn defeated<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+    /// Ends a lost election. The next starts after a random backoff, which breaks repeated ties. After a pre-vote the node follows its previous
+    /// leader again, which other voters may still reach.
+    fn on_election_lost<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         let (epoch, leader) = (self.state.epoch, self.state.leader);
         if self.kraft_version() > 0 {
             // The voters in this log may all have been replaced.
@@ -229,28 +228,32 @@ impl Quorum {
                 ),
             );
         }
-        let stands_at = cx.now.mono + self.chance(cx, self.config.election_backoff_max);
-        self.become_role(Role::Unattached { stands_at });
+        let election_at = cx.now.mono + self.jitter(cx, self.config.election_backoff_max);
+        self.become_role(Role::Unattached { election_at });
     }
 
-    /// Another voter has answered.
-    pub(super) fn voted<L: MetadataLog>(
+    /// Handles another voter's Vote response.
+    pub(super) fn on_vote_response<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         from: NodeId,
         (epoch, pre): (LeaderEpoch, bool),
-        answer: &VoteResponse,
+        response: &VoteResponse,
     ) {
-        let told = answer.topics.first();
-        let Some(told) = told.and_then(|topic| topic.partitions.first()) else {
+        let topic = response.topics.first();
+        let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
             return;
         };
-        let (current, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
-        self.contacts.on_vote_response(from, told.error_code);
-        let has_changed_role = self.hears(cx, store, current, leader, address_in!(answer, leader));
+        let (current, leader) = (
+            LeaderEpoch(partition.leader_epoch),
+            NodeId(partition.leader_id),
+        );
+        self.contacts.on_vote_response(from, partition.error_code);
+        let has_changed_role =
+            self.on_epoch_report(cx, store, current, leader, address_in!(response, leader));
         if pre
-            && told.vote_granted
+            && partition.vote_granted
             && self.is_surveying()
             && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
         {
@@ -259,7 +262,7 @@ impl Quorum {
             self.on_voter_report(cx, store, voter, end);
         }
         if !has_changed_role {
-            self.count_vote(cx, store, from, (epoch, pre), told.vote_granted);
+            self.count_vote(cx, store, from, (epoch, pre), partition.vote_granted);
         }
     }
 
@@ -285,16 +288,16 @@ impl Quorum {
         }
         match is_granted {
             true => campaign.granted.insert(voter),
-            false => campaign.refused.insert(voter),
+            false => campaign.rejected.insert(voter),
         };
         if campaign.granted.len() >= needed {
             let votes = campaign.granted.iter().copied().collect();
             match pre {
-                true => self.stand(cx, store, false),
+                true => self.start_election(cx, store, false),
                 false => self.lead(cx, store, votes),
             }
-        } else if campaign.refused.len() > all - needed {
-            self.defeated(cx, store);
+        } else if campaign.rejected.len() > all - needed {
+            self.on_election_lost(cx, store);
         }
     }
 
@@ -302,8 +305,8 @@ impl Quorum {
         self.next == Offset(0) && self.kraft_version() == 0
     }
 
-    /// Does this node take part in an election or epoch of `sender`? A sender that addresses it by `directory` belongs to a dynamic
-    /// quorum, and may have joined after the end of the local log.
+    /// Does this node accept an election or epoch of `sender`? A sender that addresses it by `directory` belongs to a dynamic quorum, and may
+    /// have joined after the end of the local log.
     fn accepts(&self, cx: &mut Cx, sender: NodeId, directory: Uuid) -> bool {
         let is_dynamic = self.kraft_version() > 0 || directory != Uuid::ZERO;
         self.voters().contains_id(sender)
@@ -319,7 +322,7 @@ impl Quorum {
     }
 
     /// Another node reported an epoch, its leader and perhaps that leader's address. True if this node's role changed.
-    pub(super) fn hears<L: MetadataLog>(
+    pub(super) fn on_epoch_report<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
@@ -343,13 +346,13 @@ impl Quorum {
         if epoch > self.state.epoch {
             match leads {
                 true => self.follow(cx, store, epoch, leader),
-                false => self.enter(cx, store, epoch),
+                false => self.enter_epoch(cx, store, epoch),
             }
             return true;
         }
         let is_free = match &self.role {
             Role::Unattached { .. } => true,
-            // That its leader leads is no news to who asks for votes because it is silent.
+            // A candidate that has timed out on its leader ignores reports that name the same leader.
             Role::Candidate(_) => self.state.leader != leader,
             Role::Leader(_) | Role::Follower(_) => false,
         };
@@ -360,8 +363,8 @@ impl Quorum {
         false
     }
 
-    /// A later epoch has begun, and nobody is known to lead it.
-    fn enter<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
+    /// Enters a later epoch whose leader is unknown.
+    fn enter_epoch<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L, epoch: LeaderEpoch) {
         self.state.epoch = epoch;
         self.state.leader = NodeId::NONE;
         self.state.set_vote(None);
@@ -369,23 +372,23 @@ impl Quorum {
         self.unattached(cx);
     }
 
-    /// Another voter asks for this one's vote.
+    /// Handles a Vote request.
     pub fn on_vote<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         request: &VoteRequest,
     ) -> VoteResponse {
-        let asked = request.topics.first();
-        let Some(asked) = asked.and_then(|topic| topic.partitions.first()) else {
+        let topic = request.topics.first();
+        let Some(requested) = topic.and_then(|topic| topic.partitions.first()) else {
             return VoteResponse {
                 error_code: ErrorCode::INVALID_REQUEST,
                 ..Default::default()
             };
         };
-        let epoch = LeaderEpoch(asked.replica_epoch);
-        let candidate = ReplicaKey::new(asked.replica_id, asked.replica_directory_id);
-        let voter = ReplicaKey::new(request.voter_id, asked.voter_directory_id);
+        let epoch = LeaderEpoch(requested.replica_epoch);
+        let candidate = ReplicaKey::new(requested.replica_id, requested.replica_directory_id);
+        let voter = ReplicaKey::new(request.voter_id, requested.voter_directory_id);
         let error_code = match () {
             () if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
             () if epoch < self.state.epoch => ErrorCode::FENCED_LEADER_EPOCH,
@@ -400,17 +403,17 @@ impl Quorum {
         let mut vote_granted = false;
         if error_code == ErrorCode::NONE {
             if epoch > self.state.epoch {
-                self.enter(cx, store, epoch);
+                self.enter_epoch(cx, store, epoch);
             }
             let end = (
-                LeaderEpoch(asked.last_offset_epoch),
-                Offset(asked.last_offset),
+                LeaderEpoch(requested.last_offset_epoch),
+                Offset(requested.last_offset),
             );
             self.on_voter_report(cx, store, candidate, end);
-            vote_granted = self.is_electable(cx, store, candidate, end, asked.pre_vote);
-            if vote_granted && !asked.pre_vote {
+            vote_granted = self.is_electable(cx, store, candidate, end, requested.pre_vote);
+            if vote_granted && !requested.pre_vote {
                 self.state.set_vote(Some(candidate));
-                self.blank = false;
+                self.lacks_state = false;
                 self.save(cx, store);
                 self.unattached(cx);
             }
@@ -432,7 +435,7 @@ impl Quorum {
         }
     }
 
-    /// Does this voter give its vote to a candidate whose log ends so?
+    /// Does this voter grant its vote to a candidate whose log ends at `end`?
     fn is_electable<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -442,11 +445,11 @@ impl Quorum {
         pre: bool,
     ) -> bool {
         let is_free = match &self.role {
-            // Whoever has had an answer of a leader lately sees no need for another. KIP-996.
+            // The leader, and a follower with a recent response from it, reject pre-votes. KIP-996.
             Role::Leader(_) => false,
             Role::Follower(following) => {
-                let silent = cx.now.mono.since(following.heard_at);
-                pre && (!following.answers
+                let silent = cx.now.mono.since(following.last_contact_at);
+                pre && (!following.has_responded
                     || silent >= self.config.fetch_timeout
                     || cx.mutants.has(Mutant::GrantPreVoteDespiteLeader))
             }
@@ -456,14 +459,14 @@ impl Quorum {
                 pre || is_open || cx.mutants.has(Mutant::VoteTwice)
             }
         };
-        let own = (self.last_written_epoch(store), self.next);
-        if !is_free || (end < own && !cx.mutants.has(Mutant::VoteForShorterLog)) {
+        let local_end = (self.last_written_epoch(store), self.next);
+        if !is_free || (end < local_end && !cx.mutants.has(Mutant::VoteForShorterLog)) {
             return false;
         }
         if self.is_surveying() || self.is_below_survey(end) {
             return false;
         }
-        if self.blank && end.1 > Offset(0) {
+        if self.lacks_state && end.1 > Offset(0) {
             if !std::mem::replace(&mut self.warned, true) {
                 let candidate = candidate.id;
                 let message = format!(
@@ -477,31 +480,40 @@ impl Quorum {
         true
     }
 
-    /// A leader tells that its epoch has begun.
+    /// Handles a BeginQuorumEpoch request.
     pub fn on_begin_epoch<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         request: &BeginQuorumEpochRequest,
     ) -> begin_quorum_epoch_response::PartitionData {
-        let asked = request.topics.first();
-        let told = asked.and_then(|topic| topic.partitions.first());
-        let error_code = match told {
+        let topic = request.topics.first();
+        let partition = topic.and_then(|topic| topic.partitions.first());
+        let error_code = match partition {
             None => ErrorCode::INVALID_REQUEST,
             Some(_) if self.phase != Phase::Voting => ErrorCode::BROKER_NOT_AVAILABLE,
-            Some(told) if LeaderEpoch(told.leader_epoch) < self.state.epoch => {
+            Some(partition) if LeaderEpoch(partition.leader_epoch) < self.state.epoch => {
                 ErrorCode::FENCED_LEADER_EPOCH
             }
-            // Another cluster's, or one that is configured otherwise: it must not take the leader away from this one.
-            Some(told) if !self.accepts(cx, NodeId(told.leader_id), told.voter_directory_id) => {
+            // A leader of another cluster, or with other voters, must not displace this quorum's leader.
+            Some(partition)
+                if !self.accepts(
+                    cx,
+                    NodeId(partition.leader_id),
+                    partition.voter_directory_id,
+                ) =>
+            {
                 ErrorCode::INCONSISTENT_VOTER_SET
             }
-            Some(told) => {
-                let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
+            Some(partition) => {
+                let (epoch, leader) = (
+                    LeaderEpoch(partition.leader_epoch),
+                    NodeId(partition.leader_id),
+                );
                 let endpoints = endpoints_of!(request.leader_endpoints);
                 let address = endpoints.get(&self.config.listener).cloned();
-                self.hears(cx, store, epoch, leader, address);
-                let voter = ReplicaKey::new(request.voter_id, told.voter_directory_id);
+                self.on_epoch_report(cx, store, epoch, leader, address);
+                let voter = ReplicaKey::new(request.voter_id, partition.voter_directory_id);
                 match self.is_misdirected(cx, voter) {
                     true => ErrorCode::INVALID_VOTER_KEY,
                     false => ErrorCode::NONE,
@@ -516,32 +528,38 @@ impl Quorum {
         }
     }
 
-    /// A leader tells that it leads no more, and who should stand first.
+    /// Handles an EndQuorumEpoch request. The resigning leader's preferred successors start their elections first.
     pub fn on_end_epoch(&mut self, cx: &mut Cx, request: &EndQuorumEpochRequest) -> ErrorCode {
-        let asked = request.topics.first();
-        let Some(told) = asked.and_then(|topic| topic.partitions.first()) else {
+        let topic = request.topics.first();
+        let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
             return ErrorCode::INVALID_REQUEST;
         };
-        let (epoch, leader) = (LeaderEpoch(told.leader_epoch), NodeId(told.leader_id));
+        let (epoch, leader) = (
+            LeaderEpoch(partition.leader_epoch),
+            NodeId(partition.leader_id),
+        );
         if epoch < self.state.epoch {
             return ErrorCode::FENCED_LEADER_EPOCH;
         }
         if epoch == self.state.epoch && self.leader() == Some(leader) {
             let me = self.config.node_id.0;
-            let by_id = told.preferred_successors.iter().position(|id| *id == me);
-            let candidates = &told.preferred_candidates;
+            let by_id = partition
+                .preferred_successors
+                .iter()
+                .position(|id| *id == me);
+            let candidates = &partition.preferred_candidates;
             let rank = candidates.iter().position(|other| other.candidate_id == me);
             let rank = rank.or(by_id).unwrap_or(candidates.len());
             let wait = self.config.election_backoff_max / 10 * u32::try_from(rank).unwrap_or(10);
-            let stands_at = cx.now.mono + wait;
-            self.become_role(Role::Unattached { stands_at });
+            let election_at = cx.now.mono + wait;
+            self.become_role(Role::Unattached { election_at });
         }
         ErrorCode::NONE
     }
 
-    /// `quorum-state` must say what this voter knows now. One whose disk may have been replaced writes none before it has everything.
+    /// Writes the current state to `quorum-state`. A node whose disk may have been replaced writes none until it has caught up.
     pub(super) fn save<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
-        let Some(log) = self.log.filter(|_| !self.blank) else {
+        let Some(log) = self.log.filter(|_| !self.lacks_state) else {
             return;
         };
         if self.is_saving() {
@@ -557,32 +575,38 @@ impl Quorum {
         self.saving.extend([write].into_iter().chain(copy));
     }
 
-    /// `quorum-state` is on disk: what rests on it may leave.
-    pub(super) fn saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
+    /// `quorum-state` is synced: sends the messages that were waiting for it.
+    pub(super) fn on_saved<L: MetadataLog>(&mut self, cx: &mut Cx, store: &mut L) {
         self.saving.clear();
         if std::mem::take(&mut self.unsaved) {
             return self.save(cx, store);
         }
-        for (to, ask, patience, waiter) in std::mem::take(&mut self.held) {
-            self.send(cx, to, ask, patience, waiter);
+        for (to, request, timeout, waiter) in std::mem::take(&mut self.held) {
+            self.send(cx, to, request, timeout, waiter);
         }
         self.open_epoch(cx, store);
         self.fetch_if_due(cx, store);
         self.take_replies(cx, store);
     }
 
-    /// True while an answer to another voter must wait: what it rests on is not on disk yet.
+    /// True while `quorum-state` is being written. Responses to other voters must wait for that.
     #[must_use]
     pub fn is_saving(&self) -> bool {
         !self.saving.is_empty()
     }
 
-    /// Asks another voter, once `quorum-state` is on disk.
-    pub(super) fn tell(&mut self, cx: &mut Cx, to: NodeId, ask: impl Into<Ask>, waiter: Asked) {
-        let patience = self.config.request_timeout;
+    /// Sends a request to another node once `quorum-state` is synced.
+    pub(super) fn send_when_saved(
+        &mut self,
+        cx: &mut Cx,
+        to: NodeId,
+        request: impl Into<PeerRequest>,
+        waiter: SentRequest,
+    ) {
+        let timeout = self.config.request_timeout;
         match self.is_saving() {
-            true => self.held.push((to, ask.into(), patience, waiter)),
-            false => self.send(cx, to, ask.into(), patience, waiter),
+            true => self.held.push((to, request.into(), timeout, waiter)),
+            false => self.send(cx, to, request.into(), timeout, waiter),
         }
     }
 
@@ -591,14 +615,14 @@ impl Quorum {
         &mut self,
         cx: &mut Cx,
         to: NodeId,
-        request: Ask,
+        request: PeerRequest,
         timeout: Duration,
-        waiter: Asked,
+        waiter: SentRequest,
     ) {
         if let Some((host, port)) = self.address(to) {
             let host = host.to_owned();
-            self.peers.place(cx, to, &host, port);
+            self.peers.set_address(cx, to, &host, port);
         }
-        self.peers.ask(cx, to, request, timeout, waiter);
+        self.peers.send(cx, to, request, timeout, waiter);
     }
 }

@@ -1,5 +1,5 @@
-//! A leaky bucket in integers. Usage fills it, and it drains at the quota's rate. What exceeds its capacity is debt, which the client
-//! waits out.
+//! A leaky bucket in integers. Usage fills it, and it drains at the quota's rate. Usage beyond its capacity is debt, which the client waits
+//! out.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const PERCENT_NANOS: f64 = 1e7;
 pub struct Rate(u64);
 
 impl Rate {
-    /// Whole units per second.
+    /// An integer number of units per second.
     pub fn per_second(units: u32) -> Rate {
         Rate((u64::from(units) * MILLION).max(1))
     }
@@ -82,7 +82,7 @@ impl Bucket {
         self.delay(now, limit)
     }
 
-    /// The time until the debt is paid, in whole milliseconds that fit `throttle_time_ms`.
+    /// The time until the debt is paid, as a number of milliseconds that fits `throttle_time_ms`.
     pub fn delay(self, now: Instant, limit: Limit) -> Duration {
         let debt = self.level(now, limit).saturating_sub(limit.capacity());
         if debt == 0 {
@@ -93,7 +93,7 @@ impl Bucket {
         delay.min(limit.window.delay_max.unwrap_or(Duration::MAX))
     }
 
-    /// The whole units that fit without debt; `None` if there is debt already.
+    /// The number of units that fit without debt, rounded down; `None` if there is debt already.
     pub fn free(self, now: Instant, limit: Limit) -> Option<u64> {
         let free = limit.capacity().checked_sub(self.level(now, limit))?;
         Some(u64::try_from(free / UNIT).unwrap_or(u64::MAX))

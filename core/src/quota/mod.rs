@@ -56,7 +56,7 @@ impl ClientQuotas {
         let Some(kind) = QuotaKind::from_key(key) else {
             return;
         };
-        let part = |wanted: &str| match entity.iter().find(|(kind, _)| *kind == wanted) {
+        let part = |entity_type: &str| match entity.iter().find(|(kind, _)| *kind == entity_type) {
             None => Part::Absent,
             Some((_, None)) => Part::Default,
             Some((_, Some(name))) => Part::Named(name),

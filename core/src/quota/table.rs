@@ -51,8 +51,9 @@ pub struct Table(ByPart<ByPart<Option<Rate>>>);
 
 impl Table {
     pub fn set(&mut self, user: Part<'_>, client: Part<'_>, rate: Option<Rate>) {
-        self.0
-            .update(user, |clients| clients.update(client, |own| *own = rate));
+        self.0.update(user, |clients| {
+            clients.update(client, |entry| *entry = rate)
+        });
     }
 
     pub fn is_empty(&self) -> bool {

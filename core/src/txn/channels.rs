@@ -1,7 +1,7 @@
 //! The connections on which a broker sends markers and verifications to other brokers.
 //!
 //! A broker serves the requests of a connection one at a time, and both kinds may wait for replication. Each kind therefore has its own
-//! connections, with one request in flight on each. What accumulates meanwhile goes into the next request.
+//! connections, with one request in flight on each. Work that accumulates meanwhile goes into the next request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use super::markers::JobId;
 use crate::config::Config;
 use crate::coordinator::Waiter;
 use crate::ids::NodeId;
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::metadata::Image;
-use crate::peer::{Answer, Ask, Peers, SetupTimeout};
+use crate::peer::{PeerRequest, PeerResponse, Peers, SetupTimeout};
 
 /// Connections of each kind to one broker. With several, a request that waits for a stalled partition does not hold up all others.
 const LANES: u8 = 3;
@@ -58,8 +58,8 @@ impl Channels {
     pub fn new(config: &Config) -> Channels {
         let client_id = format!("broker-{}-txn", config.node_id());
         Channels {
-            peers: Peers::new(Room::Transaction, client_id, SetupTimeout::of(config))
-                .with_login(config.channel_mechanism(Room::Transaction.channel())),
+            peers: Peers::new(Component::Transaction, client_id, SetupTimeout::of(config))
+                .with_login(config.channel_mechanism(Component::Transaction.channel())),
             listener: config.inter_broker_listener(),
             busy: BTreeMap::new(),
         }
@@ -77,18 +77,19 @@ impl Channels {
         cx: &mut Cx,
         image: &Image,
         channel: Channel,
-        request: impl Into<Ask>,
+        request: impl Into<PeerRequest>,
         timeout: Duration,
         sent: Sent,
     ) {
         let broker = image.brokers.get(&channel.broker.0);
         let mut end_points = broker.into_iter().flat_map(|broker| &broker.end_points);
         if let Some(address) = end_points.find(|address| address.name.as_str() == self.listener) {
-            self.peers.place(cx, channel, &address.host, address.port);
+            self.peers
+                .set_address(cx, channel, &address.host, address.port);
         }
         self.busy
             .insert(channel, image.broker_epoch(channel.broker));
-        self.peers.ask(cx, channel, request, timeout, sent);
+        self.peers.send(cx, channel, request, timeout, sent);
     }
 
     /// Fails the requests to brokers that were fenced or have restarted. Their partitions have other leaders, and a dead machine does not
@@ -106,7 +107,7 @@ impl Channels {
     }
 
     /// The next request that has ended, with its response unless it failed.
-    pub fn next_reply(&mut self) -> Option<(Sent, Option<Answer>)> {
+    pub fn next_reply(&mut self) -> Option<(Sent, Option<PeerResponse>)> {
         let reply = self.peers.next_reply()?;
         self.busy.remove(&reply.from);
         Some((reply.waiter, reply.outcome.ok()))

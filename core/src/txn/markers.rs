@@ -196,8 +196,8 @@ impl MarkerSender {
             return self.retries.set((id, None), cx.now.mono + RETRY_BACKOFF);
         }
         let mut completed = BTreeSet::new();
-        coordinator.act(cx, logs, index, |machine, turn| {
-            completed = machine.complete(turn, &ending.transactional_id, ending.marker);
+        coordinator.act(cx, logs, index, |machine, ctx| {
+            completed = machine.complete(ctx, &ending.transactional_id, ending.marker);
         });
         if !coordinator.is_serving(index) {
             return self

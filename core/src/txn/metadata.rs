@@ -108,7 +108,7 @@ impl Metadata {
             transaction_start_timestamp_ms: self.start_ms,
             ..Default::default()
         };
-        // A client may go on with version 2 after a downgrade, and its state does not fit the old format.
+        // A client may keep using version 2 after a downgrade, and its state does not fit the old format.
         let has_tags = transaction_version > 0 || self.client_version >= EPOCH_PER_TRANSACTION;
         if has_tags {
             value.previous_producer_id = self.previous_id.0;

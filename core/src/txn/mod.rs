@@ -33,7 +33,7 @@ use crate::wire::{ErrorCode, Str, list_transactions_response};
 /// The `transaction.version` from which each transaction has its own producer epoch.
 const EPOCH_PER_TRANSACTION: i16 = 2;
 
-type Turn<'a> = crate::coordinator::Turn<'a, Response, Ending>;
+type TxnContext<'a> = crate::coordinator::CoordinatorContext<'a, Response, Ending>;
 
 /// A topic name and a partition index.
 pub type TopicPartition = (Str, i32);
@@ -93,7 +93,7 @@ pub enum Write {
 /// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// Who gets the response.
+    /// The request that gets the response.
     pub waiter: Waiter,
     /// An unused producer id, with the first epoch for a new transactional id. See [`Request::may_need_producer_id`].
     pub spare: Option<Producer>,
@@ -234,38 +234,38 @@ impl Transactions {
     }
 
     /// Decides a write, or parks it until `deadline`.
-    fn write(&mut self, turn: &mut Turn, id: &Str, request: Parked) {
+    fn write(&mut self, ctx: &mut TxnContext, id: &Str, request: Parked) {
         if matches!(request.write, Write::Init { .. })
             && !self.ids.contains_key(id)
-            && !self.usage(turn.config, turn.image).fits(id)
-            && !turn.mutants.has(Mutant::ExceedTransactionalIdLimit)
+            && !self.usage(ctx.config, ctx.image).fits(id)
+            && !ctx.mutants.has(Mutant::ExceedTransactionalIdLimit)
         {
-            turn.out.event(Event::LimitReached {
+            ctx.out.event(Event::LimitReached {
                 property: Limit::TransactionalIds.property(),
                 resource: id.clone(),
             });
-            return turn.reply(request.sender.waiter, Err(ErrorCode::POLICY_VIOLATION));
+            return ctx.reply(request.sender.waiter, Err(ErrorCode::POLICY_VIOLATION));
         }
         let context = transitions::Context {
-            now_ms: turn.now.wall.0,
-            version: transaction_version(turn.image),
+            now_ms: ctx.now.wall.0,
+            version: transaction_version(ctx.image),
             spare: request.sender.spare,
         };
-        let decision = transitions::decide(self.ids.get(id), &request.write, context, turn.mutants);
+        let decision = transitions::decide(self.ids.get(id), &request.write, context, ctx.mutants);
         match decision {
-            Ok(Decision::Respond(reply)) => turn.reply(request.sender.waiter, Ok(reply)),
+            Ok(Decision::Respond(reply)) => ctx.reply(request.sender.waiter, Ok(reply)),
             Ok(Decision::Change(next, reply)) => {
-                self.put(turn, id, next);
-                turn.reply(request.sender.waiter, Ok(reply));
+                self.put(ctx, id, next);
+                ctx.reply(request.sender.waiter, Ok(reply));
             }
             Ok(Decision::Fence(next)) => {
-                self.put(turn, id, next);
+                self.put(ctx, id, next);
                 self.park(id, request);
             }
-            Err(ErrorCode::CONCURRENT_TRANSACTIONS) if turn.now.mono < request.deadline => {
+            Err(ErrorCode::CONCURRENT_TRANSACTIONS) if ctx.now.mono < request.deadline => {
                 self.park(id, request)
             }
-            Err(error) => turn.reply(request.sender.waiter, Err(error)),
+            Err(error) => ctx.reply(request.sender.waiter, Err(error)),
         }
     }
 
@@ -278,29 +278,34 @@ impl Transactions {
     }
 
     /// Decides the parked requests of an id again.
-    fn unpark(&mut self, turn: &mut Turn, id: &Str) {
+    fn unpark(&mut self, ctx: &mut TxnContext, id: &Str) {
         self.parked_deadlines.cancel(id);
         for request in self.parked.remove(id).unwrap_or_default() {
-            self.write(turn, id, request);
+            self.write(ctx, id, request);
         }
     }
 
     /// All markers of a transaction are committed. Returns its partitions.
-    fn complete(&mut self, turn: &mut Turn, id: &Str, marker: Marker) -> BTreeSet<TopicPartition> {
+    fn complete(
+        &mut self,
+        ctx: &mut TxnContext,
+        id: &Str,
+        marker: Marker,
+    ) -> BTreeSet<TopicPartition> {
         let current = self.ids.get_mut(id);
         let Some(current) = current.filter(|current| current.marker() == Some(marker)) else {
             return BTreeSet::new();
         };
         let partitions = std::mem::take(&mut current.partitions);
-        let next = transitions::complete(current, turn.now.wall.0);
-        self.put(turn, id, next);
-        self.unpark(turn, id);
+        let next = transitions::complete(current, ctx.now.wall.0);
+        self.put(ctx, id, next);
+        self.unpark(ctx, id);
         partitions
     }
 
     /// Writes the next state of an id, and applies it by replaying the record.
-    fn put(&mut self, turn: &mut Turn, id: &Str, next: Metadata) {
-        let record = next.record(id, transaction_version(turn.image));
+    fn put(&mut self, ctx: &mut TxnContext, id: &Str, next: Metadata) {
+        let record = next.record(id, transaction_version(ctx.image));
         let was_open = self.ids.get(id).map(|current| current.state) == Some(State::Ongoing);
         if let Err(error) = self.replay(&record, None) {
             panic!("a record that was just written cannot be replayed: {error}");
@@ -309,22 +314,22 @@ impl Transactions {
             current.last_epoch = next.last_epoch;
         }
         let is_open = next.state == State::Ongoing;
-        if was_open || !is_open || !turn.mutants.has(Mutant::KeepTransactionStartInMemory) {
-            turn.records.push(record);
+        if was_open || !is_open || !ctx.mutants.has(Mutant::KeepTransactionStartInMemory) {
+            ctx.records.push(record);
         }
         if !(was_open && is_open) {
-            self.schedule(turn, id);
+            self.schedule(ctx, id);
         }
     }
 
     /// Starts what the state of an id waits for: its markers, its timeout or its expiry.
-    fn schedule(&mut self, turn: &mut Turn, id: &Str) {
+    fn schedule(&mut self, ctx: &mut TxnContext, id: &Str) {
         let Some((id, current)) = self.ids.get_key_value(id) else {
             return;
         };
         self.deadlines.cancel(id);
         if let Some(marker) = current.marker() {
-            return turn.actions.push(Ending {
+            return ctx.actions.push(Ending {
                 transactional_id: id.clone(),
                 marker,
                 partitions: current.partitions.clone(),
@@ -340,34 +345,34 @@ impl Transactions {
             ),
             _ => (
                 current.update_ms,
-                turn.config.int("transactional.id.expiration.ms"),
+                ctx.config.int("transactional.id.expiration.ms"),
                 "transaction.remove.expired.transaction.cleanup.interval.ms",
             ),
         };
         // The previous coordinator's clock may be ahead of this one, which must not extend the wait.
-        let age_ms = turn.now.wall.0.saturating_sub(since_ms).max(0);
+        let age_ms = ctx.now.wall.0.saturating_sub(since_ms).max(0);
         let left_ms = limit_ms.saturating_sub(age_ms).max(0).unsigned_abs();
-        let due = turn.now.mono + Duration::from_millis(left_ms);
+        let due = ctx.now.mono + Duration::from_millis(left_ms);
         // As in Kafka, deadlines are checked at intervals. This also spaces the attempts while the log rejects appends.
-        let interval = turn.config.int(interval).unsigned_abs().max(1) * 1_000_000;
+        let interval = ctx.config.int(interval).unsigned_abs().max(1) * 1_000_000;
         let check = Instant((due.0 / interval + 1).saturating_mul(interval));
         self.deadlines.set(id.clone(), check);
     }
 
     /// Aborts a transaction that has timed out, or removes an idle id.
-    fn on_deadline(&mut self, turn: &mut Turn, id: &Str) {
+    fn on_deadline(&mut self, ctx: &mut TxnContext, id: &Str) {
         match self.ids.get(id) {
             Some(current) if current.state == State::Ongoing => {
-                if turn.mutants.has(Mutant::NeverTimeOutTransactions) {
+                if ctx.mutants.has(Mutant::NeverTimeOutTransactions) {
                     return;
                 }
-                let version = transaction_version(turn.image);
-                let next = transitions::fence(current, version, turn.now.wall.0, turn.mutants);
-                self.put(turn, id, next);
+                let version = transaction_version(ctx.image);
+                let next = transitions::fence(current, version, ctx.now.wall.0, ctx.mutants);
+                self.put(ctx, id, next);
             }
             Some(_) => {
                 self.ids.remove(id);
-                turn.records.push(metadata::tombstone(id));
+                ctx.records.push(metadata::tombstone(id));
             }
             None => {}
         }
@@ -376,22 +381,22 @@ impl Transactions {
 
 impl Machine for Transactions {
     type Request = Request;
-    type Asked = Sender;
+    type RequestContext = Sender;
     type Response = Response;
     type Action = Ending;
 
-    fn handle(&mut self, turn: &mut Turn, sender: Sender, request: Request) {
+    fn handle(&mut self, ctx: &mut TxnContext, sender: Sender, request: Request) {
         match request {
             Request::Write(id, write) => {
-                let deadline = turn.now.mono + parking_time(turn.config);
+                let deadline = ctx.now.mono + parking_time(ctx.config);
                 let request = Parked {
                     sender,
                     write,
                     deadline,
                 };
-                self.write(turn, &id, request);
+                self.write(ctx, &id, request);
             }
-            read => self.read(self, turn, sender, read),
+            read => self.read(self, ctx, sender, read),
         }
     }
 
@@ -399,19 +404,19 @@ impl Machine for Transactions {
         !matches!(request, Request::Write(..))
     }
 
-    fn read(&self, _latest: &Transactions, turn: &mut Turn, sender: Sender, request: Request) {
+    fn read(&self, _latest: &Transactions, ctx: &mut TxnContext, sender: Sender, request: Request) {
         let response = match request {
             Request::Verify(id, producer, partitions) => {
                 transitions::verify(self.ids.get(&id), producer, partitions)
             }
             Request::Describe(id) => self.describe(&id),
-            Request::List(filter) => Ok(self.list(&filter, turn.now.wall.0)),
+            Request::List(filter) => Ok(self.list(&filter, ctx.now.wall.0)),
             Request::Write(..) => unreachable!("not a read: {request:?}"),
         };
-        turn.reply(sender.waiter, response);
+        ctx.reply(sender.waiter, response);
     }
 
-    fn inspect(&self, _turn: &Turn, request: Option<&Request>) -> Vec<Response> {
+    fn inspect(&self, _ctx: &TxnContext, request: Option<&Request>) -> Vec<Response> {
         let only = request.and_then(Request::transactional_id);
         let ids = self.ids.keys();
         let ids = ids.filter(|id| only.is_none_or(|only| only == *id));
@@ -441,7 +446,7 @@ impl Machine for Transactions {
         Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
     }
 
-    fn refuse(_request: &Request, error: ErrorCode) -> Response {
+    fn reject(_request: &Request, error: ErrorCode) -> Response {
         Err(error)
     }
 
@@ -461,19 +466,19 @@ impl Machine for Transactions {
     /// No producer writes to `__transaction_state`.
     fn end_transaction(&mut self, _producer: ProducerId, _commit: bool) {}
 
-    fn resume(&mut self, turn: &mut Turn) {
+    fn resume(&mut self, ctx: &mut TxnContext) {
         for id in Vec::from_iter(self.ids.keys().cloned()) {
-            self.schedule(turn, &id);
+            self.schedule(ctx, &id);
         }
-        if !turn.actions.is_empty() && turn.mutants.has(Mutant::ForgetMarkersAtLoad) {
-            turn.actions.clear();
+        if !ctx.actions.is_empty() && ctx.mutants.has(Mutant::ForgetMarkersAtLoad) {
+            ctx.actions.clear();
         }
     }
 
-    fn release(&mut self, turn: &mut Turn, error: ErrorCode) {
+    fn release(&mut self, ctx: &mut TxnContext, error: ErrorCode) {
         self.parked_deadlines = Timers::default();
         for request in std::mem::take(&mut self.parked).into_values().flatten() {
-            turn.reply(request.sender.waiter, Err(error));
+            ctx.reply(request.sender.waiter, Err(error));
         }
     }
 
@@ -482,11 +487,11 @@ impl Machine for Transactions {
         timers.into_iter().flatten().min()
     }
 
-    fn on_timer(&mut self, turn: &mut Turn) -> bool {
-        if let Some(id) = self.parked_deadlines.take_due(turn.now.mono) {
-            self.unpark(turn, &id);
-        } else if let Some(id) = self.deadlines.take_due(turn.now.mono) {
-            self.on_deadline(turn, &id);
+    fn on_timer(&mut self, ctx: &mut TxnContext) -> bool {
+        if let Some(id) = self.parked_deadlines.take_due(ctx.now.mono) {
+            self.unpark(ctx, &id);
+        } else if let Some(id) = self.deadlines.take_due(ctx.now.mono) {
+            self.on_deadline(ctx, &id);
         } else {
             return false;
         }
@@ -494,7 +499,7 @@ impl Machine for Transactions {
     }
 
     /// The marker sender skips deleted partitions, so the state need not change.
-    fn on_topics(&mut self, _turn: &mut Turn, _changed: &[Str], _removed: &[Str]) {}
+    fn on_topics(&mut self, _ctx: &mut TxnContext, _changed: &[Str], _removed: &[Str]) {}
 }
 
 #[cfg(test)]

@@ -42,11 +42,11 @@ impl Bench {
         }
     }
 
-    fn turn(&mut self, act: impl FnOnce(&mut Transactions, &mut Turn)) -> Vec<Response> {
+    fn ctx(&mut self, act: impl FnOnce(&mut Transactions, &mut TxnContext)) -> Vec<Response> {
         let (mut mutants, mut out) = (Mutants::NONE, Effects::default());
         let (rng, mut drawn) = (Rng::new([1; 32]), 0);
         let (image, config) = (&self.image, &self.config);
-        let mut turn = Turn::new(
+        let mut ctx = TxnContext::new(
             self.now,
             image,
             config,
@@ -55,16 +55,16 @@ impl Bench {
             &rng,
             &mut drawn,
         );
-        act(&mut self.machine, &mut turn);
-        self.log.append(&mut turn.records);
-        self.endings.append(&mut turn.actions);
+        act(&mut self.machine, &mut ctx);
+        self.log.append(&mut ctx.records);
+        self.endings.append(&mut ctx.actions);
         self.machine.check();
         let mut persistent = self.machine.ids.clone();
         persistent
             .values_mut()
             .for_each(|state| state.last_epoch = None);
         assert_eq!(persistent, self.replayed().ids);
-        turn.replies
+        ctx.replies
             .into_iter()
             .map(|(_, response)| response)
             .collect()
@@ -81,7 +81,7 @@ impl Bench {
     fn fail_over(&mut self) {
         self.machine = self.replayed();
         self.endings.clear();
-        self.turn(|machine, turn| machine.resume(turn));
+        self.ctx(|machine, ctx| machine.resume(ctx));
     }
 
     /// Returns the response, unless the request is parked.
@@ -94,7 +94,7 @@ impl Bench {
             },
             spare: request.may_need_producer_id().then_some(self.spare),
         };
-        self.turn(|machine, turn| machine.handle(turn, sender, request))
+        self.ctx(|machine, ctx| machine.handle(ctx, sender, request))
             .pop()
     }
 
@@ -139,14 +139,14 @@ impl Bench {
         let [ending] = &std::mem::take(&mut self.endings)[..] else {
             panic!("expected one decision");
         };
-        let responses = self.turn(|machine, turn| _ = machine.complete(turn, &ID, ending.marker));
+        let responses = self.ctx(|machine, ctx| _ = machine.complete(ctx, &ID, ending.marker));
         (ending.marker, responses)
     }
 
     fn wait(&mut self, ms: u64) -> Vec<Response> {
         self.now.mono = self.now.mono + Duration::from_millis(ms);
         self.now.wall.0 += ms as i64;
-        self.turn(|machine, turn| while machine.on_timer(turn) {})
+        self.ctx(|machine, ctx| while machine.on_timer(ctx) {})
     }
 
     fn state(&self) -> Option<State> {

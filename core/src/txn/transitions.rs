@@ -9,7 +9,7 @@ use crate::ids::ProducerId;
 use crate::mutant::{Mutant, Mutants};
 use crate::wire::ErrorCode;
 
-/// What a decision depends on besides the state and the request.
+/// The inputs of a decision, besides the state and the request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Context {
     pub now_ms: i64,

@@ -31,7 +31,7 @@ pub const BATCH_ENTRIES_MAX: usize = 100_000;
 /// The time for the network, on top of the coordinator's waits.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
-/// What the version of a Produce or TxnOffsetCommit request implies.
+/// The verification that the version of a Produce or TxnOffsetCommit request implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// The client adds partitions itself, and does not know TRANSACTION_ABORTABLE.
@@ -166,7 +166,7 @@ impl Verifier {
                         waiter,
                         spare: None,
                     };
-                    coordinator.ask(cx, logs, (index, waiter), sender, what.request());
+                    coordinator.submit(cx, logs, (index, waiter), sender, what.request());
                 }
                 Some((_, leader)) => self.queues.entry(leader).or_default().push_back(waiter),
             }
@@ -210,7 +210,7 @@ impl Verifier {
         has_sent
     }
 
-    /// Takes a response of this broker's own coordinator. Ignores one that is for somebody else.
+    /// Handles a response of this broker's own coordinator. Ignores one that belongs to another request.
     pub fn on_local_response(&mut self, waiter: Waiter, response: &Response) {
         match response {
             Ok(Reply::Rejected(rejected)) => self.finish(waiter, |partition| {

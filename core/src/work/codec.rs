@@ -1,7 +1,7 @@
-//! The codecs of Kafka's batches, both ways, as streams of bounded memory and output.
+//! Streaming compression and decompression of Kafka's batches, with bounded memory and output.
 //!
-//! gzip as members in a row; snappy in xerial's framing or as one raw block, as Kafka's clients write and read; lz4 frames of
-//! independent blocks; zstd. Owns no rule about records.
+//! Supports gzip with concatenated members, snappy in xerial's framing or as one raw block (Kafka's clients write both), lz4 frames with
+//! independent blocks, and zstd. It does not look at records.
 
 use std::io::{self, Read, Write};
 
@@ -11,9 +11,9 @@ use flate2::write::GzEncoder;
 
 use crate::wire::batch::Compression;
 
-/// Decompressed bytes of one batch beyond which it is refused: no reader of Kafka's protocol could take more.
+/// A batch that decompresses to more bytes is rejected: no Kafka client could read it.
 pub const OUTPUT_LIMIT: u64 = i32::MAX as u64;
-/// The largest window that a zstd frame may ask for, as a power of two (Kafka's readers have the same limit).
+/// The log2 of the largest window that a zstd frame may require. Kafka's readers have the same limit.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_LEN: usize = 16;
@@ -47,7 +47,7 @@ pub fn decoder(compression: Compression, data: &Bytes) -> io::Result<Box<dyn Rea
     }))
 }
 
-/// A [`decoder`] that draws on `budget`, too: it fails where that ends, and leaves nothing of it.
+/// A [`decoder`] that subtracts its output from `budget`, and fails when that reaches 0.
 pub fn decoder_within(
     compression: Compression,
     data: &Bytes,
@@ -73,7 +73,7 @@ impl Read for Budgeted<'_> {
     }
 }
 
-/// Ends with an error, not silently, when too much comes out.
+/// Returns an error, not end of file, when the output exceeds a limit.
 struct Limited {
     inner: Box<dyn Read>,
     left: u64,
@@ -90,7 +90,7 @@ impl Read for Limited {
     }
 }
 
-/// Kafka's Java reader refuses linked blocks; a broker that lets them in hands its consumers a poison pill.
+/// Kafka's Java client cannot read linked blocks, so such a batch would block its consumers.
 fn require_independent_blocks(data: &[u8]) -> io::Result<()> {
     match data.get(4) {
         Some(flags) if flags & 0x20 != 0 => Ok(()),
@@ -136,7 +136,7 @@ impl SnappyReader {
         }
         let compressed = self.input.split_to(len);
         let size = snap::raw::decompress_len(&compressed)?;
-        // Three bytes can stand for at most 64: a larger claim is a lie, and must not be allocated.
+        // Three bytes expand to at most 64. A larger declared size is invalid, and must not be allocated.
         if size > compressed.len().saturating_mul(22).saturating_add(64) {
             return Err(invalid("a snappy block claims an impossible size"));
         }
@@ -293,18 +293,18 @@ mod tests {
     }
 
     #[test]
-    fn a_snappy_block_that_claims_gigabytes_is_refused_before_allocation() {
+    fn a_snappy_block_that_claims_gigabytes_is_rejected_before_allocation() {
         let lie = Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x07, 0x00, 0x61]);
         let mut back = Vec::new();
         let error = decoder(Compression::Snappy, &lie)
             .expect("opens")
             .read_to_end(&mut back)
-            .expect_err("refused");
+            .expect_err("rejected");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]
-    fn linked_lz4_blocks_are_refused() {
+    fn linked_lz4_blocks_are_rejected() {
         let info = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Linked);
         let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(&plain()).expect("writes");
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn output_beyond_the_limit_is_refused() {
+    fn output_beyond_the_limit_is_rejected() {
         assert!(compress(Compression::None, 0, &mut plain().as_slice(), 100).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Finds a record by its timestamp among whole batches. KIP-33, KIP-734.
+//! Finds a record by its timestamp in a block of complete batches. KIP-33, KIP-734.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use super::{RecordsFault, RecordsFaultKind, TimestampTarget};
 use crate::ids::Offset;
 use crate::wire::batch::{BatchView, Compression, stored_batches};
 
-/// The record that `target` asks for among those at or after `from`, with its timestamp. What is unpacked comes off `budget`.
+/// The timestamp and offset of the record that matches `target`, at or after `from`. Decompressed bytes are subtracted from `budget`.
 pub fn find(
     block: &Bytes,
     target: TimestampTarget,
@@ -23,9 +23,9 @@ pub fn find(
             continue;
         }
         match target {
-            TimestampTarget::AtLeast(least) => {
-                if batch.header.max_timestamp >= least {
-                    let found = in_batch(&batch, budget, |t, o| t >= least && o >= from)?;
+            TimestampTarget::AtLeast(min) => {
+                if batch.header.max_timestamp >= min {
+                    let found = in_batch(&batch, budget, |t, o| t >= min && o >= from)?;
                     if found.is_some() {
                         return Ok(found);
                     }
@@ -60,10 +60,10 @@ fn bad_records(error: RecordError) -> RecordsFault {
 fn in_batch(
     batch: &BatchView,
     budget: &mut u64,
-    wanted: impl Fn(i64, Offset) -> bool,
+    is_match: impl Fn(i64, Offset) -> bool,
 ) -> Result<Option<(i64, Offset)>, RecordsFault> {
     if batch.is_message() {
-        return messages::find(batch, budget, wanted).map_err(bad_records);
+        return messages::find(batch, budget, is_match).map_err(bad_records);
     }
     let codec = batch
         .header
@@ -71,11 +71,11 @@ fn in_batch(
         .ok_or_else(|| fault("the compression type is unknown"))?;
     let payload = batch.records();
     match codec {
-        Compression::None => walk(batch, payload.as_ref(), wanted),
+        Compression::None => walk(batch, payload.as_ref(), is_match),
         codec => {
             let decoder = decoder_within(codec, &payload, budget)
                 .map_err(|e| bad_records(RecordError::Codec(e)))?;
-            walk(batch, Window::new(decoder), wanted)
+            walk(batch, Window::new(decoder), is_match)
         }
     }
 }
@@ -83,7 +83,7 @@ fn in_batch(
 fn walk(
     batch: &BatchView,
     source: impl Source,
-    wanted: impl Fn(i64, Offset) -> bool,
+    is_match: impl Fn(i64, Offset) -> bool,
 ) -> Result<Option<(i64, Offset)>, RecordsFault> {
     let header = &batch.header;
     let mut records = Records::new(source);
@@ -95,7 +95,7 @@ fn walk(
             header.base_timestamp.wrapping_add(record.timestamp_delta)
         };
         let offset = Offset(header.base_offset.0.saturating_add(record.offset_delta));
-        if wanted(timestamp, offset) {
+        if is_match(timestamp, offset) {
             return Ok(Some((timestamp, offset)));
         }
     }

@@ -1,4 +1,4 @@
-//! Walks over the messages of a set of version 0 or 1, compressed or not. Holds one message at a time.
+//! Iterates over a message set of version 0 or 1, compressed or not. Holds one message at a time.
 
 use std::io::Read;
 
@@ -9,7 +9,7 @@ use crate::wire::batch::{BatchView, Compression, LOG_OVERHEAD, NO_TIMESTAMP};
 
 /// One message.
 pub struct Message<'a> {
-    /// As it stands there: within a compressed set of version 1 it counts from the first message.
+    /// The stored offset. In a compressed set of version 1 it is relative to the first message.
     pub offset: i64,
     /// In ms; -1 is none.
     pub timestamp: i64,
@@ -19,7 +19,7 @@ pub struct Message<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// Shows `take` each message of `set`. What is decompressed comes off `budget`.
+/// Calls `take` for each message of `set`. Decompressed bytes are subtracted from `budget`.
 pub fn each(
     set: &BatchView,
     budget: &mut u64,
@@ -45,34 +45,34 @@ pub fn each(
         if reader.by_ref().take(overhead).read_to_end(&mut held)? == 0 {
             return Ok(());
         }
-        let cut_off = RecordError::Malformed("the last message is truncated");
+        let truncated = RecordError::Malformed("the last message is truncated");
         let Some((offset, length)) = held.split_first_chunk::<8>() else {
-            return Err(cut_off);
+            return Err(truncated);
         };
         let offset = i64::from_be_bytes(*offset);
         let length = <[u8; 4]>::try_from(length).map(i32::from_be_bytes);
         let Some(length) = length.ok().and_then(|length| u64::try_from(length).ok()) else {
-            return Err(cut_off);
+            return Err(truncated);
         };
         held.clear();
-        // Memory grows by what comes, not by what the length says.
+        // Memory grows with the bytes that are read, not with the declared length.
         if reader.by_ref().take(length).read_to_end(&mut held)? as u64 != length {
-            return Err(cut_off);
+            return Err(truncated);
         }
         take(message(offset, &held)?);
     }
 }
 
-/// Timestamp and offset of the first message of `set` that is `wanted`.
+/// The timestamp and offset of the first message of `set` that satisfies `is_match`.
 pub fn find(
     set: &BatchView,
     budget: &mut u64,
-    wanted: impl Fn(i64, Offset) -> bool,
+    is_match: impl Fn(i64, Offset) -> bool,
 ) -> Result<Option<(i64, Offset)>, RecordError> {
     let header = &set.header;
     if header.max_timestamp == NO_TIMESTAMP {
         let last = (NO_TIMESTAMP, header.last_offset());
-        return Ok(wanted(last.0, last.1).then_some(last));
+        return Ok(is_match(last.0, last.1).then_some(last));
     }
     let mut last = 0;
     each(set, budget, |message| last = message.offset)?;
@@ -84,7 +84,7 @@ pub fn find(
             true => header.max_timestamp,
             false => message.timestamp,
         };
-        if found.is_none() && wanted(timestamp, offset) {
+        if found.is_none() && is_match(timestamp, offset) {
             found = Some((timestamp, offset));
         }
     })?;
@@ -103,8 +103,8 @@ fn message(offset: i64, bytes: &[u8]) -> Result<Message<'_>, RecordError> {
         }
         let (key, rest) = field(rest)?;
         let (value, rest) = field(rest)?;
-        let whole = rest.is_empty() && magic < 2;
-        whole.then_some(Message {
+        let is_valid = rest.is_empty() && magic < 2;
+        is_valid.then_some(Message {
             offset,
             timestamp,
             key,
@@ -116,7 +116,7 @@ fn message(offset: i64, bytes: &[u8]) -> Result<Message<'_>, RecordError> {
     ))
 }
 
-/// A field behind its length, which is -1 for null, and what follows.
+/// Splits off a length-prefixed field. A length of -1 is null.
 fn field(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     match i32::from_be_bytes(*length) {
@@ -134,7 +134,7 @@ pub mod tests {
 
     use super::*;
     use crate::wire::batch::stored_batches;
-    use crate::work::{Facts, Job, TimestampTarget, run};
+    use crate::work::{Job, JobResult, TimestampTarget, run};
 
     /// Three records from offset 5 on, as Apache Kafka's `MemoryRecords` writes them: (a, one) at 1000, (null, two) at 3000 and
     /// (c, null) at 2000; with their version and codec.
@@ -166,7 +166,7 @@ pub mod tests {
     #[test]
     fn sets_that_apache_kafka_wrote_are_read() {
         for (set, magic, codec) in sets() {
-            let Facts::Scanned(scanned) = run(Job::Scan { block: set.clone() }) else {
+            let JobResult::Scanned(scanned) = run(Job::Scan { block: set.clone() }) else {
                 panic!("it was scanned");
             };
             assert!(
@@ -178,13 +178,13 @@ pub mod tests {
             let find = |target, from| {
                 let block = set.clone();
                 let from = Offset(from);
-                let facts = run(Job::FindTimestamp {
+                let result = run(Job::FindTimestamp {
                     block,
                     target,
                     from,
                 });
-                let Facts::Found(Ok(found)) = facts else {
-                    panic!("{magic} {codec}: {facts:?}");
+                let JobResult::Found(Ok(found)) = result else {
+                    panic!("{magic} {codec}: {result:?}");
                 };
                 found.map(|(timestamp, offset)| (timestamp, offset.0))
             };
@@ -193,7 +193,7 @@ pub mod tests {
             let behind = find(TimestampTarget::AtLeast(1001), 7);
             assert_eq!(behind, (magic == 1).then_some((2000, 7)), "{codec}");
             // A header checksum of LZ4 that no other release understands. KAFKA-3160.
-            let Facts::Unpacked(unpacked) = run(Job::Unpack { block: set }) else {
+            let JobResult::Unpacked(unpacked) = run(Job::Unpack { block: set }) else {
                 panic!("it was unpacked");
             };
             if (magic, codec) == (0, "lz4") {
@@ -204,7 +204,7 @@ pub mod tests {
             let records: Vec<_> = unpacked
                 .iter()
                 .flat_map(|batch| &batch.records)
-                .map(|own| (own.key.as_deref(), own.value.as_deref()))
+                .map(|record| (record.key.as_deref(), record.value.as_deref()))
                 .collect();
             let all: [(Option<&[u8]>, Option<&[u8]>); 3] = [
                 (Some(b"a"), Some(b"one")),
@@ -219,14 +219,14 @@ pub mod tests {
     fn a_set_that_contradicts_itself_is_a_fault() {
         // No checksum covers the offsets between the messages of an uncompressed set.
         for (hex, ..) in SETS.iter().filter(|set| set.2 != "none") {
-            let whole = bytes(hex);
-            for at in 12..whole.len() {
-                let mut set = whole.to_vec();
+            let intact = bytes(hex);
+            for at in 12..intact.len() {
+                let mut set = intact.to_vec();
                 set[at] ^= 0x41;
                 let set = Bytes::from(set);
                 let damaged = stored_batches(&set).any(|batch| !batch.is_ok_and(|b| b.crc_holds()));
                 assert!(damaged, "{hex}: byte {at}");
-                // Whatever it says, it is read to its end or refused.
+                // Unpacking may succeed or fail, but must not panic.
                 let _ = run(Job::Unpack { block: set });
             }
         }

@@ -1,6 +1,6 @@
-//! Pure jobs over payload bytes: what is too heavy for a step, and all that the core ever learns about payloads.
+//! Pure jobs over payload bytes. They are too heavy for a step, and are the core's only way to look inside a payload.
 //!
-//! A job owns its input and returns facts; the same job gives the same facts on any thread, machine and day. Owns no state.
+//! A job owns its input and has no other state, so it returns the same result on any thread and machine, at any time.
 
 pub mod clean;
 pub mod codec;
@@ -25,30 +25,30 @@ use crate::wire::batch::{BatchHeader, Compression};
 /// A job to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Check what a client wants to append to one partition.
+    /// Validate the records that a client produces to one partition.
     Validate {
         /// The records field of the request.
         records: Bytes,
-        /// By which rules.
+        /// The rules that they must satisfy.
         rules: ValidateRules,
     },
     /// List the batches of a block read from disk and check the CRC of each.
     Scan {
-        /// Whole or partial batches, from a batch boundary.
+        /// Batches from a batch boundary on. The last may be partial.
         block: Bytes,
     },
     /// Find a record by its timestamp.
     FindTimestamp {
-        /// Whole batches.
+        /// Complete batches.
         block: Bytes,
         /// Which record.
         target: TimestampTarget,
         /// Records before this offset do not count.
         from: Offset,
     },
-    /// Take the records of an internal topic apart.
+    /// Decode the records of an internal topic.
     Unpack {
-        /// Whole batches.
+        /// Complete batches.
         block: Bytes,
     },
     /// Add the keys of some batches to the cleaner's map.
@@ -57,9 +57,9 @@ pub enum Job {
     Clean(Box<clean::Clean>),
 }
 
-/// What a job found.
+/// The result of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Facts {
+pub enum JobResult {
     /// Of [`Job::Validate`].
     Validated(Result<ValidBatch, RecordsFault>),
     /// Of [`Job::Scan`].
@@ -79,11 +79,11 @@ pub enum Facts {
 pub struct UnpackedBatch {
     /// The offset of its last record.
     pub last: Offset,
-    /// Who wrote it within a transaction.
+    /// The producer id, if the batch is transactional.
     pub producer: Option<ProducerId>,
-    /// It ends a transaction.
+    /// The marker, if the batch ends a transaction.
     pub marker: Option<EndMarker>,
-    /// Its records; none of a control batch.
+    /// Its records; empty for a control batch.
     pub records: Vec<UnpackedRecord>,
 }
 
@@ -115,7 +115,7 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// What [`Job::Validate`] holds a batch to: properties of the topic, and the moment.
+/// The topic properties and the time that [`Job::Validate`] checks a batch against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidateRules {
     /// `cleanup.policy` contains `compact`: every record needs a key.
@@ -130,18 +130,18 @@ pub struct ValidateRules {
     pub compression: Option<Compression>,
     /// `compression.gzip.level` and so on, of `compression`; ignored by none and snappy.
     pub compression_level: i32,
-    /// `max.message.bytes`: of a whole batch.
+    /// `max.message.bytes`, which limits the batch.
     pub max_message_bytes: i32,
-    /// The most faults of single records that are told: a client takes a record that is not named for one that only had bad company.
-    pub faults_told: usize,
+    /// The maximum number of per-record errors to report. A client assumes that an unlisted record is valid, and failed only with its batch.
+    pub record_errors_max: usize,
     /// Return a copy of the batch, so that it does not keep the rest of its request in memory.
     pub detach: bool,
-    /// The wall clock when the job was issued: judges timestamps, and is the append time of `LogAppendTime`.
+    /// The wall clock when the job was issued. Timestamps are checked against it, and it is the time for `LogAppendTime`.
     pub now: WallMs,
 }
 
-/// More faults than an honest batch has records.
-pub const FAULTS_TOLD: usize = 10_000;
+/// The default limit on per-record errors. An ordinary batch has fewer records.
+pub const RECORD_ERRORS_MAX: usize = 10_000;
 
 impl Default for ValidateRules {
     fn default() -> ValidateRules {
@@ -153,7 +153,7 @@ impl Default for ValidateRules {
             compression: None,
             compression_level: 0,
             max_message_bytes: 1_048_588,
-            faults_told: FAULTS_TOLD,
+            record_errors_max: RECORD_ERRORS_MAX,
             detach: false,
             now: WallMs(0),
         }
@@ -163,18 +163,18 @@ impl Default for ValidateRules {
 /// A batch that was checked and may be appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidBatch {
-    /// Its header. Base offset and leader epoch are not the log's: an append sets them.
+    /// Its header. The append sets the base offset and leader epoch.
     pub header: BatchHeader,
-    /// The batch from its magic byte on: what goes to disk behind a new prefix.
+    /// The batch from its magic byte on. It is written to disk after a new prefix.
     pub body: Bytes,
-    /// Of `LogAppendTime`: the time that the records got, in ms; else -1.
+    /// With `LogAppendTime`, the timestamp of the records in ms; otherwise -1.
     pub log_append_time: i64,
-    /// Of a transaction's end marker: what it says.
+    /// The marker, if the batch ends a transaction.
     pub marker: Option<EndMarker>,
 }
 
 impl ValidBatch {
-    /// Takes a batch that this node built itself; `None` if it is no whole single batch.
+    /// Wraps a batch that this node built itself; `None` unless it is exactly one complete batch.
     #[must_use]
     pub fn trusted(batch: &Bytes) -> Option<ValidBatch> {
         let header = BatchHeader::decode(batch).ok()?;
@@ -196,21 +196,21 @@ pub struct EndMarker {
     pub coordinator_epoch: i32,
 }
 
-/// Why records were refused.
+/// Why records were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsFault {
-    /// What kind of fault, which decides the error code.
+    /// The kind of fault, which determines the error code.
     pub kind: RecordsFaultKind,
-    /// The sentence for the client.
+    /// The error message for the client.
     pub message: String,
-    /// Faults of single records: index in the batch and sentence. At most a few.
+    /// Per-record errors: the index in the batch and a message. At most [`ValidateRules::record_errors_max`].
     pub records: Vec<(i32, String)>,
 }
 
 /// Kinds of faults of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordsFaultKind {
-    /// CRC or lengths do not hold together: `CORRUPT_MESSAGE`.
+    /// The CRC or a length is wrong: `CORRUPT_MESSAGE`.
     Corrupt,
     /// The records are not exactly one batch of version 2: `INVALID_RECORD`.
     NotOneBatch,
@@ -241,12 +241,12 @@ impl RecordsFaultKind {
     }
 }
 
-/// Of [`Job::Scan`]: the whole batches from the front of the block, up to the first damage.
+/// The result of [`Job::Scan`]: the complete batches at the start of the block, up to the first corruption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scanned {
-    /// Every whole batch, in order. A batch with a wrong CRC is in it, marked, and is the last.
+    /// Every complete batch, in order. A batch with a wrong CRC is included and marked, and ends the list.
     pub batches: Vec<ScannedBatch>,
-    /// What follows the last batch.
+    /// The bytes after the last batch.
     pub rest: ScanRest,
 }
 
@@ -257,22 +257,22 @@ pub struct ScannedBatch {
     pub at: u32,
     /// Its header.
     pub header: BatchHeader,
-    /// Does the CRC hold?
+    /// Whether the CRC matches.
     pub crc_holds: bool,
-    /// Of a transaction's end marker: what it says.
+    /// The marker, if the batch ends a transaction.
     pub marker: Option<EndMarker>,
 }
 
-/// What follows the last whole batch of a block.
+/// Describes the bytes after the last complete batch of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanRest {
     /// Nothing: the block ends at a batch boundary.
     Nothing,
-    /// The front of a batch that needs so many bytes in all (what its header needs if that is cut off).
+    /// The start of an incomplete batch.
     Short {
         /// Where it begins in the block.
         at: u32,
-        /// Bytes of the whole batch.
+        /// The size of the batch, or that of a header if its header is incomplete.
         need: u64,
     },
     /// No batch: impossible length, other magic, or records and offsets that contradict each other.
@@ -284,34 +284,34 @@ pub enum ScanRest {
 
 /// Runs a job to its end. Cost is proportional to the job's bytes (decompressed, bounded by the job's limits).
 #[must_use]
-pub fn run(mut job: Job) -> Facts {
-    let mut boundless = u64::MAX;
-    carry_out(&mut job, &mut boundless)
+pub fn run(mut job: Job) -> JobResult {
+    let mut unlimited = u64::MAX;
+    execute(&mut job, &mut unlimited)
 }
 
-/// Runs a job to its end if it unpacks fewer than `unpacked` bytes; else gives it back: a few kilobytes may stand for gigabytes, and
-/// only unpacking tells.
-pub fn run_within(mut job: Job, unpacked: u64) -> Result<Facts, Job> {
+/// Runs a job if it decompresses fewer than `unpacked` bytes, and otherwise returns the job. A few kilobytes may expand to gigabytes, which
+/// only decompression reveals.
+pub fn run_within(mut job: Job, unpacked: u64) -> Result<JobResult, Job> {
     let mut budget = unpacked;
-    let facts = carry_out(&mut job, &mut budget);
-    // What a job finds when its budget ends is wrong.
-    if budget == 0 { Err(job) } else { Ok(facts) }
+    let result = execute(&mut job, &mut budget);
+    // The result of a job that exhausted its budget is invalid.
+    if budget == 0 { Err(job) } else { Ok(result) }
 }
 
-fn carry_out(job: &mut Job, budget: &mut u64) -> Facts {
+fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
     match job {
         Job::Validate { records, rules } => {
-            Facts::Validated(validate::validate(records, rules, budget))
+            JobResult::Validated(validate::validate(records, rules, budget))
         }
-        Job::Scan { block } => Facts::Scanned(scan::scan(block)),
+        Job::Scan { block } => JobResult::Scanned(scan::scan(block)),
         Job::FindTimestamp {
             block,
             target,
             from,
-        } => Facts::Found(find::find(block, *target, *from, budget)),
-        Job::Unpack { block } => Facts::Unpacked(unpack::unpack(block, budget)),
+        } => JobResult::Found(find::find(block, *target, *from, budget)),
+        Job::Unpack { block } => JobResult::Unpacked(unpack::unpack(block, budget)),
         // These have a limit of their own, and always run to their end.
-        Job::MapKeys(job) => Facts::Mapped(clean::map_keys(job)),
-        Job::Clean(job) => Facts::Cleaned(clean::clean(job)),
+        Job::MapKeys(job) => JobResult::Mapped(clean::map_keys(job)),
+        Job::Clean(job) => JobResult::Cleaned(clean::clean(job)),
     }
 }

@@ -9,21 +9,21 @@ use bytes::Bytes;
 
 use crate::wire::batch::varlong;
 
-/// What is known of one record after it was walked over.
+/// The fields of a record that validation and lookups need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordFacts {
-    /// Less the batch's base timestamp, in ms.
+pub struct RecordInfo {
+    /// Relative to the batch's base timestamp, in ms.
     pub timestamp_delta: i64,
-    /// Less the batch's base offset.
+    /// Relative to the batch's base offset.
     pub offset_delta: i64,
-    /// Has it a key that is not null?
+    /// Whether its key is not null.
     pub has_key: bool,
 }
 
-/// Why a record could not be walked over.
+/// Why a record could not be parsed.
 #[derive(Debug)]
 pub enum RecordError {
-    /// The structure contradicts itself: what.
+    /// The record is malformed. Holds the reason.
     Malformed(&'static str),
     /// The codec failed.
     Codec(io::Error),
@@ -43,9 +43,9 @@ const WINDOW: usize = 16 * 1024;
 
 /// Where records come from: a slice, or a decoder behind a window.
 pub trait Source {
-    /// What is next: at least `want` bytes, or all that are left.
+    /// Returns the next bytes: at least `want`, or all that are left.
     fn fill(&mut self, want: usize) -> Result<&[u8], RecordError>;
-    /// Drops `len` bytes of what `fill` showed.
+    /// Drops the first `len` bytes that `fill` returned.
     fn consume(&mut self, len: usize);
 }
 
@@ -169,7 +169,7 @@ impl<S: Source> Records<S> {
 
     /// Walks over the next record.
     #[inline(always)]
-    pub fn next_record(&mut self) -> Result<RecordFacts, RecordError> {
+    pub fn next_record(&mut self) -> Result<RecordInfo, RecordError> {
         match parse_buffered(self.source.fill(10)?) {
             Some((record, len)) => {
                 self.source.consume(len);
@@ -181,7 +181,7 @@ impl<S: Source> Records<S> {
 
     /// Handles a record that crosses the end of the window, and finds the cause of an error.
     #[inline(never)]
-    fn stream_record(&mut self) -> Result<RecordFacts, RecordError> {
+    fn stream_record(&mut self) -> Result<RecordInfo, RecordError> {
         self.left = 10;
         let size = self.varint()?;
         if !(0..=i64::from(i32::MAX)).contains(&size) {
@@ -205,7 +205,7 @@ impl<S: Source> Records<S> {
         if self.left != 0 {
             return Err(RecordError::Malformed("a record is longer than its fields"));
         }
-        Ok(RecordFacts {
+        Ok(RecordInfo {
             timestamp_delta,
             offset_delta,
             has_key,
@@ -215,12 +215,12 @@ impl<S: Source> Records<S> {
 
 /// The fast path: the first record of `bytes` and its length, if it is valid and complete.
 #[inline(always)]
-fn parse_buffered(bytes: &[u8]) -> Option<(RecordFacts, usize)> {
+fn parse_buffered(bytes: &[u8]) -> Option<(RecordInfo, usize)> {
     let mut rest = bytes;
     let size = i32::try_from(take_varint(&mut rest)?).ok()?;
     let (record, rest) = rest.split_at_checked(usize::try_from(size).ok()?)?;
     let (_attributes, mut fields) = record.split_first()?;
-    let record = RecordFacts {
+    let record = RecordInfo {
         timestamp_delta: take_varint(&mut fields)?,
         offset_delta: take_varint(&mut fields)?,
         has_key: take_field(&mut fields)?,
@@ -263,7 +263,7 @@ fn take_field(bytes: &mut &[u8]) -> Option<bool> {
     Some(len != -1)
 }
 
-/// A small record of an uncompressed batch, whole.
+/// The key and value of a small record in an uncompressed batch.
 pub struct SmallRecord {
     /// Null if `None`.
     pub key: Option<Bytes>,
@@ -273,11 +273,11 @@ pub struct SmallRecord {
 
 /// Key and value of the first record of uncompressed `records`; `None` if malformed.
 pub fn first_record(records: &Bytes) -> Option<SmallRecord> {
-    next_whole(records).map(|(record, _)| record)
+    parse_record(records).map(|(record, _)| record)
 }
 
 /// The first record of uncompressed `records` and the bytes that it takes; `None` if malformed.
-pub fn next_whole(records: &Bytes) -> Option<(SmallRecord, usize)> {
+pub fn parse_record(records: &Bytes) -> Option<(SmallRecord, usize)> {
     let mut at = 0;
     let varint = |at: &mut usize| -> Option<i64> {
         let (value, len) = varlong(records.get(*at..)?)?;

@@ -1,4 +1,4 @@
-//! Lists the batches of a block and checks each CRC: recovery and cold reads learn of the disk through this alone.
+//! Lists the batches of a block and checks each CRC. Recovery and reads from disk see stored batches only through this job.
 
 use bytes::Bytes;
 
@@ -11,19 +11,19 @@ pub fn scan(block: &Bytes) -> Scanned {
     let mut found = Vec::new();
     let mut at = 0;
     for batch in stored_batches(block) {
-        let place = u32::try_from(at).unwrap_or(u32::MAX);
+        let position = u32::try_from(at).unwrap_or(u32::MAX);
         match batch {
             Ok(batch) => {
                 if !is_consistent(&batch.header) {
                     return Scanned {
                         batches: found,
-                        rest: ScanRest::Damage { at: place },
+                        rest: ScanRest::Damage { at: position },
                     };
                 }
                 at += batch.bytes.len();
                 let crc_holds = batch.crc_holds();
                 found.push(ScannedBatch {
-                    at: place,
+                    at: position,
                     header: batch.header,
                     crc_holds,
                     marker: end_marker(&batch.header, &batch.bytes),
@@ -39,7 +39,7 @@ pub fn scan(block: &Bytes) -> Scanned {
                 return Scanned {
                     batches: found,
                     rest: ScanRest::Short {
-                        at: place,
+                        at: position,
                         need: need as u64,
                     },
                 };
@@ -47,7 +47,7 @@ pub fn scan(block: &Bytes) -> Scanned {
             Err(BatchError::Length(_) | BatchError::Magic(_)) => {
                 return Scanned {
                     batches: found,
-                    rest: ScanRest::Damage { at: place },
+                    rest: ScanRest::Damage { at: position },
                 };
             }
         }
@@ -58,7 +58,7 @@ pub fn scan(block: &Bytes) -> Scanned {
     }
 }
 
-/// A batch on disk may have lost records to compaction, never its place among the offsets.
+/// Compaction may have removed any of a stored batch's records, but its offset range must still be valid.
 fn is_consistent(header: &BatchHeader) -> bool {
     header.base_offset.0 >= 0
         && header.last_offset_delta >= 0
@@ -70,7 +70,7 @@ fn is_consistent(header: &BatchHeader) -> bool {
         && header.count >= 0
 }
 
-/// What a control batch of a transaction says; `None` for every other batch, or if it cannot be read.
+/// The transaction marker in a control batch; `None` for any other batch, or if it is malformed.
 pub fn end_marker(header: &BatchHeader, batch: &Bytes) -> Option<EndMarker> {
     if !header.is_control() || !header.is_transactional() {
         return None;

@@ -5,8 +5,8 @@ use proptest::prelude::*;
 
 use super::codec::compress;
 use super::{
-    Facts, Job, RecordsFault, RecordsFaultKind, ScanRest, Scanned, TimestampTarget, TimestampType,
-    ValidBatch, ValidateRules, run, run_within,
+    Job, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned, TimestampTarget,
+    TimestampType, ValidBatch, ValidateRules, run, run_within,
 };
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
 use crate::time::WallMs;
@@ -60,17 +60,17 @@ fn with_header(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
 fn validate(records: &Bytes, rules: ValidateRules) -> Result<ValidBatch, RecordsFault> {
     let records = records.clone();
     match run(Job::Validate { records, rules }) {
-        Facts::Validated(result) => result,
+        JobResult::Validated(result) => result,
         other => panic!("{other:?}"),
     }
 }
 
 fn fault(records: &Bytes, rules: ValidateRules) -> (i16, String) {
-    let fault = validate(records, rules).expect_err("refused");
+    let fault = validate(records, rules).expect_err("rejected");
     (fault.kind.code(), fault.message)
 }
 
-/// What goes to disk: prefix and body.
+/// The bytes that go to disk: prefix and body.
 fn written(batch: &ValidBatch) -> Bytes {
     let mut bytes = vec![0; PREFIX_LEN];
     bytes[8..12].copy_from_slice(&batch.header.length.to_be_bytes());
@@ -102,7 +102,7 @@ fn a_good_batch_is_kept_as_it_came() {
 }
 
 #[test]
-fn a_job_that_unpacks_more_than_it_may_is_given_back() {
+fn a_job_that_exceeds_its_budget_is_returned() {
     let value = "v".repeat(100_000);
     let plain = encode_batch(BatchOptions::default(), &[record(NOW, None, &value)]);
     for codec in [
@@ -246,7 +246,7 @@ fn timestamps_and_keys_follow_the_topic() {
     assert!(validate(&at(NOW + 500), strict()).is_ok());
     assert!(validate(&at(-1), strict()).is_ok(), "no timestamp");
     for bad in [NOW - 1001, NOW + 501, i64::MIN, i64::MAX] {
-        let fault = validate(&at(bad), strict()).expect_err("refused");
+        let fault = validate(&at(bad), strict()).expect_err("rejected");
         assert_eq!(fault.kind, RecordsFaultKind::InvalidTimestamp);
         assert_eq!(fault.records[0].0, 1);
     }
@@ -262,18 +262,18 @@ fn timestamps_and_keys_follow_the_topic() {
         compacted: true,
         ..rules()
     };
-    let fault = validate(&at(NOW), compacted()).expect_err("refused");
+    let fault = validate(&at(NOW), compacted()).expect_err("rejected");
     assert_eq!(
         (fault.kind, fault.records.len()),
         (RecordsFaultKind::InvalidRecord, 1)
     );
-    // A client takes what is not named for good.
+    // A client assumes that unlisted records are valid.
     let records: Vec<_> = (0..500).map(|_| record(NOW, None, "v")).collect();
     let fault = validate(
         &encode_batch(BatchOptions::default(), &records),
         compacted(),
     );
-    let named = fault.expect_err("refused").records;
+    let named = fault.expect_err("rejected").records;
     assert!(named.iter().map(|(index, _)| *index).eq(0..500));
 }
 
@@ -300,7 +300,7 @@ fn append_time_rewrites_the_header_and_its_checksum() {
 }
 
 #[test]
-fn a_wrong_greatest_timestamp_is_put_right() {
+fn a_wrong_max_timestamp_is_corrected() {
     let batch = with_header(&good(3), |h| h.max_timestamp = 5);
     let valid = validate(&batch, rules()).expect("valid");
     let bytes = written(&valid);
@@ -378,7 +378,7 @@ fn a_compacted_topic_rejects_a_batch_that_the_cleaner_could_not_decompress() {
 
 fn scan(block: Bytes) -> Scanned {
     match run(Job::Scan { block }) {
-        Facts::Scanned(scanned) => scanned,
+        JobResult::Scanned(scanned) => scanned,
         other => panic!("{other:?}"),
     }
 }
@@ -396,14 +396,17 @@ fn a_scan_stops_at_the_first_damage_and_says_where() {
     let block: Vec<u8> = (0..4)
         .flat_map(|n| at_offset(&one, n * 3).to_vec())
         .collect();
-    let whole = scan(Bytes::from(block.clone()));
-    assert_eq!((whole.batches.len(), whole.rest), (4, ScanRest::Nothing));
-    assert!(whole.batches.iter().all(|batch| batch.crc_holds));
-    let cut = scan(Bytes::from(block[..len * 3 + 70].to_vec()));
+    let complete = scan(Bytes::from(block.clone()));
+    assert_eq!(
+        (complete.batches.len(), complete.rest),
+        (4, ScanRest::Nothing)
+    );
+    assert!(complete.batches.iter().all(|batch| batch.crc_holds));
+    let truncated = scan(Bytes::from(block[..len * 3 + 70].to_vec()));
     let at = u32::try_from(len * 3).expect("small");
     let need = len as u64;
     assert_eq!(
-        (cut.batches.len(), cut.rest),
+        (truncated.batches.len(), truncated.rest),
         (3, ScanRest::Short { at, need })
     );
     let mut bad = block.clone();
@@ -431,7 +434,7 @@ fn timestamps_are_found_within_batches() {
                 target,
                 from: Offset(from),
             }) {
-                Facts::Found(found) => found.expect("readable").map(|(t, o)| (t, o.0)),
+                JobResult::Found(found) => found.expect("readable").map(|(t, o)| (t, o.0)),
                 other => panic!("{other:?}"),
             }
         };
@@ -444,9 +447,9 @@ fn timestamps_are_found_within_batches() {
 }
 
 proptest! {
-    /// Whatever bytes come, the jobs answer; and no damage behind a right checksum makes them read past the end.
+    /// The jobs return a result for any input. Corruption with a valid checksum never makes them read out of bounds.
     #[test]
-    fn hostile_records_are_answered(
+    fn hostile_records_do_not_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
         codec in 0_i16..8,
         count in any::<i32>(),

@@ -1,4 +1,4 @@
-//! Takes the records of an internal topic apart: keys and values, and the ends of transactions. A coordinator loads its state from them.
+//! Decodes the keys, values and transaction markers of an internal topic. A coordinator loads its state from them.
 
 use std::io::Read;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 
 use super::codec::decoder_within;
 use super::messages;
-use super::records::next_whole;
+use super::records::parse_record;
 use super::scan::end_marker;
 use super::{RecordsFault, RecordsFaultKind, UnpackedBatch, UnpackedRecord};
 use crate::wire::batch::{BatchView, Compression, stored_batches};
 
-/// A compressed batch may unpack to so many bytes. Far more than any coordinator writes.
+/// The limit on a batch's decompressed size. It is far more than any coordinator writes.
 const BATCH_BYTES_MAX: u64 = 512 << 20;
 
-/// The batches of `block`, whole ones. What is unpacked comes off `budget`.
+/// Decodes `block`, which holds complete batches. Decompressed bytes are subtracted from `budget`.
 pub fn unpack(block: &Bytes, budget: &mut u64) -> Result<Vec<UnpackedBatch>, RecordsFault> {
     stored_batches(block)
         .map(|batch| unpack_batch(&batch.map_err(|_| fault("invalid batch"))?, budget))
@@ -41,9 +41,9 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
         return Ok(unpacked);
     }
     if batch.is_message() {
-        let own = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
+        let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
         let taken = messages::each(batch, budget, |message| {
-            let (key, value) = (own(message.key), own(message.value));
+            let (key, value) = (copy(message.key), copy(message.value));
             unpacked.records.push(UnpackedRecord { key, value });
         });
         taken.map_err(|error| fault(format!("the messages cannot be read: {error:?}")))?;
@@ -67,12 +67,12 @@ fn unpack_batch(batch: &BatchView, budget: &mut u64) -> Result<UnpackedBatch, Re
         }
     };
     while !left.is_empty() {
-        let (record, size) = next_whole(&left).ok_or_else(|| fault("a record is truncated"))?;
-        // Copied out: what is kept of a record must not hold the whole block that it was read in.
-        let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
+        let (record, size) = parse_record(&left).ok_or_else(|| fault("a record is truncated"))?;
+        // Copy the fields, so that a retained record does not keep its entire block in memory.
+        let copy = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
         unpacked.records.push(UnpackedRecord {
-            key: own(record.key),
-            value: own(record.value),
+            key: copy(record.key),
+            value: copy(record.value),
         });
         left = left.slice(size..);
     }
@@ -107,7 +107,7 @@ mod tests {
             let records: Vec<_> = unpacked[0]
                 .records
                 .iter()
-                .map(|own| (own.key.as_deref(), own.value.as_deref()))
+                .map(|record| (record.key.as_deref(), record.value.as_deref()))
                 .collect();
             assert_eq!(
                 records,
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_cut_off_is_a_fault() {
+    fn a_truncated_record_is_a_fault() {
         let record = RecordToWrite::default();
         let mut batch = encode_batch(BatchOptions::default(), &[record]).to_vec();
         let last = batch.len() - 1;

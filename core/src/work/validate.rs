@@ -1,4 +1,4 @@
-//! What a leader checks before it appends what a client sent: Kafka's `LogValidator` and the checks of produce before it.
+//! Validates a client's batch before the leader appends it: the checks of Kafka's Produce handler and `LogValidator`.
 //!
 //! Stricter than Kafka in one place: offset deltas must count from 0 without gaps whether compressed or not, where Kafka
 //! rewrites a compressed batch of an ancient client and lets an uncompressed one through.
@@ -24,7 +24,7 @@ fn fault(kind: RecordsFaultKind, message: impl Into<String>) -> RecordsFault {
     }
 }
 
-/// Checks `records` against `rules`, and rewrites header or compression where the topic asks for it. What is unpacked comes off
+/// Checks `records` against `rules`, and rewrites the header or recompresses if the topic requires it. Decompressed bytes are subtracted from
 /// `budget`.
 pub fn validate(
     records: &Bytes,
@@ -105,7 +105,7 @@ fn too_large(size: usize, rules: &ValidateRules) -> RecordsFault {
     )
 }
 
-/// Exactly one whole batch of version 2.
+/// Requires exactly one complete batch of version 2.
 fn only_batch(records: &Bytes) -> Result<BatchHeader, RecordsFault> {
     let header = BatchHeader::decode(records).map_err(|error| match error {
         BatchError::Short { .. } => fault(
@@ -226,7 +226,7 @@ fn check_records(
         };
         if let Some(what) = what {
             fault_count += 1;
-            if faults.len() < rules.faults_told {
+            if faults.len() < rules.record_errors_max {
                 faults.push((index, what));
             }
         }
@@ -259,7 +259,7 @@ fn is_out_of_range(timestamp: i64, rules: &ValidateRules) -> bool {
     if rules.timestamp_type != TimestampType::CreateTime || timestamp == NO_TIMESTAMP {
         return false;
     }
-    // Wrapping, as Java's: what lies 292 million years away may be anything.
+    // The subtraction wraps, as in Java, so a timestamp 292 million years away may pass or fail.
     let age = rules.now.0.wrapping_sub(timestamp);
     age > rules.timestamp_before_max_ms || age.wrapping_neg() > rules.timestamp_after_max_ms
 }

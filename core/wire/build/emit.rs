@@ -315,7 +315,7 @@ fn write_tags(message: &Message, each: &Struct) -> String {
 /// Writes the field where it stands among the others, or checks that nothing is lost where the version lacks it. A
 /// tagged field is only checked here; it is written with the tags.
 fn emit_write_field(out: &mut String, message: &Message, each: &Struct, field: &Field) {
-    let refuse = format!(
+    let reject = format!(
         "if {} {{ return Err(EncodeError::not_in_version({:?})); }}",
         is_set(field),
         path(each, field)
@@ -330,37 +330,37 @@ fn emit_write_field(out: &mut String, message: &Message, each: &Struct, field: &
         ),
         (Some(condition), None, false) => line!(
             out,
-            "            if {condition} {{ {} }} else {refuse}",
+            "            if {condition} {{ {} }} else {reject}",
             write_value(message, each, field)
         ),
         (Some(condition), Some(_), false) => {
-            line!(out, "            if !({condition}) {{ {refuse} }}")
+            line!(out, "            if !({condition}) {{ {reject} }}")
         }
         (_, Some(_), _) => {}
     }
 }
 
 fn read_field(message: &Message, each: &Struct, field: &Field) -> String {
-    let place = format!("{:?}", path(each, field));
+    let location = format!("{:?}", path(each, field));
     let compact = compact(message, field);
     let null = field
         .nullable
         .map(|nullable| allowed(nullable, field.versions));
     match (&field.ty, null) {
         (Type::String, Some(null)) => {
-            format!("reader.nullable_string({compact}, {null}, {place})?")
+            format!("reader.nullable_string({compact}, {null}, {location})?")
         }
         (Type::Bytes | Type::Records, Some(null)) => {
-            format!("reader.nullable_bytes({compact}, {null}, {place})?")
+            format!("reader.nullable_bytes({compact}, {null}, {location})?")
         }
         (Type::Parts, Some(null)) => {
-            format!("reader.nullable_bytes({compact}, {null}, {place})?.map(Parts::from)")
+            format!("reader.nullable_bytes({compact}, {null}, {location})?.map(Parts::from)")
         }
         (Type::Struct(name), Some(null)) if field.tag.is_some() => format!(
-            "reader.nullable_tagged_struct({null}, {place}, |reader| {name}::read(reader, message_version))?"
+            "reader.nullable_tagged_struct({null}, {location}, |reader| {name}::read(reader, message_version))?"
         ),
         (Type::Struct(name), Some(null)) => format!(
-            "reader.nullable_struct({null}, {place}, |reader| {name}::read(reader, message_version))?"
+            "reader.nullable_struct({null}, {location}, |reader| {name}::read(reader, message_version))?"
         ),
         (Type::Array(element), null) => {
             let (method, null) = null.map_or(("array", String::new()), |null| {
@@ -374,28 +374,28 @@ fn read_field(message: &Message, each: &Struct, field: &Field) -> String {
                     .to_string(),
             };
             format!(
-                "reader.{method}({compact}, {null}{min}, {place}, |reader| {})?",
-                read_one(element, &compact, &place)
+                "reader.{method}({compact}, {null}{min}, {location}, |reader| {})?",
+                read_one(element, &compact, &location)
             )
         }
-        (ty, None) => format!("{}?", read_one(ty, &compact, &place)),
-        (ty, Some(_)) => panic!("{place}: {ty:?} cannot be null"),
+        (ty, None) => format!("{}?", read_one(ty, &compact, &location)),
+        (ty, Some(_)) => panic!("{location}: {ty:?} cannot be null"),
     }
 }
 
-fn read_one(ty: &Type, compact: &str, place: &str) -> String {
+fn read_one(ty: &Type, compact: &str, location: &str) -> String {
     match ty {
-        Type::String => format!("reader.string({compact}, {place})"),
-        Type::Bytes | Type::Records => format!("reader.bytes({compact}, {place})"),
-        Type::Parts => format!("reader.bytes({compact}, {place}).map(Parts::from)"),
+        Type::String => format!("reader.string({compact}, {location})"),
+        Type::Bytes | Type::Records => format!("reader.bytes({compact}, {location})"),
+        Type::Parts => format!("reader.bytes({compact}, {location}).map(Parts::from)"),
         Type::Struct(name) => format!("{name}::read(reader, message_version)"),
-        Type::Array(_) => panic!("{place}: an array of arrays"),
-        plain => format!("reader.{}({place})", method(plain)),
+        Type::Array(_) => panic!("{location}: an array of arrays"),
+        plain => format!("reader.{}({location})", method(plain)),
     }
 }
 
 fn write_value(message: &Message, each: &Struct, field: &Field) -> String {
-    let place = format!("{:?}", path(each, field));
+    let location = format!("{:?}", path(each, field));
     let compact = compact(message, field);
     let value = format!("self.{}", ident(&field.name));
     let null = field
@@ -403,13 +403,13 @@ fn write_value(message: &Message, each: &Struct, field: &Field) -> String {
         .map(|nullable| allowed(nullable, field.versions));
     match (&field.ty, null) {
         (Type::String, Some(null)) => format!(
-            "writer.nullable_string({compact}, {null}, {value}.as_ref().map(Str::as_bytes), {place})?;"
+            "writer.nullable_string({compact}, {null}, {value}.as_ref().map(Str::as_bytes), {location})?;"
         ),
         (Type::Bytes | Type::Records, Some(null)) => {
-            format!("writer.nullable_bytes({compact}, {null}, {value}.as_ref(), {place})?;")
+            format!("writer.nullable_bytes({compact}, {null}, {value}.as_ref(), {location})?;")
         }
         (Type::Parts, Some(null)) => {
-            format!("writer.nullable_parts({compact}, {null}, {value}.as_ref(), {place})?;")
+            format!("writer.nullable_parts({compact}, {null}, {value}.as_ref(), {location})?;")
         }
         (Type::Struct(_), Some(null)) => {
             let method = if field.tag.is_some() {
@@ -418,35 +418,35 @@ fn write_value(message: &Message, each: &Struct, field: &Field) -> String {
                 "nullable_struct"
             };
             format!(
-                "writer.{method}({null}, {value}.as_ref(), {place}, |writer, each| each.write(writer, message_version))?;"
+                "writer.{method}({null}, {value}.as_ref(), {location}, |writer, each| each.write(writer, message_version))?;"
             )
         }
         (Type::Array(element), null) => {
-            let write = write_one(element, "each", false, &compact, &place);
+            let write = write_one(element, "each", false, &compact, &location);
             match null {
                 None => format!(
-                    "writer.array({compact}, &{value}, {place}, |writer, each| {{ {write} Ok(()) }})?;"
+                    "writer.array({compact}, &{value}, {location}, |writer, each| {{ {write} Ok(()) }})?;"
                 ),
                 Some(null) => format!(
-                    "writer.nullable_array({compact}, {null}, {value}.as_deref(), {place}, |writer, each| {{ {write} Ok(()) }})?;"
+                    "writer.nullable_array({compact}, {null}, {value}.as_deref(), {location}, |writer, each| {{ {write} Ok(()) }})?;"
                 ),
             }
         }
-        (ty, None) => write_one(ty, &value, true, &compact, &place),
-        (ty, Some(_)) => panic!("{place}: {ty:?} cannot be null"),
+        (ty, None) => write_one(ty, &value, true, &compact, &location),
+        (ty, Some(_)) => panic!("{location}: {ty:?} cannot be null"),
     }
 }
 
-fn write_one(ty: &Type, value: &str, owned: bool, compact: &str, place: &str) -> String {
+fn write_one(ty: &Type, value: &str, owned: bool, compact: &str, location: &str) -> String {
     let (reference, plain) = if owned { ("&", "") } else { ("", "*") };
     match ty {
-        Type::String => format!("writer.string({compact}, {value}.as_bytes(), {place})?;"),
+        Type::String => format!("writer.string({compact}, {value}.as_bytes(), {location})?;"),
         Type::Bytes | Type::Records => {
-            format!("writer.bytes({compact}, {reference}{value}, {place})?;")
+            format!("writer.bytes({compact}, {reference}{value}, {location})?;")
         }
-        Type::Parts => format!("writer.parts({compact}, {reference}{value}, {place})?;"),
+        Type::Parts => format!("writer.parts({compact}, {reference}{value}, {location})?;"),
         Type::Struct(_) => format!("{value}.write(writer, message_version)?;"),
-        Type::Array(_) => panic!("{place}: an array of arrays"),
+        Type::Array(_) => panic!("{location}: an array of arrays"),
         other => format!("writer.{}({plain}{value});", method(other)),
     }
 }
@@ -534,7 +534,7 @@ fn default_is_zero(field: &Field) -> bool {
     }
 }
 
-/// An expression that tells whether the field has another value than its default.
+/// An expression that is true if the field differs from its default.
 fn is_set(field: &Field) -> String {
     let value = format!("self.{}", ident(&field.name));
     let default = default_value(field);
@@ -582,9 +582,9 @@ fn compact(message: &Message, field: &Field) -> String {
     }
 }
 
-/// A condition for `part` among the versions of `whole`; none if it is all of them.
-fn within(part: Versions, whole: Versions) -> Option<String> {
-    match (part.min <= whole.min, part.max >= whole.max) {
+/// A condition for `part` among the versions of `all`; none if it covers them all.
+fn within(part: Versions, all: Versions) -> Option<String> {
+    match (part.min <= all.min, part.max >= all.max) {
         (true, true) => None,
         (true, false) => Some(format!("message_version <= {}", part.max)),
         (false, true) => Some(format!("message_version >= {}", part.min)),
@@ -596,8 +596,8 @@ fn within(part: Versions, whole: Versions) -> Option<String> {
     }
 }
 
-fn allowed(nullable: Versions, whole: Versions) -> String {
-    within(nullable, whole).unwrap_or_else(|| "true".to_owned())
+fn allowed(nullable: Versions, all: Versions) -> String {
+    within(nullable, all).unwrap_or_else(|| "true".to_owned())
 }
 
 fn tagged(each: &Struct) -> Vec<(u32, &Field)> {

@@ -1,4 +1,4 @@
-//! What a schema says, and what must hold in it.
+//! The model of a schema, and its validation.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ impl Versions {
     }
 }
 
-/// What a message is for; the word that opens its block.
+/// The kind of a message: the keyword that opens its block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Request,
@@ -207,13 +207,16 @@ pub fn check(messages: &[Message]) {
 fn check_struct(message: &Message, each: &Struct) {
     let mut tags = Vec::new();
     for field in &each.fields {
-        let place = format!("{}: {}.{}", message.name, each.name, field.name);
-        assert!(message.versions.covers(field.versions), "{place}: versions");
+        let location = format!("{}: {}.{}", message.name, each.name, field.name);
+        assert!(
+            message.versions.covers(field.versions),
+            "{location}: versions"
+        );
         assert!(
             field
                 .nullable
                 .is_none_or(|nullable| field.versions.covers(nullable)),
-            "{place}: nullable versions"
+            "{location}: nullable versions"
         );
         assert_eq!(
             each.fields
@@ -221,14 +224,14 @@ fn check_struct(message: &Message, each: &Struct) {
                 .filter(|other| other.name == field.name)
                 .count(),
             1,
-            "{place}: twice"
+            "{location}: twice"
         );
         if let Some(tag) = field.tag {
             assert!(
                 message.is_flexible(field.versions.min),
-                "{place}: a tag needs flexible versions"
+                "{location}: a tag needs flexible versions"
             );
-            assert!(!tags.contains(&tag), "{place}: tag used twice");
+            assert!(!tags.contains(&tag), "{location}: tag used twice");
             tags.push(tag);
         }
         if let Some(name) = field.ty.inner_struct() {
@@ -239,7 +242,7 @@ fn check_struct(message: &Message, each: &Struct) {
             for version in field.versions.min..=field.versions.max {
                 assert!(
                     message.min_size(element, false, false, version) > 0,
-                    "{place}: elements without bytes in version {version}"
+                    "{location}: elements without bytes in version {version}"
                 );
             }
         }

@@ -6,7 +6,7 @@ use super::model::{ErrorCode, FAMILIES, Field, Kind, Message, Struct, Type, Vers
 
 /// One line that says something.
 struct Line<'a> {
-    place: String,
+    location: String,
     depth: usize,
     words: Vec<&'a str>,
 }
@@ -19,7 +19,7 @@ pub fn messages(path: &Path, text: &str) -> Vec<Message> {
         assert_eq!(
             head.depth, 0,
             "{}: a message starts at the margin",
-            head.place
+            head.location
         );
         let len = rest.iter().take_while(|line| line.depth > 0).count();
         let (body, others) = rest.split_at(len);
@@ -32,15 +32,15 @@ pub fn messages(path: &Path, text: &str) -> Vec<Message> {
 pub fn errors(path: &Path, text: &str) -> Vec<ErrorCode> {
     let parse = |line: Line<'_>| {
         let [code, name, rest @ ..] = line.words.as_slice() else {
-            panic!("{}: code and name", line.place)
+            panic!("{}: code and name", line.location)
         };
         assert!(
             matches!(rest, [] | ["retriable"]),
             "{}: {rest:?}",
-            line.place
+            line.location
         );
         ErrorCode {
-            code: number(code, &line.place),
+            code: number(code, &line.location),
             name: (*name).to_owned(),
             retriable: !rest.is_empty(),
         }
@@ -54,11 +54,11 @@ fn lines<'a>(path: &Path, text: &'a str) -> Vec<Line<'a>> {
         let said = line.split('#').next().unwrap_or_default();
         let words: Vec<&str> = said.split_whitespace().collect();
         let indent = said.len() - said.trim_start().len();
-        let place = format!("{}:{}", path.display(), index + 1);
+        let location = format!("{}:{}", path.display(), index + 1);
         if !words.is_empty() {
-            assert_eq!(indent % 2, 0, "{place}: indent by two");
+            assert_eq!(indent % 2, 0, "{location}: indent by two");
             lines.push(Line {
-                place,
+                location,
                 depth: indent / 2,
                 words,
             });
@@ -68,9 +68,9 @@ fn lines<'a>(path: &Path, text: &'a str) -> Vec<Line<'a>> {
 }
 
 fn message(head: &Line<'_>, body: &[Line<'_>]) -> Message {
-    let place = &head.place;
+    let location = &head.location;
     let [kind, name, attributes @ ..] = head.words.as_slice() else {
-        panic!("{place}: kind and name")
+        panic!("{location}: kind and name")
     };
     let kind = match *kind {
         "request" => Kind::Request,
@@ -79,7 +79,7 @@ fn message(head: &Line<'_>, body: &[Line<'_>]) -> Message {
         "data" => Kind::Data,
         other => match FAMILIES.iter().find(|(family, ..)| *family == other) {
             Some((family, ..)) => Kind::Record(family),
-            None => panic!("{place}: unknown kind {other}"),
+            None => panic!("{location}: unknown kind {other}"),
         },
     };
     let mut message = Message {
@@ -100,26 +100,29 @@ fn message(head: &Line<'_>, body: &[Line<'_>]) -> Message {
     let argument = |attributes: &mut std::slice::Iter<'_, &str>, of: &str| -> String {
         (*attributes
             .next()
-            .unwrap_or_else(|| panic!("{place}: {of} wants a value")))
+            .unwrap_or_else(|| panic!("{location}: {of} wants a value")))
         .to_owned()
     };
     while let Some(attribute) = attributes.next() {
         match *attribute {
-            "api" | "id" => message.id = Some(number(&argument(&mut attributes, attribute), place)),
+            "api" | "id" => {
+                message.id = Some(number(&argument(&mut attributes, attribute), location))
+            }
             "versions" => {
-                message.versions = versions(&argument(&mut attributes, attribute), i16::MAX, place)
+                message.versions =
+                    versions(&argument(&mut attributes, attribute), i16::MAX, location)
             }
             "flexible" => {
                 message.flexible_from = Some(
                     versions(
                         &argument(&mut attributes, attribute),
                         message.versions.max,
-                        place,
+                        location,
                     )
                     .min,
                 );
             }
-            "stable" => message.stable = number(&argument(&mut attributes, attribute), place),
+            "stable" => message.stable = number(&argument(&mut attributes, attribute), location),
             "listeners" => {
                 message.listeners = argument(&mut attributes, attribute)
                     .split(',')
@@ -127,7 +130,7 @@ fn message(head: &Line<'_>, body: &[Line<'_>]) -> Message {
                     .collect()
             }
             "cluster-action" => message.cluster_action = true,
-            other => panic!("{place}: unknown attribute {other}"),
+            other => panic!("{location}: unknown attribute {other}"),
         }
     }
     if message.stable < 0 {
@@ -142,16 +145,16 @@ fn message(head: &Line<'_>, body: &[Line<'_>]) -> Message {
 fn fields(message: &mut Message, body: &[Line<'_>]) {
     let mut open = vec![(0, message.versions)];
     for line in body {
-        let place = &line.place;
+        let location = &line.location;
         open.truncate(line.depth);
         assert_eq!(
             open.len(),
             line.depth,
-            "{place}: indented below a field that is no struct"
+            "{location}: indented below a field that is no struct"
         );
         let (owner, inherited) = open[line.depth - 1];
         if let ["struct", name] = line.words.as_slice() {
-            open.push((add_struct(message, name, place), message.versions));
+            open.push((add_struct(message, name, location), message.versions));
             continue;
         }
         let field = field(line, inherited);
@@ -161,20 +164,20 @@ fn fields(message: &mut Message, body: &[Line<'_>]) {
         if let Some(name) = ty.inner_struct() {
             let next_is_deeper = body
                 .iter()
-                .skip_while(|other| other.place != *place)
+                .skip_while(|other| other.location != *location)
                 .nth(1)
                 .is_some_and(|next| next.depth > line.depth);
             if next_is_deeper {
-                open.push((add_struct(message, name, place), versions));
+                open.push((add_struct(message, name, location), versions));
             }
         }
     }
 }
 
-fn add_struct(message: &mut Message, name: &str, place: &str) -> usize {
+fn add_struct(message: &mut Message, name: &str, location: &str) -> usize {
     assert!(
         message.structs.iter().all(|each| each.name != name),
-        "{place}: struct {name} twice"
+        "{location}: struct {name} twice"
     );
     message.structs.push(Struct {
         name: name.to_owned(),
@@ -184,32 +187,32 @@ fn add_struct(message: &mut Message, name: &str, place: &str) -> usize {
 }
 
 fn field(line: &Line<'_>, inherited: Versions) -> Field {
-    let place = &line.place;
+    let location = &line.location;
     let [name, ty, rest @ ..] = line.words.as_slice() else {
-        panic!("{place}: name and type")
+        panic!("{location}: name and type")
     };
     let name = name
         .strip_suffix(':')
-        .unwrap_or_else(|| panic!("{place}: a colon after the name"));
+        .unwrap_or_else(|| panic!("{location}: a colon after the name"));
     let (ty, null) = match ty.split_once('?') {
         Some((ty, null)) => (ty, Some(null)),
         None => (*ty, None),
     };
-    let (own_versions, mut rest) = match rest {
+    let (field_versions, mut rest) = match rest {
         [first, others @ ..] if first.starts_with(|c: char| c.is_ascii_digit()) => {
-            (versions(first, inherited.max, place), others)
+            (versions(first, inherited.max, location), others)
         }
         others => (inherited, others),
     };
     let mut field = Field {
         name: name.to_owned(),
         ty: parse_type(ty),
-        versions: own_versions,
+        versions: field_versions,
         nullable: null.map(|null| {
             if null.is_empty() {
-                own_versions
+                field_versions
             } else {
-                versions(null, own_versions.max, place)
+                versions(null, field_versions.max, location)
             }
         }),
         default: None,
@@ -224,7 +227,7 @@ fn field(line: &Line<'_>, inherited: Versions) -> Field {
                 others
             }
             ("tag", [value, others @ ..]) => {
-                field.tag = Some(number(value, place));
+                field.tag = Some(number(value, location));
                 others
             }
             ("never-compact", others) => {
@@ -235,7 +238,7 @@ fn field(line: &Line<'_>, inherited: Versions) -> Field {
                 field.ignorable = true;
                 others
             }
-            (other, _) => panic!("{place}: unknown attribute {other}"),
+            (other, _) => panic!("{location}: unknown attribute {other}"),
         };
     }
     field
@@ -268,23 +271,23 @@ fn parse_type(text: &str) -> Type {
 }
 
 /// `3`, `3-7`, or `3+`, which ends at `last`.
-fn versions(text: &str, last: i16, place: &str) -> Versions {
+fn versions(text: &str, last: i16, location: &str) -> Versions {
     if let Some(min) = text.strip_suffix('+') {
         return Versions {
-            min: number(min, place),
+            min: number(min, location),
             max: last,
         };
     }
     let (min, max) = text.split_once('-').unwrap_or((text, text));
     let versions = Versions {
-        min: number(min, place),
-        max: number(max, place),
+        min: number(min, location),
+        max: number(max, location),
     };
-    assert!(versions.min <= versions.max, "{place}: versions {text}");
+    assert!(versions.min <= versions.max, "{location}: versions {text}");
     versions
 }
 
-fn number<N: std::str::FromStr>(text: &str, place: &str) -> N {
+fn number<N: std::str::FromStr>(text: &str, location: &str) -> N {
     text.parse()
-        .unwrap_or_else(|_| panic!("{place}: {text} is no number that fits"))
+        .unwrap_or_else(|_| panic!("{location}: {text} is no number that fits"))
 }

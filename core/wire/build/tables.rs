@@ -46,12 +46,12 @@ pub fn apis(messages: &[Message]) -> String {
     }
     line!(
         out,
-        "            _ => return None,\n        }})\n    }}\n    const fn facts(self) -> &'static Facts {{\n        match self {{"
+        "            _ => return None,\n        }})\n    }}\n    const fn spec(self) -> &'static Spec {{\n        match self {{"
     );
     for request in &requests {
         line!(
             out,
-            "            ApiKey::{0} => &Facts {{ name: {0:?}, min: {1}, max: {2}, stable: {3}, flexible_from: {4}, broker: {5}, controller: {6}, cluster_action: {7} }},",
+            "            ApiKey::{0} => &Spec {{ name: {0:?}, min: {1}, max: {2}, stable: {3}, flexible_from: {4}, broker: {5}, controller: {6}, cluster_action: {7} }},",
             api_name(request),
             request.versions.min,
             request.versions.max,

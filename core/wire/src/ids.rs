@@ -41,7 +41,7 @@ number!(
     LeaderEpoch(i32)
 );
 number!(
-    /// The offset of a broker's registration record: one life of a broker. -1 is "none". KIP-631.
+    /// The offset of a broker's registration record, which identifies one incarnation of the broker. -1 is "none". KIP-631.
     BrokerEpoch(i64)
 );
 number!(
@@ -49,7 +49,7 @@ number!(
     ProducerId(i64)
 );
 number!(
-    /// One connection, unique for the life of a node; chosen by the driver, never reused.
+    /// One connection, chosen by the driver. Never reused within an incarnation of the node.
     ConnId(u64)
 );
 number!(
@@ -57,7 +57,7 @@ number!(
     ListenerId(u16)
 );
 number!(
-    /// An open file, chosen by the core, never reused within a life of the node.
+    /// An open file, chosen by the core. Never reused within an incarnation of the node.
     FileId(u64)
 );
 
@@ -86,11 +86,11 @@ number!(
     Lsn(u64)
 );
 number!(
-    /// One request of a client, from the arrival of its frame to its answer. Never reused within a life of the node.
+    /// One client request, from the arrival of its frame to its response. Never reused within an incarnation of the node.
     RequestId(u64)
 );
 number!(
-    /// A partition log that this node keeps; an index into the log store, never reused within a life of the node.
+    /// A partition log on this node: an index into the log store. Never reused within an incarnation of the node.
     LogId(u32)
 );
 
@@ -99,7 +99,7 @@ impl NodeId {
     pub const NONE: NodeId = NodeId(-1);
 }
 impl LeaderEpoch {
-    /// Unknown or not asked for.
+    /// Unknown or not specified.
     pub const NONE: LeaderEpoch = LeaderEpoch(-1);
 }
 impl ProducerId {
@@ -128,8 +128,7 @@ impl Uuid {
     /// The topic id of `__cluster_metadata`.
     pub const METADATA_TOPIC: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
-    /// As a log directory: the broker was asked to choose one and has not told which. [`Uuid::ZERO`] says that nobody was asked (a
-    /// partition that is older than KIP-858).
+    /// As a log directory: the broker has yet to report which one it chose. [`Uuid::ZERO`] marks a partition that is older than KIP-858.
     pub const UNASSIGNED: Uuid = Uuid::METADATA_TOPIC;
 
     /// As a log directory: the broker has lost the replica, though not the directory that it was in.
@@ -157,8 +156,8 @@ impl fmt::Display for Uuid {
         // 128 bits are 21 sextets and 2 bits over: the last character carries those 2 in its high end.
         text[21] = BASE64_URL[((bits & 0b11) << 4) as usize];
         bits >>= 2;
-        for place in text[..21].iter_mut().rev() {
-            *place = BASE64_URL[(bits & 0x3f) as usize];
+        for slot in text[..21].iter_mut().rev() {
+            *slot = BASE64_URL[(bits & 0x3f) as usize];
             bits >>= 6;
         }
         f.write_str(std::str::from_utf8(&text).unwrap_or("?"))
@@ -190,9 +189,9 @@ impl FromStr for Uuid {
             return Err(UuidError);
         }
         let mut bits: u128 = 0;
-        for (place, byte) in text.iter().enumerate() {
+        for (index, byte) in text.iter().enumerate() {
             let value = BASE64_URL.iter().position(|c| c == byte).ok_or(UuidError)? as u128;
-            bits = if place < 21 {
+            bits = if index < 21 {
                 (bits << 6) | value
             } else {
                 (bits << 2) | (value >> 4)

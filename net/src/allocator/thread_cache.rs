@@ -129,12 +129,12 @@ unsafe impl GlobalAlloc for CachedMiMalloc {
         // SAFETY: the caller guarantees that the new layout is valid and that `layout` describes the block. A new block does not
         // overlap the old one, and both hold the bytes that are copied.
         unsafe {
-            let wanted = Layout::from_size_align_unchecked(size, layout.align());
-            match (class_of(layout), class_of(wanted)) {
+            let new_layout = Layout::from_size_align_unchecked(size, layout.align());
+            match (class_of(layout), class_of(new_layout)) {
                 (None, None) => MiMalloc.realloc(block, layout, size),
                 (old, new) if old == new => block,
                 _ => {
-                    let moved = self.alloc(wanted);
+                    let moved = self.alloc(new_layout);
                     if !moved.is_null() {
                         ptr::copy_nonoverlapping(block, moved, size.min(layout.size()));
                         self.dealloc(block, layout);

@@ -1,4 +1,4 @@
-//! What the driver and the socket tasks exchange.
+//! The messages between the driver and the socket tasks.
 
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
@@ -8,7 +8,7 @@ use trialog_core::io::{CloseReason, ConnectError, Token};
 use super::Socket;
 use crate::events::ConnectionWarning;
 
-/// What the core decided about a connection.
+/// The core's decisions about a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Control {
     /// Frames may be this long.

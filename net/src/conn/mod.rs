@@ -73,7 +73,7 @@ impl Task {
             reason = writer::run(*conn, &mut writing, control.clone(), out, inbox) => reason,
             reason = reader::run(*conn, peer, &mut reading, control.clone(), inbox, memory) => reason,
         };
-        if reason == CloseReason::Asked {
+        if reason == CloseReason::CoreClosed {
             linger(&mut reading, &mut writing).await;
         }
         self.end(reason).await;
@@ -81,7 +81,7 @@ impl Task {
 
     pub(crate) async fn end(&self, reason: CloseReason) {
         let conn = self.conn;
-        // Nobody reads the inbox once the driver has ended.
+        // The inbox is closed once the driver has ended.
         let _ = self.inbox.send(Message::Ended { conn, reason }).await;
     }
 }

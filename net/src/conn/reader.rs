@@ -1,7 +1,7 @@
 //! The receiving half of a connection.
 //!
 //! It stops reading while the connection is paused, or while a large frame waits for a memory reservation. A frame that has one is read to
-//! its end even while paused. Otherwise it would hold the memory for the whole pause, which the peer can cause itself.
+//! its end even while paused. Otherwise it would hold the memory for the entire pause, which the peer can cause itself.
 
 use std::future::pending;
 use std::io;

@@ -39,7 +39,7 @@ pub(super) async fn run(
             let wrote = tokio::select! {
                 biased;
                 wrote = write_some(to, &mut slices) => wrote,
-                () = closing_timeout(&mut control) => return CloseReason::Asked,
+                () = closing_timeout(&mut control) => return CloseReason::CoreClosed,
             };
             match wrote {
                 Ok(bytes) => {
@@ -51,7 +51,7 @@ pub(super) async fn run(
             }
         }
     }
-    CloseReason::Asked
+    CloseReason::CoreClosed
 }
 
 /// Ends when the connection has been closing for too long without a write getting through.

@@ -4,7 +4,7 @@
 //! the handle opens its path again when an operation needs it. Three rules hide that from the core:
 //!
 //! - The cache syncs a file with unsynced changes before it closes the descriptor. Linux may forget a failed writeback of a file that
-//!   nobody has open.
+//!   no process has open.
 //! - Linux reports a failed writeback once. So after any sync of a file has failed, every later one in that log directory fails.
 //! - A handle follows renames. The cache never closes the descriptor of a file that was unlinked or replaced.
 //!
@@ -58,7 +58,7 @@ pub(super) struct Handle {
     syncing: Mutex<()>,
 }
 
-/// What the handles of one log directory share.
+/// The state that the handles of one log directory share.
 struct LogDir {
     descriptor: Arc<OwnedFd>,
     index: usize,
@@ -258,7 +258,7 @@ impl Handle {
     pub(super) fn unlink(self: &Arc<Handle>, name: &Name, flags: AtFlags) -> Result<(), Errno> {
         let dir = self.descriptor()?;
         let removed = self.hold_open(name)?;
-        // Freeing a large file takes long. Nobody needs to wait for one that has no handle.
+        // Freeing a large file takes long. Other threads need not wait for one that has no handle.
         let _paths = removed.as_ref().map(|_| self.log_dir.paths.write());
         rustix::fs::unlinkat(&dir, name.as_str(), flags)?;
         self.forget(name);
@@ -295,7 +295,7 @@ impl Handle {
         let (root, path) = (&self.log_dir.descriptor, self.path().ok_or(Errno::IO)?);
         match retry_on_intr(|| rustix::fs::openat(root, &path, self.flags, Mode::empty())) {
             Ok(descriptor) => Ok(self.cache(descriptor)),
-            // Somebody else has removed it. That is damage, whereas the core often expects an entry to be missing.
+            // Another process has removed it. That is damage, whereas the core often expects an entry to be missing.
             Err(Errno::NOENT) => Err(Errno::IO),
             Err(errno) => Err(errno),
         }

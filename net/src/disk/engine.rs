@@ -38,7 +38,7 @@ impl Backend {
     }
 }
 
-/// What a thread needs to create its [`Engine`].
+/// The settings from which a thread creates its [`Engine`].
 #[derive(Clone, Copy)]
 pub(super) struct EngineConfig {
     pub(super) backend: Backend,

@@ -25,7 +25,7 @@ pub(super) struct EntryTask {
     pub(super) action: Action,
 }
 
-/// What to do with the handle of an [`EntryTask`].
+/// The operation on the handle of an [`EntryTask`].
 pub(super) enum Action {
     MakeDir(Name, DirId),
     OpenDir(Name, DirId),

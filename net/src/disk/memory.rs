@@ -16,7 +16,7 @@ use trialog_core::rng;
 
 use super::{Completion, Disk};
 
-/// What a disk holds.
+/// The contents of a disk.
 #[derive(Clone, Default)]
 pub struct Volume {
     nodes: Arc<Mutex<Nodes>>,
@@ -81,7 +81,7 @@ pub struct MemoryDisk {
     seed: u64,
     slowest: Duration,
     submitted: u64,
-    tell: UnboundedSender<Completion>,
+    sender: UnboundedSender<Completion>,
     completions: UnboundedReceiver<Completion>,
 }
 
@@ -89,7 +89,7 @@ impl MemoryDisk {
     /// A disk over the roots of `volume`; each completion comes within `slowest`, by a choice keyed by `seed`.
     #[must_use]
     pub fn new(volume: Volume, roots: &[(DirId, usize)], seed: u64, slowest: Duration) -> Self {
-        let (tell, completions) = unbounded_channel();
+        let (sender, completions) = unbounded_channel();
         MemoryDisk {
             volume,
             dirs: roots.iter().copied().collect(),
@@ -97,7 +97,7 @@ impl MemoryDisk {
             seed,
             slowest,
             submitted: 0,
-            tell,
+            sender,
             completions,
         }
     }
@@ -214,11 +214,11 @@ impl Disk for MemoryDisk {
                 done.push(completion);
                 continue;
             }
-            let tell = self.tell.clone();
+            let sender = self.sender.clone();
             drop(tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_nanos(delay)).await;
-                // Nobody listens when the process has ended meanwhile.
-                let _ = tell.send(completion);
+                // The receiver is gone if the process has ended meanwhile.
+                let _ = sender.send(completion);
             }));
         }
     }

@@ -35,7 +35,7 @@ pub type Completion = (Token, Result<DiskDone, DiskError>);
 
 /// Something that carries out operations: each one exactly once, with exactly one completion.
 pub trait Disk: Send {
-    /// Takes all of `ops`. What is done at once is appended to `done`; the rest comes by [`Disk::poll`].
+    /// Takes all of `ops`. Operations that complete at once are appended to `done`; the others arrive through [`Disk::poll`].
     fn submit(&mut self, ops: &mut Vec<(Token, DiskOp)>, done: &mut Vec<Completion>);
 
     /// Appends at least one completion to `done` when there is one, else wakes `cx` later.

@@ -1,4 +1,4 @@
-//! What the disk threads send back to the stepping thread.
+//! The results that the disk threads send back to the stepping thread.
 
 use std::sync::Arc;
 

@@ -85,7 +85,7 @@ fn shrink(
     Ok(())
 }
 
-/// Linux grants a write lease only if nobody else has the file open. Returns false where leases are not available.
+/// Linux grants a write lease only if the file has no other open descriptor. Returns false where leases are not available.
 fn is_only_opener(file: &OwnedFd) -> bool {
     /// From `asm-generic/fcntl.h`.
     const F_SETSIG: libc::c_int = 10;

@@ -15,7 +15,7 @@ use super::outcome::{Outcome, Outcomes};
 use super::ring::Operation;
 use crate::pool::{Queue, Worker};
 
-/// From this many files on, syncing the whole file system is cheaper.
+/// From this many files on, syncing the entire file system is cheaper.
 const FILE_SYSTEM_SYNC_MIN: usize = 12;
 
 /// One file or directory to sync.

@@ -1,5 +1,5 @@
-//! What concerns the driver of real files itself: many operations submitted at once, ids that are not open, directories that cannot
-//! be used. What one operation does, the suite of the simulated disk says.
+//! Tests specific to the driver of real files: many operations submitted at once, ids that are not open, unusable directories. The suite of the
+//! simulated disk covers the semantics of single operations.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags};
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Name, Parts, Room, Token};
+use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Name, Parts, Token};
 
 use super::files::{FileDisk, OpenError};
 use super::{Backend, Completion, Disk, DiskOptions};
@@ -42,11 +42,11 @@ with_both_backends! {
     many_open_files_share_a_few_descriptors,
     an_id_without_a_descriptor_keeps_its_file_when_names_change,
     a_write_error_outlives_the_descriptor,
-    a_listing_tells_when_a_file_was_written,
+    a_listing_has_modification_times,
     preallocation_changes_neither_size_nor_content,
     a_batch_may_exceed_the_limits_of_the_kernel,
     a_wide_sync_reaches_a_file_on_another_file_system,
-    a_large_removed_file_is_truncated_only_if_nobody_else_has_it,
+    a_large_removed_file_is_truncated_only_if_unshared,
     dropping_the_disk_ends_its_operations_and_closes_its_files,
 }
 
@@ -76,7 +76,7 @@ impl Bench {
         let mut batch: Vec<(Token, DiskOp)> = Vec::new();
         for op in ops {
             let token = Token {
-                room: Room::Log,
+                component: Component::Log,
                 slot: self.tokens,
                 generation: 0,
             };
@@ -272,11 +272,11 @@ async fn a_directory_that_cannot_be_opened_fails_alone(backend: Backend) {
 
 /// POSIX locks do not exclude their own process, so the second opener is another one: this test, run again.
 #[test]
-fn a_directory_that_is_in_use_is_refused() {
+fn a_directory_that_is_in_use_is_rejected() {
     const DIRECTORY: &str = "TRIALOG_TEST_LOCKED_DIRECTORY";
     if let Some(path) = std::env::var_os(DIRECTORY) {
-        let refused = FileDisk::open(&[(ROOT, path.into())], CACHED, options(Backend::Threads));
-        assert!(matches!(refused, Err(OpenError::Locked(_))));
+        let rejected = FileDisk::open(&[(ROOT, path.into())], CACHED, options(Backend::Threads));
+        assert!(matches!(rejected, Err(OpenError::Locked(_))));
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -436,7 +436,7 @@ async fn preallocation_changes_neither_size_nor_content(backend: Backend) {
     }
 }
 
-async fn a_listing_tells_when_a_file_was_written(backend: Backend) {
+async fn a_listing_has_modification_times(backend: Backend) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = std::fs::File::create(home.path().join("a")).expect("created");
     let then = std::time::UNIX_EPOCH + Duration::from_millis(1_500_000_000_123);
@@ -513,7 +513,7 @@ async fn dropping_the_disk_ends_its_operations_and_closes_its_files(backend: Bac
         let data = Parts::from(payload.clone());
         (
             Token {
-                room: Room::Log,
+                component: Component::Log,
                 slot,
                 generation: 1,
             },
@@ -537,7 +537,7 @@ async fn dropping_the_disk_ends_its_operations_and_closes_its_files(backend: Bac
     );
 }
 
-async fn a_large_removed_file_is_truncated_only_if_nobody_else_has_it(backend: Backend) {
+async fn a_large_removed_file_is_truncated_only_if_unshared(backend: Backend) {
     const LEN: u64 = 32 << 20;
     let home = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| home.path().join(name);

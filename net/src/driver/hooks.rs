@@ -11,7 +11,7 @@ use trialog_core::time::{self, Now};
 
 use crate::events::ConnectionWarning;
 
-/// What the loop steps: [`Node`], or a scripted stand-in in tests.
+/// The state machine that the loop steps: [`Node`], or a scripted stand-in in tests.
 pub trait Machine {
     /// See [`Node::step`].
     fn step(&mut self, now: Now, input: Input, out: &mut Effects);

@@ -45,7 +45,7 @@ use crate::frame_memory::FrameMemory;
 use crate::sasl::SaslThreads;
 use crate::socket::SocketOptions;
 use crate::tls::Tls;
-use crate::work::{JobResult, Work};
+use crate::work::{JobCompletion, Work};
 
 /// The capacity of the inbox. Socket tasks wait while it is full.
 const INBOX_MAX: usize = 1024;
@@ -74,7 +74,7 @@ pub enum Ended {
     Forced,
 }
 
-/// What the loop works with.
+/// The resources and settings of the loop.
 pub struct World<M> {
     /// The listeners, in the order of the node's `Boot`.
     pub listeners: Vec<TcpListener>,
@@ -182,7 +182,7 @@ struct Queues {
     /// Connections whose queued frames may be delivered again.
     resumed: VecDeque<ConnId>,
     jobs: Vec<(Token, Job)>,
-    job_results: Vec<JobResult>,
+    job_results: Vec<JobCompletion>,
     disk_ops: Vec<(Token, DiskOp)>,
     disk_results: Vec<Completion>,
 }
@@ -291,8 +291,8 @@ impl<M: Machine> Driver<M> {
         }
         self.queues.disk_results = results;
         let mut results = std::mem::take(&mut self.queues.job_results);
-        for (token, facts) in results.drain(..) {
-            self.step(Input::Worked { token, facts });
+        for (token, result) in results.drain(..) {
+            self.step(Input::Worked { token, result });
         }
         self.queues.job_results = results;
     }
@@ -320,7 +320,7 @@ impl<M: Machine> Driver<M> {
                     token,
                     host,
                     port,
-                    patience: timeout,
+                    timeout,
                 } => self.network.connect(token, host, port, timeout),
                 Effect::Send { conn, parts } => connections.send(conn, parts),
                 Effect::Pause { conn } => {

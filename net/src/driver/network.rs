@@ -60,7 +60,7 @@ impl Network {
 
     pub(super) fn connect(&self, token: Token, host: String, port: u16, timeout: Duration) {
         let (inbox, sockets) = (self.inbox.clone(), self.sockets);
-        let endpoint = self.tls.channel(token.room.channel());
+        let endpoint = self.tls.channel(token.component.channel());
         drop(self.runtime_for(endpoint.as_ref()).spawn(async move {
             // A busy driver may miss a warning: the next attempt repeats it.
             let warn = |kind, line| _ = inbox.try_send(Message::Warning { kind, line });

@@ -20,7 +20,7 @@ fn run_on_tokio<T>(future: impl Future<Output = T>) -> T {
     runtime.block_on(future)
 }
 
-/// Halts when it is asked to.
+/// Halts on shutdown.
 struct Idler;
 
 impl Machine for Idler {
@@ -170,7 +170,7 @@ fn a_listener_leaves_a_crowd_in_the_backlog_until_the_loop_has_counted() {
     });
 }
 
-/// The core counts connections by address: it must be able to tell where that ends.
+/// The core counts connections by address, so it must be able to see where the address ends.
 #[test]
 fn a_peer_is_named_by_address_and_port() {
     run_on_tokio(async {

@@ -13,7 +13,7 @@ use super::limiter::Limiter;
 /// How often a peer that stays unreachable is logged.
 const PEER_REMINDER: Duration = Duration::from_secs(60);
 
-/// What the levels of these lines depend on.
+/// The state that decides the levels of these log lines.
 #[derive(Default)]
 pub(super) struct ClusterLog {
     pub is_ready: bool,

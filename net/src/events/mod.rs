@@ -173,7 +173,7 @@ impl EventLog {
                 reason,
                 ..
             }) => {
-                log!(self.limiter, CHANGES, reason; Level::Warn, "login_failed", address = peer(*conn), mechanism = mechanism.map(|own| own.name()),
+                log!(self.limiter, CHANGES, reason; Level::Warn, "login_failed", address = peer(*conn), mechanism = mechanism.map(|used| used.name()),
                     reason = shorten(reason), "Rejected a SASL login.");
             }
             Event::Denied(denial) => {
@@ -224,7 +224,7 @@ impl EventLog {
                     "Opened a log."
                 );
             }
-            Event::TailCut { log, end, bytes } => warn!(
+            Event::TailTruncated { log, end, bytes } => warn!(
                 event = "log_truncated",
                 log,
                 end = end.0,

@@ -23,7 +23,7 @@ pub struct Scraper {
     config: Arc<Config>,
     counters: SharedCounters,
     inspections: mpsc::Sender<Inspection<Node>>,
-    /// Locked for a whole scrape, so that only one runs at a time.
+    /// Locked for the duration of a scrape, so that only one runs at a time.
     load: Arc<Mutex<LoadMeter>>,
 }
 

@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, DirId, LeaderEpoch, ListenerId, Offset, ProducerId};
 use trialog_core::io::{
-    Boot, CloseReason, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot, LogDirBoot,
-    Name, Room, Token,
+    Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, Entry, Input, ListenerBoot,
+    LogDirBoot, Name, Token,
 };
 use trialog_core::sasl::{Outcome, Secret};
 use trialog_core::time::WallMs;
 use trialog_core::wire::batch::BatchHeader;
 use trialog_core::work::clean::{Cleaned, InvalidBatch, KeyMap, Mapped};
 use trialog_core::work::{
-    EndMarker, Facts, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
+    EndMarker, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
     UnpackedBatch, UnpackedRecord, ValidBatch,
 };
 
 use super::Origin;
 use super::digest::Digest;
 
-/// The recording ends here: it was cut off, or what follows is damaged.
+/// The recording ends here: it is truncated, or the bytes that follow are corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Torn;
 
@@ -370,7 +370,7 @@ macro_rules! structures {
     })* };
 }
 
-/// Enums: a number for each variant, then its fields. Tuple variants name their fields by place.
+/// Enums: a number for each variant, then its fields. Tuple variants name their fields by position.
 macro_rules! enums {
     ($($type:ident { $($number:literal => $variant:ident { $($field:tt : $binding:ident),* $(,)? })* })*) => { $(
         impl Item for $type {
@@ -401,7 +401,7 @@ structures! {
     Boot { boot_id, log_dirs, listeners }
     LogDirBoot { dir, path, fingerprint, copied }
     ListenerBoot { name, host, port }
-    Token { room, slot, generation }
+    Token { component, slot, generation }
     Entry { name, dir, len, modified }
     ValidBatch { header, body, log_append_time, marker }
     EndMarker { commit, coordinator_epoch }
@@ -420,7 +420,7 @@ structures! {
 }
 
 enums! {
-    Room {
+    Component {
         0 => Log {}
         1 => Quorum {}
         2 => Api {}
@@ -439,7 +439,7 @@ enums! {
         5 => Sent { conn: conn, bytes: bytes }
         6 => Closed { conn: conn, reason: reason }
         7 => Disk { token: token, result: result }
-        8 => Worked { token: token, facts: facts }
+        8 => Worked { token: token, result: result }
         9 => Wakeup {}
         10 => Shutdown {}
         11 => Certified { conn: conn, principal: principal }
@@ -453,7 +453,7 @@ enums! {
         3 => Failed { message: message, reason: reason, is_challenge: is_challenge }
     }
     ConnectError {
-        0 => Refused {}
+        0 => ConnectionRefused {}
         1 => TimedOut {}
         2 => Unresolved {}
         3 => Other {}
@@ -463,7 +463,7 @@ enums! {
         0 => PeerClosed {}
         1 => Failed {}
         2 => FrameLimit {}
-        3 => Asked {}
+        3 => CoreClosed {}
     }
     DiskDone {
         0 => Done {}
@@ -482,7 +482,7 @@ enums! {
         5 => TooManyOpen {}
         6 => Denied {}
     }
-    Facts {
+    JobResult {
         0 => Validated { 0: result }
         1 => Scanned { 0: scanned }
         2 => Found { 0: result }

@@ -1,6 +1,6 @@
 //! The checksum of chunks and the digest of effects. It is not cryptographic, so it must only ever cover redacted bytes.
 
-/// A 64-bit digest, equal however the bytes are cut; for telling apart, not for secrecy.
+/// A 64-bit digest that does not depend on how the bytes are split. It detects differences, and is not cryptographic.
 #[derive(Default)]
 pub struct Digest {
     state: u64,
@@ -68,21 +68,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_does_not_depend_on_the_cuts() {
+    fn a_digest_does_not_depend_on_the_splits() {
         let bytes: Vec<u8> = (0..100).collect();
-        let of = |cuts: &[usize]| {
+        let of = |splits: &[usize]| {
             let mut digest = Digest::default();
             let mut at = 0;
-            for cut in cuts {
-                digest.bytes(&bytes[at..*cut]);
-                at = *cut;
+            for split in splits {
+                digest.bytes(&bytes[at..*split]);
+                at = *split;
             }
             digest.bytes(&bytes[at..]);
             digest.finish()
         };
-        let whole = of(&[]);
-        assert!((1..99).all(|cut| of(&[cut]) == whole && of(&[cut / 2, cut]) == whole));
-        assert_ne!(whole, Digest::of("something else"));
+        let unsplit = of(&[]);
+        assert!((1..99).all(|split| of(&[split]) == unsplit && of(&[split / 2, split]) == unsplit));
+        assert_ne!(unsplit, Digest::of("something else"));
         assert_ne!(Digest::of("a"), Digest::of("a\0"));
     }
 }

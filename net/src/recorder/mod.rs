@@ -38,7 +38,7 @@ use steps::Moment;
 pub const MAGIC: &[u8; 8] = b"TRIALOG2";
 /// The format of releases before 0.3.0.
 const MAGIC_V1: &[u8; 8] = b"TRIALOG1";
-/// What the owner of a recording in format 1 must know.
+/// The warning for the owner of a recording in format 1.
 const V1_WARNING: &str = "Recordings made before release 0.3.0 hold passwords in clear text, and those of a cluster node also hold the keys, values and headers of replicated records. Do not share them; delete them, or restrict them with `chmod 600`";
 /// A chunk waits for the rest of a fragmented file until it has this size or this age.
 const HELD_CHUNK_LIMITS: (usize, Duration) = (256 << 20, Duration::from_secs(60));
@@ -49,7 +49,7 @@ const CHUNK_AGE: Duration = Duration::from_millis(200);
 /// Ends the name of a recording.
 pub const EXTENSION: &str = "recording";
 
-/// What a replay needs to make the same node.
+/// The data from which a replay builds the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The release that recorded: another one may decide differently.
@@ -60,7 +60,7 @@ pub struct Origin {
     pub properties: BTreeMap<String, String>,
     /// Of every random choice.
     pub seed: [u8; 32],
-    /// What the node was given.
+    /// The node's boot parameters.
     pub boot: Boot,
 }
 
@@ -81,7 +81,7 @@ struct Pages {
     chunk: Writer,
     fragments: Fragments,
     since: Option<Instant>,
-    /// A recording that cannot be written ends; the node goes on.
+    /// Set after a failed write: the recording ends, and the node keeps running.
     ended: bool,
 }
 
@@ -144,7 +144,7 @@ impl Recorder {
         &self.path
     }
 
-    /// What can still be written when the process ends by a panic.
+    /// The part of the recording that a panic hook can still write.
     #[must_use]
     pub fn last_page(&self) -> LastPage {
         LastPage(Arc::clone(&self.pages))
@@ -152,7 +152,7 @@ impl Recorder {
 }
 
 impl LastPage {
-    /// Writes what there is, with the step that goes on: the recording ends with it.
+    /// Writes the buffered data, including the step in progress, which ends the recording.
     pub fn write(&self) {
         // Not for ever: the thread that panicked may be the one that records.
         for _ in 0..20 {

@@ -12,7 +12,7 @@ use super::redact::Redactor;
 /// Derives the type, its encoding, decoding and display from one table, so that a kind cannot be written without being readable.
 macro_rules! outlines {
     ($($tag:literal => $kind:ident { $($field:ident),* })*) => {
-        /// What a replay compares of an effect.
+        /// The parts of an effect that a replay compares.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Outline(Kind);
 
@@ -266,7 +266,7 @@ fn of_disk(token: u64, op: &DiskOp, redactor: &Redactor) -> Kind {
 }
 
 fn pack(token: Token) -> u64 {
-    (token.room as u64) << 60 ^ (u64::from(token.slot) << 32) ^ u64::from(token.generation)
+    (token.component as u64) << 60 ^ (u64::from(token.slot) << 32) ^ u64::from(token.generation)
 }
 
 fn debug_digest(value: &impl fmt::Debug) -> u64 {

@@ -16,7 +16,7 @@ use super::redact::Redactor;
 use super::steps::Moment;
 use super::{MAGIC, MAGIC_V1, Origin, V1_WARNING};
 
-/// What a recording came to.
+/// The summary of a successful replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
     /// Steps that were compared.
@@ -45,34 +45,34 @@ pub enum ReplayError {
         /// That release.
         version: String,
     },
-    /// The configuration in it is refused by this release.
+    /// This release rejects the recorded configuration.
     Config(ConfigErrors),
-    /// A chunk is whole but not what was written: the file was damaged, which no killed process does.
+    /// A chunk is complete but corrupt. A killed process does not leave that.
     Damaged {
         /// Where the chunk begins in the file, in bytes.
         at: u64,
         /// Steps before it, all as recorded.
         steps: u64,
     },
-    /// A step asked for something else.
+    /// A step produced different effects.
     Differs(Box<Difference>),
 }
 
 /// This release.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The first step that asked for something else.
+/// The first step that produced different effects.
 #[derive(Debug)]
 pub struct Difference {
     /// Its number, from 0.
     pub step: u64,
     /// When it was.
     pub now: Now,
-    /// What it was given.
+    /// Its input.
     pub input: Input,
-    /// What it asked for then.
+    /// Its recorded effects.
     pub recorded: Vec<Outline>,
-    /// What it asks for now.
+    /// Its effects in the replay.
     pub outlines: Vec<Outline>,
     /// The same in full.
     pub effects: Vec<Effect>,
@@ -153,10 +153,10 @@ fn brief(value: &impl fmt::Debug) -> String {
     }
 }
 
-/// Replays `recording` in a machine that `make` makes as the recorded one was made.
+/// Replays `recording` on a machine that `make` builds like the recorded one.
 ///
 /// # Errors
-/// If it cannot be read to its end, or a step asks for something else.
+/// If it cannot be read to its end, or a step produces different effects.
 pub fn replay<M: Machine>(
     mut recording: impl Read,
     make: impl FnOnce(Origin) -> Result<M, ConfigErrors>,
@@ -201,7 +201,7 @@ pub fn replay<M: Machine>(
     Ok(replayed)
 }
 
-/// The machine, and what is known on the way.
+/// The machine and the state of the replay.
 struct Run<M> {
     machine: M,
     out: Effects,
@@ -250,7 +250,7 @@ impl<M: Machine> Run<M> {
     }
 }
 
-/// The next whole chunk; `None` at the end, which is torn if a chunk has only begun.
+/// The next complete chunk, or `None` at the end. A partial chunk marks the recording as torn.
 fn next_chunk(
     from: &mut impl Read,
     replayed: &mut Replayed,

@@ -1,4 +1,4 @@
-//! A life is recorded, and lived again: by a small machine that stores what clients produce and answers with it.
+//! Records and replays a small machine that stores produced batches and serves them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use trialog_core::ids::{ConnId, DirId, FileId, LeaderEpoch, ListenerId, Offset};
 use trialog_core::io::{
-    Boot, CloseReason, ConnectError, DiskDone, DiskError, DiskOp, Effect, Effects, Entry, Halt,
-    Input, ListenerBoot, LogDirBoot, Name, Parts, Room, Token, Wake,
+    Boot, CloseReason, Component, ConnectError, DiskDone, DiskError, DiskOp, Effect, Effects,
+    Entry, Halt, Input, ListenerBoot, LogDirBoot, Name, Parts, Token, Wake,
 };
 use trialog_core::time::{Instant, Now, WallMs};
 use trialog_core::wire::batch::{self, BatchHeader, BatchOptions, RecordToWrite};
@@ -19,8 +19,8 @@ use trialog_core::wire::{
     request_frame, response_frame,
 };
 use trialog_core::work::{
-    self, EndMarker, Facts, Job, RecordsFault, RecordsFaultKind, ScanRest, Scanned, ScannedBatch,
-    ValidBatch, ValidateRules,
+    self, EndMarker, Job, JobResult, RecordsFault, RecordsFaultKind, ScanRest, Scanned,
+    ScannedBatch, ValidBatch, ValidateRules,
 };
 
 use super::codec::{self, Item, Writer};
@@ -32,7 +32,7 @@ const SECRET: &[u8] = b"the content of a record that nobody else may read";
 
 const CONN: ConnId = ConnId(1);
 
-/// Stores each produced batch in a segment, and answers a Fetch with the last one.
+/// Stores each produced batch in a segment, and responds to a Fetch with the last one.
 struct Store {
     at: u64,
     /// A rule that it breaks after so many batches, to be found out.
@@ -44,7 +44,7 @@ struct Store {
 
 fn token(slot: u32) -> Token {
     Token {
-        room: Room::Log,
+        component: Component::Log,
         slot,
         generation: 1,
     }
@@ -114,10 +114,10 @@ impl Store {
             self.at += 1;
         }
         out.disk(token(3), op);
-        let mut answer = vec![0, 0, 0, 7];
-        answer.extend(correlation_id.to_be_bytes());
-        answer.extend([1, 2, 3]);
-        let parts = Parts::from(answer);
+        let mut response = vec![0, 0, 0, 7];
+        response.extend(correlation_id.to_be_bytes());
+        response.extend([1, 2, 3]);
+        let parts = Parts::from(response);
         out.push(Effect::Send { conn: CONN, parts });
     }
 }
@@ -147,12 +147,12 @@ impl Machine for Store {
                 );
             }
             Input::Frame { conn, frame } => self.frame(conn, &frame, out),
-            Input::Worked { token, facts } => match facts {
-                Facts::Validated(Ok(batch)) => {
+            Input::Worked { token, result } => match result {
+                JobResult::Validated(Ok(batch)) => {
                     let id = self.validated.remove(&token).expect("it waits");
                     self.append(id, &batch, out);
                 }
-                Facts::Scanned(_) => {}
+                JobResult::Scanned(_) => {}
                 other => panic!("{other:?}"),
             },
             Input::Disk { token: done, .. } if done == token(3) => {
@@ -190,7 +190,7 @@ impl Machine for Store {
 }
 
 fn produced(correlation_id: i32) -> Bytes {
-    // Now small enough to be copied into an answer, now a slice of its own.
+    // Some batches are small enough to be copied into a response; the others become slices of their own.
     let copies = if correlation_id % 4 == 0 { 1 } else { 40 };
     let records = [RecordToWrite {
         value: Some(SECRET.repeat(copies).into()),
@@ -244,7 +244,7 @@ fn boot() -> Boot {
     }
 }
 
-/// Records a life in which `batches` are produced; returns the file and its bytes.
+/// Records a run in which `batches` are produced; returns the file and its bytes.
 fn recorded(payloads: bool, batches: i32) -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut recorder = Recorder::create(dir.path(), &origin(payloads)).expect("it starts");
@@ -272,8 +272,8 @@ fn recorded(payloads: bool, batches: i32) -> (tempfile::TempDir, PathBuf, Vec<u8
         recorder.effects(now, &out.effects);
         for effect in out.effects.drain(..) {
             if let Effect::Work { token, job } = effect {
-                let facts = work::run(job);
-                inputs.push(Input::Worked { token, facts });
+                let result = work::run(job);
+                inputs.push(Input::Worked { token, result });
             } else if let Effect::Disk { token, op } = effect {
                 let done = if let DiskOp::Write { data, .. } = op {
                     segment.extend_from_slice(&data.to_bytes());
@@ -301,8 +301,8 @@ fn again(bytes: &[u8], breaks_after: Option<u64>) -> Result<Replayed, ReplayErro
     })
 }
 
-fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
-    bytes.windows(wanted.len()).any(|window| window == wanted)
+fn contains(bytes: &[u8], needle: &[u8]) -> bool {
+    bytes.windows(needle.len()).any(|window| window == needle)
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_recording_without_payloads_replays_to_the_same_effects() {
     assert!(!contains(&bytes, &SECRET[..12]), "records are blanked out");
     assert!(contains(&bytes, b"orders"), "everything else is not");
     let replayed = again(&bytes, None).expect("it replays");
-    // Start, its two entries, six inputs a batch (frame, facts, written, read, facts, fetch), the end.
+    // Start, its two entries, six inputs per batch (frame, job result, written, read, job result, fetch), the end.
     assert_eq!(replayed.steps, 1 + 2 + 50 * 6 + 1);
     assert!(!replayed.torn);
     assert_eq!(replayed.bytes, bytes.len() as u64);
@@ -357,21 +357,21 @@ fn the_first_difference_is_shown_with_both_effects() {
 }
 
 #[test]
-fn what_a_killed_process_leaves_replays_up_to_its_last_whole_chunk() {
+fn a_truncated_recording_replays_up_to_its_last_complete_chunk() {
     let (_dir, _path, bytes) = recorded(false, 100);
-    let whole = again(&bytes, None).expect("it replays");
+    let complete = again(&bytes, None).expect("it replays");
     let mut seen = std::collections::BTreeSet::new();
-    for cut in (0..bytes.len())
+    for len in (0..bytes.len())
         .step_by(bytes.len() / 40)
         .chain([bytes.len() - 1])
     {
-        match again(&bytes[..cut], None) {
+        match again(&bytes[..len], None) {
             Ok(part) => {
-                assert!(part.steps <= whole.steps);
-                assert!(part.torn || part.bytes == cut as u64);
+                assert!(part.steps <= complete.steps);
+                assert!(part.torn || part.bytes == len as u64);
                 seen.insert(part.steps);
             }
-            Err(ReplayError::Foreign) => assert!(cut < 1_000, "the origin is in the first chunk"),
+            Err(ReplayError::Foreign) => assert!(len < 1_000, "the origin is in the first chunk"),
             Err(other) => panic!("{other}"),
         }
     }
@@ -412,7 +412,7 @@ fn the_step_that_panicked_is_the_last_that_is_lived_again() {
     assert!(matches!(seen[..], [Input::Wakeup, Input::Frame { .. }]));
 }
 
-/// Asks for nothing.
+/// Produces no effects.
 struct Watched<'a>(&'a mut Vec<Input>);
 
 impl Machine for Watched<'_> {
@@ -427,13 +427,13 @@ impl Machine for Watched<'_> {
 #[test]
 fn a_damaged_recording_is_not_taken_for_one_that_ended_there() {
     let (_dir, _path, mut bytes) = recorded(false, 100);
-    let whole = again(&bytes, None).expect("it replays");
+    let complete = again(&bytes, None).expect("it replays");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     let Err(ReplayError::Damaged { at, steps }) = again(&bytes, None) else {
         panic!("a flipped bit is told");
     };
-    assert!(at <= middle as u64 && 0 < steps && steps < whole.steps);
+    assert!(at <= middle as u64 && 0 < steps && steps < complete.steps);
 }
 
 #[test]
@@ -489,7 +489,7 @@ fn inputs() -> Vec<Input> {
             marker: None,
         };
         let batches = vec![one, one];
-        Facts::Scanned(Scanned { batches, rest })
+        JobResult::Scanned(Scanned { batches, rest })
     };
     let entry = Entry {
         name: name("ä"),
@@ -504,7 +504,7 @@ fn inputs() -> Vec<Input> {
     };
     let entries = vec![file, entry];
     let disk = |result| Input::Disk { token, result };
-    let worked = |facts| Input::Worked { token, facts };
+    let worked = |result| Input::Worked { token, result };
     let mut all = vec![
         Input::Start,
         Input::Opened {
@@ -531,19 +531,19 @@ fn inputs() -> Vec<Input> {
             entries,
             more: true,
         })),
-        worked(Facts::Validated(Ok(batch))),
+        worked(JobResult::Validated(Ok(batch))),
         worked(scanned(ScanRest::Nothing)),
         worked(scanned(ScanRest::Short {
             at: 1,
             need: 1 << 33,
         })),
         worked(scanned(ScanRest::Damage { at: u32::MAX })),
-        worked(Facts::Found(Ok(Some((i64::MIN, Offset(i64::MAX)))))),
-        worked(Facts::Found(Ok(None))),
+        worked(JobResult::Found(Ok(Some((i64::MIN, Offset(i64::MAX)))))),
+        worked(JobResult::Found(Ok(None))),
         Input::Wakeup,
         Input::Shutdown,
     ];
-    all.extend(kinds.map(|kind| worked(Facts::Validated(Err(fault(kind))))));
+    all.extend(kinds.map(|kind| worked(JobResult::Validated(Err(fault(kind))))));
     let errors = [
         DiskError::NotFound,
         DiskError::Exists,
@@ -558,11 +558,11 @@ fn inputs() -> Vec<Input> {
         CloseReason::PeerClosed,
         CloseReason::Failed,
         CloseReason::FrameLimit,
-        CloseReason::Asked,
+        CloseReason::CoreClosed,
     ];
     all.extend(reasons.map(|reason| Input::Closed { conn, reason }));
     let reasons = [
-        ConnectError::Refused,
+        ConnectError::ConnectionRefused,
         ConnectError::TimedOut,
         ConnectError::Unresolved,
         ConnectError::Other,
@@ -572,7 +572,7 @@ fn inputs() -> Vec<Input> {
 }
 
 #[test]
-fn every_input_is_read_as_it_was_written_and_no_part_of_it_is_taken_for_the_whole() {
+fn every_input_round_trips_and_no_prefix_of_it_decodes() {
     for input in inputs() {
         let mut writer = Writer::default();
         input.put(&mut writer);
@@ -581,10 +581,10 @@ fn every_input_is_read_as_it_was_written_and_no_part_of_it_is_taken_for_the_whol
         let mut reader = codec::Reader::new(content);
         assert_eq!(Input::take(&mut reader), Ok(input.clone()));
         assert!(reader.is_empty());
-        for cut in 0..content.len() {
+        for len in 0..content.len() {
             assert!(
-                Input::take(&mut codec::Reader::new(&content[..cut])).is_err(),
-                "{input:?} cut at {cut}"
+                Input::take(&mut codec::Reader::new(&content[..len])).is_err(),
+                "{input:?} cut at {len}"
             );
         }
     }

@@ -30,7 +30,7 @@ pub struct Tls {
     controller: Option<Endpoint>,
 }
 
-/// What one listener or channel needs for a handshake.
+/// The TLS settings for the handshakes of one listener or channel.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     context: Arc<Context>,
@@ -52,20 +52,20 @@ impl Tls {
     pub fn load(config: &Config, cores: usize) -> Result<Tls, String> {
         let channels = [Channel::InterBroker, Channel::Controller]
             .map(|channel| config.channel_listener(channel));
-        let own = config
+        let configured = config
             .listeners()
             .iter()
             .map(|listener| (listener.name.clone(), listener.protocol));
-        let own = Vec::from_iter(own);
+        let configured = Vec::from_iter(configured);
         let mut contexts: Vec<(&str, Arc<Context>)> = Vec::new();
-        for entry @ (name, protocol) in own.iter().chain(channels.iter().flatten()) {
+        for entry @ (name, protocol) in configured.iter().chain(channels.iter().flatten()) {
             if !protocol.has_tls() || contexts.iter().any(|(known, _)| known == name) {
                 continue;
             }
             let listener = Listener {
                 name,
                 uses_sasl: protocol.has_sasl(),
-                accepts: own.contains(entry),
+                accepts: configured.contains(entry),
                 connects: channels.iter().flatten().any(|channel| channel == entry),
                 is_inter_broker: channels[0].as_ref() == Some(entry),
             };
@@ -103,7 +103,8 @@ impl Tls {
             })
         };
         let listeners =
-            own.iter()
+            configured
+                .iter()
                 .zip(ListenerRole::all(config))
                 .map(|((name, _), role)| match role {
                     ListenerRole::Controller | ListenerRole::InterBroker => {

@@ -91,7 +91,7 @@ async fn accept(
     let jitter = Duration::from_millis(task.conn.0 % HANDSHAKE_JITTER_MS);
     let result = tokio::select! {
         biased;
-        _ = task.control.wait_for(|control| control.closing) => return Err(CloseReason::Asked),
+        _ = task.control.wait_for(|control| control.closing) => return Err(CloseReason::CoreClosed),
         result = timeout(HANDSHAKE_TIMEOUT + jitter, endpoint.accept(socket)) => result,
     };
     let (kind, cause) = match result {
@@ -138,11 +138,11 @@ struct Decrypting<'a> {
 
 impl Decrypting<'_> {
     /// Replaces `ciphertext` with enough input for about `wanted` bytes of plaintext.
-    fn poll_refill(&mut self, cx: &mut Context<'_>, wanted: usize) -> Poll<io::Result<usize>> {
+    fn poll_refill(&mut self, cx: &mut Context<'_>, requested: usize) -> Poll<io::Result<usize>> {
         self.processed = 0;
         let mut buffer = std::mem::take(&mut self.ciphertext);
         ready!(self.socket.as_ref().poll_read_ready(cx))?;
-        let capacity = if wanted > RECORD_BYTES || self.is_bulk {
+        let capacity = if requested > RECORD_BYTES || self.is_bulk {
             BATCH_BYTES
         } else {
             RECORD_BYTES

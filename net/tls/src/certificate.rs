@@ -123,9 +123,9 @@ impl<'a> Certificate<'a> {
 
     /// Whether this certificate has every subject alternative name of `other`.
     pub fn has_alternative_names_of(&self, other: &Certificate<'_>) -> bool {
-        let own = Vec::from_iter(self.alternative_names.iter().map(|name| name.encoded));
+        let ours = Vec::from_iter(self.alternative_names.iter().map(|name| name.encoded));
         let mut others = other.alternative_names.iter();
-        others.all(|name| own.contains(&name.encoded))
+        others.all(|name| ours.contains(&name.encoded))
     }
 
     /// The most specific common name of the subject.

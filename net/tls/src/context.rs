@@ -18,7 +18,7 @@ use crate::settings::{ClientAuth, ConfigError, Lookup, Settings};
 use crate::store::Store;
 use crate::verifier::Verifier;
 
-/// What a listener's settings are used for.
+/// The uses of a listener's settings.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Listener<'a> {
     /// Properties with the prefix `listener.name.<name in lower case>.` override the others.
@@ -117,7 +117,7 @@ impl Context {
         })
     }
 
-    /// What the operator should know about the settings and the certificate. The messages have no final period.
+    /// Warnings for the operator about the settings and the certificate. The messages have no final period.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let current = self.current();
@@ -203,7 +203,7 @@ impl Context {
             new.keys.check_validity()?;
             new.keys.check_replaces(&old.keys, &self.settings)?;
         }
-        // Otherwise one bad file could cut this node off from the others.
+        // Otherwise one bad file could isolate this node from the others.
         if self.connects && old.check_trusts_itself().is_ok() {
             new.check_trusts_itself()?;
         }

@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         self.nested(SEQUENCE)
     }
 
-    /// A bit string of whole bytes.
+    /// A bit string without unused bits.
     pub fn bits(&mut self) -> Result<&'a [u8], Malformed> {
         let content = self.content(BIT_STRING)?;
         content.strip_prefix(&[0]).ok_or(Malformed)

@@ -15,13 +15,13 @@ enum Rule {
         /// The pattern, anchored at both ends.
         entire: Regex,
         pattern: Regex,
-        replacement: Vec<Piece>,
+        replacement: Vec<Fragment>,
         change_case: fn(&str) -> String,
     },
 }
 
 #[derive(Clone)]
-enum Piece {
+enum Fragment {
     Literal(char),
     Group(usize),
 }
@@ -149,17 +149,17 @@ fn compile(java: &str) -> Result<Regex, String> {
 }
 
 /// As in Kafka, `$4` is literal text if the pattern has fewer groups.
-fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
+fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Fragment>, String> {
     let invalid = || {
         format!("the replacement `{text}` has a $ that names no group; write \\$ for a dollar sign")
     };
     let groups = pattern.captures_len();
-    let mut pieces = Vec::new();
+    let mut fragments = Vec::new();
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         let digit = |next: Option<&char>| Some(next?.to_digit(10)? as usize);
-        pieces.push(match (character, digit(characters.peek())) {
-            ('\\', _) => Piece::Literal(characters.next().ok_or_else(invalid)?),
+        fragments.push(match (character, digit(characters.peek())) {
+            ('\\', _) => Fragment::Literal(characters.next().ok_or_else(invalid)?),
             ('$', Some(first)) if first < groups => {
                 let mut group = 0;
                 while let Some(longer) = digit(characters.peek()).map(|digit| 10 * group + digit)
@@ -168,25 +168,25 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> 
                     group = longer;
                     characters.next();
                 }
-                Piece::Group(group)
+                Fragment::Group(group)
             }
-            ('$', Some(_)) if groups > 1 => Piece::Literal('$'),
+            ('$', Some(_)) if groups > 1 => Fragment::Literal('$'),
             ('$', _) => {
                 characters.next_if_eq(&'{').ok_or_else(invalid)?;
                 let name = String::from_iter(characters.by_ref().take_while(|c| *c != '}'));
                 let group = pattern
                     .capture_names()
                     .position(|known| known == Some(&name));
-                Piece::Group(group.ok_or_else(invalid)?)
+                Fragment::Group(group.ok_or_else(invalid)?)
             }
-            _ => Piece::Literal(character),
+            _ => Fragment::Literal(character),
         });
     }
-    Ok(pieces)
+    Ok(fragments)
 }
 
 /// Java's `replaceAll`. Unlike Rust's, it also replaces an empty match that directly follows another match.
-fn replace_all(pattern: &Regex, subject: &[u8], replacement: &[Piece]) -> Vec<u8> {
+fn replace_all(pattern: &Regex, subject: &[u8], replacement: &[Fragment]) -> Vec<u8> {
     let mut name = Vec::new();
     let (mut copied, mut from) = (0, 0);
     while from <= subject.len()
@@ -210,11 +210,11 @@ fn replace_all(pattern: &Regex, subject: &[u8], replacement: &[Piece]) -> Vec<u8
     name
 }
 
-fn expand(replacement: &[Piece], captures: &Captures<'_>, name: &mut Vec<u8>) {
-    for piece in replacement {
-        match piece {
-            Piece::Literal(character) => name.extend(character.encode_utf8(&mut [0; 4]).bytes()),
-            Piece::Group(group) => name.extend(
+fn expand(replacement: &[Fragment], captures: &Captures<'_>, name: &mut Vec<u8>) {
+    for fragment in replacement {
+        match fragment {
+            Fragment::Literal(character) => name.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+            Fragment::Group(group) => name.extend(
                 captures
                     .get(*group)
                     .map_or(&[][..], |found| found.as_bytes()),

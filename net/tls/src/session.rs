@@ -28,7 +28,7 @@ pub(crate) struct ServerConfigs {
 /// The state of a TLS connection. After a [`Failure`], the output holds an alert for the peer.
 pub struct Session {
     connection: Connection,
-    /// Set if this is a server that asks for client certificates.
+    /// Set if this is a server that requests client certificates.
     clients: Option<Arc<Verifier>>,
     has_received: bool,
     /// [`ServerConfigs::fallback`] and the input so far, until the server has processed the ClientHello.

@@ -35,7 +35,7 @@ pub const CLIENT_PROPERTIES: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Properties that select Java code, and the values that ask for what this package does anyway.
+/// Properties that select Java code, with the values that match this package's behaviour.
 const JAVA_IMPLEMENTATIONS: [(&str, &[&str]); 5] = [
     (
         "ssl.engine.factory.class",

@@ -5,7 +5,7 @@
 
 use trialog_core::acl::{ALLOW, Acl, LITERAL, Operation, ResourceType};
 
-/// A client that is no super user.
+/// A client that is not a super user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct User {
     pub name: &'static str,
@@ -18,24 +18,24 @@ pub struct User {
 /// An operation on a resource.
 pub type Right = (Operation, ResourceType, &'static str);
 
-/// What must be true of the ACLs if a request succeeds.
+/// A condition that the ACLs must satisfy if a request succeeds.
 #[derive(Clone, Debug)]
 pub enum Condition {
     /// The user has one right of each list.
     Has(User, Vec<Vec<Right>>),
     /// An ACL equals this one, apart from its id.
     Exists(Acl),
-    /// No ACL does.
+    /// No ACL equals this one.
     Absent(Acl),
 }
 
 impl Condition {
     pub fn holds<'a>(&self, acls: impl Iterator<Item = &'a Acl> + Clone) -> bool {
-        let exists = |wanted: &Acl| {
+        let exists = |expected: &Acl| {
             acls.clone().any(|acl| {
                 Acl {
                     id: acl.id,
-                    ..wanted.clone()
+                    ..expected.clone()
                 } == *acl
             })
         };

@@ -1,4 +1,4 @@
-//! Compares what compaction leaves of each replica, and what consumers miss, with the committed records.
+//! Compares each compacted replica, and the offsets that consumers skip, with the committed records.
 //!
 //! Clients may never see a record that compaction removes. So the checker copies a replica's committed records from its disk just before
 //! each swap, when nothing has removed them yet.
@@ -11,7 +11,7 @@ use trialog_core::ids::LogId;
 use trialog_core::log::LogView;
 use trialog_core::wire::batch::{self, BatchView};
 
-use super::{Checker, Invariant, RecordId, Tp};
+use super::{Checker, Invariant, RecordId, TopicPartition};
 use crate::client::MILLISECOND;
 use crate::client::records::{self, Key};
 use crate::disk::Disk;
@@ -60,7 +60,7 @@ pub struct Replica<'a> {
     /// The machine, its incarnation and the log.
     pub host: Instance,
     /// Its partition.
-    pub tp: Tp,
+    pub tp: TopicPartition,
     /// The node's view of the log.
     pub view: LogView<'a>,
     /// The machine's disk.
@@ -99,13 +99,13 @@ fn records_of(batch: &BatchView) -> impl Iterator<Item = (i64, Option<RecordId>)
 }
 
 impl Checker {
-    fn records_history(&self, tp: Tp) -> bool {
+    fn records_history(&self, tp: TopicPartition) -> bool {
         self.rules(tp.topic).compact && !self.is_rolled_back(tp) && !self.is_gone(tp.topic)
     }
 
     /// While a replica is corrupt, the history grows but nothing is compared with it.
-    fn has_history(&self, tp: Tp) -> bool {
-        self.records_history(tp) && !self.is_rotten(tp)
+    fn has_history(&self, tp: TopicPartition) -> bool {
+        self.records_history(tp) && !self.is_corrupt(tp)
     }
 
     /// Copies the replica's committed records that the history lacks. A corrupt replica is not read, and may be about to remove some.
@@ -114,7 +114,7 @@ impl Checker {
         if !self.records_history(tp) {
             return;
         }
-        if self.is_rotten_on(replica.host.0, tp) {
+        if self.is_corrupt_on(replica.host.0, tp) {
             let history = self.compacted.entry(tp).or_default();
             history.complete_from = history.complete_from.max(replica.view.high_watermark.0);
             return;
@@ -127,7 +127,7 @@ impl Checker {
                     let message = format!("{tp} holds a record at {offset} that no producer sent");
                     return self.violate_of(tp.at(offset), Invariant::Altered, message);
                 };
-                self.stands(tp, offset, id);
+                self.observe_record(tp, offset, id);
                 let history = self.compacted.entry(tp).or_default();
                 history.records.entry(offset).or_insert(id);
                 let latest = history.latest.entry(Key::of(id)).or_default();
@@ -139,13 +139,13 @@ impl Checker {
     }
 
     /// A replica has no records, because it is new or was wiped.
-    pub(super) fn replica_is_empty(&mut self, machine: MachineId, tp: Tp) {
+    pub(super) fn replica_is_empty(&mut self, machine: MachineId, tp: TopicPartition) {
         let history = self.compacted.entry(tp).or_default();
         history.new_at.insert(machine, self.now);
     }
 
     /// A repair has replaced the replica with a new one, which has its leader's delete horizons.
-    pub(super) fn replica_is_replaced(&mut self, machine: MachineId, tp: Tp) {
+    pub(super) fn replica_is_replaced(&mut self, machine: MachineId, tp: TopicPartition) {
         self.replica_is_empty(machine, tp);
         let history = self.compacted.entry(tp).or_default();
         history.horizons.retain(|host, _| host.0 != machine);
@@ -153,7 +153,7 @@ impl Checker {
 
     /// Notes the replicas that are new in an assignment. One that was removed and added again keeps its old log if metadata snapshots hide
     /// the removal, and may have missed tombstones. Kafka's `LogManager.isStrayReplica` considers only the current assignment.
-    pub(super) fn replicas_are(&mut self, tp: Tp, replicas: &[i32]) {
+    pub(super) fn observe_assignment(&mut self, tp: TopicPartition, replicas: &[i32]) {
         let history = self.compacted.entry(tp).or_default();
         if history.replicas == replicas {
             return;
@@ -171,7 +171,7 @@ impl Checker {
     }
 
     /// Whether compaction may have removed the record `id` from this offset, now or later.
-    pub(super) fn may_be_compacted(&self, tp: Tp, offset: i64, id: RecordId) -> bool {
+    pub(super) fn may_be_compacted(&self, tp: TopicPartition, offset: i64, id: RecordId) -> bool {
         if !self.has_history(tp) {
             return self.rules(tp.topic).compact;
         }
@@ -182,14 +182,14 @@ impl Checker {
         })
     }
 
-    /// `who` found no record at these offsets.
-    pub fn skipped(&mut self, who: &str, tp: Tp, offsets: Range<i64>) {
+    /// Checks that `reader` was allowed to find no record at these offsets.
+    pub fn skipped(&mut self, reader: &str, tp: TopicPartition, offsets: Range<i64>) {
         if offsets.is_empty() || self.is_rolled_back(tp) || self.is_gone(tp.topic) {
             return;
         }
         if !self.rules(tp.topic).compact {
             let Range { start, end } = offsets;
-            let message = format!("{who} fetched {tp} at offset {start} and got offset {end}");
+            let message = format!("{reader} fetched {tp} at offset {start} and got offset {end}");
             return self.violate_of(tp.at_both(start, end), Invariant::PollSkip, message);
         }
         if !self.has_history(tp) {
@@ -198,13 +198,13 @@ impl Checker {
         let complete_from = self.compacted.get(&tp).map_or(0, |it| it.complete_from);
         for offset in offsets.start.max(complete_from)..offsets.end {
             if let Some((invariant, what)) = self.wrongly_removed(tp, offset) {
-                let message = format!("{who} lacks offset {offset} of {tp}, {what}");
+                let message = format!("{reader} lacks offset {offset} of {tp}, {what}");
                 return self.violate_of(tp.at(offset), invariant, message);
             }
         }
     }
 
-    fn wrongly_removed(&self, tp: Tp, offset: i64) -> Option<(Invariant, String)> {
+    fn wrongly_removed(&self, tp: TopicPartition, offset: i64) -> Option<(Invariant, String)> {
         let known = self.compacted.get(&tp).and_then(|history| {
             let id = *history.records.get(&offset)?;
             Some((id, history.latest[&Key::of(id)]))
@@ -241,7 +241,7 @@ impl Checker {
     pub fn check_compacted(&mut self, replica: &Replica<'_>, cleaned: Option<i64>) {
         let (tp, view) = (replica.tp, &replica.view);
         // No swap follows, so a corrupt replica leaves the history as complete as it is.
-        if !self.is_rotten_on(replica.host.0, tp) {
+        if !self.is_corrupt_on(replica.host.0, tp) {
             self.learn_committed(replica);
         }
         if !self.has_history(tp) {
@@ -250,19 +250,19 @@ impl Checker {
             }
             return;
         }
-        let who = format!("node {}", replica.host.0 + 1);
+        let reader = format!("node {}", replica.host.0 + 1);
         let batches = replica.batches(view.start.0);
         let (mut expected, mut present) = (view.start.0, BTreeMap::<Key, i64>::new());
         for (offset, id) in batches.iter().flat_map(records_of) {
             if offset < view.start.0 {
                 continue;
             }
-            self.skipped(&who, tp, expected..offset);
+            self.skipped(&reader, tp, expected..offset);
             expected = offset + 1;
             let committed = self.compacted[&tp].records.get(&offset).copied();
             let Some(id) = id.filter(|id| committed.is_none_or(|known| known == *id)) else {
                 let message =
-                    format!("{who} holds {id:?} at offset {offset} of {tp}, not {committed:?}");
+                    format!("{reader} holds {id:?} at offset {offset} of {tp}, not {committed:?}");
                 return self.violate_of(tp.at(offset), Invariant::InconsistentOffset, message);
             };
             let key = Key::of(id);
@@ -270,13 +270,13 @@ impl Checker {
                 && let Some(end) = cleaned.filter(|end| offset < *end)
             {
                 let message = format!(
-                    "{who} has cleaned {tp} below {end}, but holds {key} at both {older} and {offset}"
+                    "{reader} has cleaned {tp} below {end}, but holds {key} at both {older} and {offset}"
                 );
                 return self.violate_of(tp.at_both(older, offset), Invariant::Compaction, message);
             }
         }
         let end = batches.last().map_or(0, |last| last.header.next_offset().0);
-        self.skipped(&who, tp, expected..end);
+        self.skipped(&reader, tp, expected..end);
         self.check_deleted_keys(replica, &present, end);
         if let Some(cleaned) = cleaned {
             self.check_horizons(replica, &batches, cleaned);

@@ -1,44 +1,44 @@
-//! The partitions of a topic go by its properties, all of them: no segment outgrows the `internal.segment.bytes` that its topic
-//! has. (`segment.bytes` is a MiB at least, and no run writes as much.)
+//! Checks that all partitions of a topic follow its configuration: no segment outgrows the topic's `internal.segment.bytes`. (`segment.bytes`
+//! is at least 1 MiB, and no run writes that much.)
 //!
-//! Owns since when each log has had its limit.
+//! Owns the time since which each log has had its limit.
 
 use std::collections::BTreeMap;
 
 use trialog_core::metadata::Resource;
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Checker, Invariant, Sight, medium};
+use super::{Checker, Invariant, NodeView, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
 const SEGMENT_BYTES: &str = "internal.segment.bytes";
-/// By then a partition has its new properties, and what was appended before is on the medium, however slow both are.
-const SETTLES: u64 = 8 * SECOND;
+/// Within this time a partition applies its new configuration and syncs its earlier appends, even on the slowest node.
+const SETTLE_TIME: u64 = 8 * SECOND;
 
-/// The limit of a log.
+/// The segment size limit of a log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit {
     segment_bytes: usize,
-    /// How often the topic's properties had been set: between two looks they may change there and back.
+    /// The number of changes to the topic's configuration. It may change and change back between two audits.
     altered: u64,
     since: u64,
-    /// What was appended from this offset on knew the limit.
+    /// The limit applies to the batches from this offset on.
     known_from: Option<i64>,
 }
 
-/// By the machine and the directory of the log.
+/// The limits, by machine and partition directory name.
 pub(super) type Limits = BTreeMap<MachineId, BTreeMap<String, Limit>>;
 
 impl Checker {
-    /// Looks for a batch that was appended to a segment which had no room for it.
-    pub fn audit_segments(&mut self, dirs: &[(usize, String)], sight: &Sight<'_>) {
-        let mut before = self.limits.remove(&sight.machine).unwrap_or_default();
+    /// Checks that no batch was appended to a segment in which it did not fit.
+    pub fn audit_segments(&mut self, dirs: &[(usize, String)], node_view: &NodeView<'_>) {
+        let mut before = self.limits.remove(&node_view.machine).unwrap_or_default();
         for (root, dir) in dirs {
-            let Some((segment_bytes, altered)) = self.segment_bytes(dir, sight) else {
+            let Some((segment_bytes, altered)) = self.segment_bytes(dir, node_view) else {
                 continue;
             };
-            let files = sight.disk.lasting(*root, dir);
+            let files = node_view.disk.durable_files(*root, dir);
             let Some((base, content)) = medium::segments(&files).pop_last() else {
                 continue;
             };
@@ -58,26 +58,28 @@ impl Checker {
                 && content.len() > segment_bytes
             {
                 self.violate_of(
-                    self.about_dir(dir, Some(last)),
+                    self.subject_of_dir(dir, Some(last)),
                     Invariant::Configured,
                     format!("a batch appended at {last} grew segment {base} of {dir} to {} bytes, but internal.segment.bytes is {segment_bytes}", content.len()),
                 );
             }
-            if limit.since + SETTLES < self.now {
+            if limit.since + SETTLE_TIME < self.now {
                 limit.known_from.get_or_insert(end);
             }
-            let limits = self.limits.entry(sight.machine).or_default();
+            let limits = self.limits.entry(node_view.machine).or_default();
             limits.insert(dir.clone(), limit);
         }
     }
 
-    fn segment_bytes(&self, dir: &str, sight: &Sight<'_>) -> Option<(usize, u64)> {
+    fn segment_bytes(&self, dir: &str, node_view: &NodeView<'_>) -> Option<(usize, u64)> {
         let (name, _) = dir.rsplit_once('-')?;
-        let topic = sight.image.topics.id(name)?;
+        let topic = node_view.image.topics.id(name)?;
         let properties = self.topic_properties(topic)?;
         let bytes = properties.get(SEGMENT_BYTES)?;
         // A broker of a cluster may lag behind the metadata.
-        let known = sight.image.config(&Resource::topic(name.to_owned().into()));
+        let known = node_view
+            .image
+            .config(&Resource::topic(name.to_owned().into()));
         if self.spread.is_some() && known.get(SEGMENT_BYTES) != Some(bytes) {
             return None;
         }
@@ -86,7 +88,7 @@ impl Checker {
     }
 }
 
-/// The offset that the last batch of a segment begins at, and the one after it.
+/// The base offset and the next offset of a segment's last batch.
 fn last_batch(mut segment: &[u8], base: i64) -> (i64, i64) {
     let mut last = (base, base);
     while let Ok(header) = BatchHeader::decode(segment) {

@@ -1,8 +1,8 @@
-//! Files that are derived from a log, held against the log: indexes, the leaders' epochs, snapshots of producers.
+//! Compares the files that are derived from a log with that log: indexes, the leader epoch checkpoint and producer snapshots.
 //!
-//! A node trusts them after a start, below the recovery point or after a clean stop; what is wrong there comes to light at some read,
-//! retry or deletion much later. Reads them in Kafka's formats with a few lines of its own, from what the medium has: a power cut
-//! at this moment would leave that. Owns no state.
+//! After a restart, a node trusts these files below the recovery point, or entirely after a clean shutdown. An error in one would surface only
+//! much later, in a read, retry or deletion. This module parses Kafka's formats without the node's code, and reads only synced data, which is
+//! what a power loss would leave. Owns no state.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use trialog_core::wire::batch::{BatchHeader, crc32c};
 use super::medium;
 use crate::disk::Disk;
 
-/// A batch of a segment and where it begins.
+/// The byte position of a batch in its segment, and its header.
 type Batch = (usize, BatchHeader);
 
-/// Do the derived files of the log in `dir` say what the log says, as far as a start would trust them?
+/// Checks that the derived files of the log in `dir` match the log, as far as recovery would trust them.
 ///
-/// `expired`: the node may have forgotten a producer whose last batch has this timestamp, or an earlier one.
+/// The node may have expired any producer whose last batch has a timestamp of at most `expired`.
 ///
 /// # Errors
-/// The first that does not, and the offset that it has its name from.
+/// The first mismatch, with the offset in the file's name if it has one.
 pub fn agrees(
     disk: &Disk,
     (root, dir): (usize, &str),
@@ -33,9 +33,12 @@ pub fn agrees(
             medium::checkpoint(disk, (root, dir), "recovery-point-offset-checkpoint").unwrap_or(0)
         }
     };
-    let files = disk.lasting(root, dir);
-    let trusted = trusted.min(cut_at(&files));
-    let is_clean = stopped && disk.lasting_file(root, ".kafka_cleanshutdown").is_some();
+    let files = disk.durable_files(root, dir);
+    let trusted = trusted.min(truncation_offset(&files));
+    let is_clean = stopped
+        && disk
+            .durable_root_file(root, ".kafka_cleanshutdown")
+            .is_some();
     let is_temporary = |name: &&&str| name.ends_with(".swap") || name.ends_with(".cleaned");
     match files.keys().find(is_temporary) {
         Some(name) if is_clean => {
@@ -49,7 +52,7 @@ pub fn agrees(
     let mut all: Vec<BatchHeader> = Vec::new();
     let mut next = segments.keys().skip(1);
     for (base, content) in &segments {
-        // A start makes the indexes of the segment anew that ends at the recovery point.
+        // Recovery rebuilds the indexes of the segment that ends at the recovery point.
         let is_rolled = next.next().is_some_and(|next| *next < trusted);
         let batches = batches(
             content,
@@ -79,7 +82,7 @@ pub fn agrees(
         all.extend(batches.into_iter().map(|(_, header)| header));
     }
     if is_clean {
-        is_whole(disk, (root, dir), &all)
+        check_clean_shutdown(disk, (root, dir), &all)
             .map_err(|what| (None, format!("the shutdown is marked clean, but {what}")))?;
     }
     if let Some(epochs) = files.get("leader-epoch-checkpoint") {
@@ -100,12 +103,12 @@ pub fn agrees(
     Ok(())
 }
 
-/// From where on the next start will cut the log, because a truncation is under way: see `trialog-truncation`.
-fn cut_at(files: &BTreeMap<&str, &[u8]>) -> i64 {
+/// The offset to which recovery will truncate the log, if `trialog-truncation` records a truncation in progress.
+fn truncation_offset(files: &BTreeMap<&str, &[u8]>) -> i64 {
     let file = files.get("trialog-truncation").copied().unwrap_or_default();
     match file.get(6) {
         Some(1) => i64::from_be_bytes(number(file, 7)),
-        // All of it goes.
+        // A full truncation.
         Some(2) => 0,
         _ => i64::MAX,
     }
@@ -117,8 +120,12 @@ fn gaps_limit(files: &BTreeMap<&str, &[u8]>) -> i64 {
     i64::from_be_bytes(number(file, 2))
 }
 
-/// What the next start reads nothing for: the recovery point is the end of the log, and the producers of that place are known.
-fn is_whole(disk: &Disk, (root, dir): (usize, &str), all: &[BatchHeader]) -> Result<(), String> {
+/// A clean shutdown skips recovery, so the recovery point must be the log end offset, and a producer snapshot must exist there.
+fn check_clean_shutdown(
+    disk: &Disk,
+    (root, dir): (usize, &str),
+    all: &[BatchHeader],
+) -> Result<(), String> {
     let Some(end) = all.last().map(|last| last.next_offset().0) else {
         return Ok(());
     };
@@ -130,13 +137,16 @@ fn is_whole(disk: &Disk, (root, dir): (usize, &str), all: &[BatchHeader]) -> Res
         ));
     }
     let snapshot = format!("{end:020}.snapshot");
-    match disk.lasting(root, dir).contains_key(snapshot.as_str()) {
+    match disk
+        .durable_files(root, dir)
+        .contains_key(snapshot.as_str())
+    {
         true => Ok(()),
         false => Err(format!("{dir}/{snapshot} is not on disk")),
     }
 }
 
-/// The whole batches at the front of a segment.
+/// The complete batches at the start of a segment.
 fn batches(content: &[u8], base: i64, gaps_limit: i64) -> Vec<Batch> {
     let mut batches = Vec::new();
     let (mut at, mut next) = (0, base);
@@ -163,7 +173,7 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     number
 }
 
-/// An entry leads to a batch that begins no later than its offset.
+/// Each offset index entry must point to a batch that begins at or before the entry's offset.
 fn offsets_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String> {
     for entry in index.chunks_exact(8) {
         let offset = base + i64::from(i32::from_be_bytes(number(entry, 0)));
@@ -180,7 +190,7 @@ fn offsets_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), Strin
     Ok(())
 }
 
-/// An entry has the greatest time up to its offset, and the last one that of the segment.
+/// Each time index entry must have the max timestamp up to its offset, and the last entry that of the segment.
 fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String> {
     let greatest = |end: i64| {
         let before = batches
@@ -208,8 +218,8 @@ fn times_agree(base: i64, batches: &[Batch], index: &[u8]) -> Result<(), String>
     }
 }
 
-/// Each batch was appended in the epoch that the checkpoint has for its offset. What is below its first entry, and below `start`, is
-/// deleted.
+/// Each batch must have the leader epoch that the checkpoint gives for its offset. Batches below the first entry, or below `start`, are deleted
+/// and not checked.
 fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Result<(), String> {
     let text = String::from_utf8_lossy(checkpoint);
     let entries = text.lines().skip(2).filter_map(|line| {
@@ -225,17 +235,17 @@ fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Resul
         .iter()
         .filter(|header| header.base_offset.0 >= first);
     let wrong = kept.find_map(|header| {
-        let told = entries.range(..=header.base_offset.0).next_back();
-        let told = told.map(|(_, epoch)| *epoch);
-        (told != Some(header.leader_epoch.0)).then_some((header, told))
+        let entry = entries.range(..=header.base_offset.0).next_back();
+        let recorded = entry.map(|(_, epoch)| *epoch);
+        (recorded != Some(header.leader_epoch.0)).then_some((header, recorded))
     });
-    if let Some((header, told)) = wrong {
+    if let Some((header, recorded)) = wrong {
         return Err(format!(
-            "but leader-epoch-checkpoint puts offset {} in epoch {told:?}; expected {}",
+            "but leader-epoch-checkpoint puts offset {} in epoch {recorded:?}; expected {}",
             header.base_offset, header.leader_epoch
         ));
     }
-    // A replica that copies this log learns the start of each epoch from its first batch.
+    // A follower that replicates this log learns the start of each epoch from its first batch.
     let after_gap = batches.windows(2).find(|pair| {
         pair[0].leader_epoch != pair[1].leader_epoch
             && entries
@@ -251,7 +261,7 @@ fn epochs_agree(batches: &[BatchHeader], checkpoint: &[u8], start: i64) -> Resul
     })
 }
 
-/// The last batch of each producer before `end` is the last that the snapshot has of it.
+/// The snapshot's last batch of each producer must be that producer's last batch below `end`.
 fn producers_agree(
     batches: &[BatchHeader],
     snapshot: &[u8],
@@ -261,16 +271,16 @@ fn producers_agree(
 ) -> Result<(), String> {
     const HEADER: usize = 10;
     const ENTRY: usize = 46;
-    let is_whole = snapshot.len() >= HEADER
+    let is_intact = snapshot.len() >= HEADER
         && u32::from_be_bytes(number(snapshot, 2)) == crc32c(&snapshot[6..]);
-    if !is_whole {
+    if !is_intact {
         return Ok(());
     }
-    let mut told: BTreeMap<i64, (i64, i32)> = BTreeMap::new();
+    let mut recorded: BTreeMap<i64, (i64, i32)> = BTreeMap::new();
     for entry in snapshot[HEADER..].chunks_exact(ENTRY) {
         let sequence = i32::from_be_bytes(number(entry, 10));
         let offset = i64::from_be_bytes(number(entry, 14));
-        let last = told
+        let last = recorded
             .entry(i64::from_be_bytes(number(entry, 0)))
             .or_insert((offset, sequence));
         *last = (*last).max((offset, sequence));
@@ -285,18 +295,18 @@ fn producers_agree(
     }
     let wrong = last
         .iter()
-        .find(|(producer, (last, time))| match told.get(producer) {
+        .find(|(producer, (last, time))| match recorded.get(producer) {
             // Compaction keeps the header of a producer's last batch, but the producer may have written more since the snapshot.
-            Some(told) if compacted && told > last => {
+            Some(entry) if compacted && entry > last => {
                 batches.iter().all(|header| {
                     header.producer_id.0 != **producer || header.last_offset().0 < end
                 }) && *time > expired
             }
-            Some(told) => told != last,
+            Some(entry) => entry != last,
             None => *time > expired,
         });
     wrong.map_or(Ok(()), |(producer, (last, _))| {
-        Err(format!("the last batch of producer {producer} before it has the offset and sequence {last:?}, not {:?}", told.get(producer)))
+        Err(format!("the last batch of producer {producer} before it has the offset and sequence {last:?}, not {:?}", recorded.get(producer)))
     })
 }
 
@@ -304,11 +314,11 @@ fn producers_agree(
 mod tests {
     use super::*;
     use crate::check::RecordId;
-    use crate::client::records::{self, Outgoing, Writer};
+    use crate::client::records::{self, Outgoing, ProducerSequence};
     use trialog_core::wire::batch::Compression;
 
-    /// Two batches of one record each, with the times 100 and 200, of producer 7.
-    fn two() -> Vec<Batch> {
+    /// Two batches of producer 7, each with one record, with the timestamps 100 and 200.
+    fn two_batches() -> Vec<Batch> {
         let mut log = Vec::new();
         for nth in 0..2_i32 {
             let record = Outgoing {
@@ -319,7 +329,7 @@ mod tests {
                 timestamp: 100 + 100 * i64::from(nth),
                 len: 20,
             };
-            let writer = Writer {
+            let writer = ProducerSequence {
                 producer_id: 7,
                 epoch: 0,
                 sequence: nth,
@@ -332,8 +342,8 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_leads_to_its_batch_or_before() {
-        let batches = two();
+    fn an_offset_index_entry_points_to_its_batch_or_an_earlier_one() {
+        let batches = two_batches();
         let second = i32::try_from(batches[1].0).expect("small");
         let entry =
             |offset: i32, position: i32| [offset.to_be_bytes(), position.to_be_bytes()].concat();
@@ -343,15 +353,15 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_the_greatest_so_far_and_in_the_end() {
-        let batches = two();
+    fn a_time_index_entry_has_the_max_timestamp_so_far() {
+        let batches = two_batches();
         let entry = |time: i64, offset: i32| {
             let mut entry = time.to_be_bytes().to_vec();
             entry.extend(offset.to_be_bytes());
             entry
         };
-        let whole = [entry(100, 0), entry(200, 1)].concat();
-        assert_eq!(times_agree(0, &batches, &whole), Ok(()));
+        let complete = [entry(100, 0), entry(200, 1)].concat();
+        assert_eq!(times_agree(0, &batches, &complete), Ok(()));
         assert!(
             times_agree(0, &batches, &entry(100, 0)).is_err(),
             "the last is missing"
@@ -360,8 +370,11 @@ mod tests {
     }
 
     #[test]
-    fn epochs_and_producers_are_those_of_the_log() {
-        let headers: Vec<BatchHeader> = two().into_iter().map(|(_, header)| header).collect();
+    fn leader_epochs_and_producer_snapshots_match_the_log() {
+        let headers: Vec<BatchHeader> = two_batches()
+            .into_iter()
+            .map(|(_, header)| header)
+            .collect();
         let epoch = headers[0].leader_epoch.0;
         let good = format!("0\n1\n{epoch} 0\n");
         assert_eq!(epochs_agree(&headers, good.as_bytes(), 0), Ok(()));

@@ -1,8 +1,9 @@
-//! Epochs and votes between nodes, judged when a response leaves.
+//! Checks the epochs and votes between nodes, when a response is sent.
 //!
-//! A node that accepts an outdated request loses records only after several more faults. So the checker notes on arrival what a node must refuse:
-//! a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or shuts down (KIP-903, KIP-841), a second candidate in
-//! one epoch. It also checks Raft's commit rule, check-quorum, and that an unclean start ends a broker's eligibility (KIP-966).
+//! A node that accepts an outdated request loses records only after several more faults. So the checker notes on arrival which requests a node
+//! must reject: a follower's fetch in an older leader epoch (KIP-320), an ISR member that has restarted or is shutting down (KIP-903, KIP-841),
+//! a second candidate in one epoch. It also checks Raft's commit rule, check-quorum, and that an unclean start ends a broker's eligibility
+//! (KIP-966).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use trialog_core::wire::{
 };
 
 use super::image::METADATA_LOG;
-use super::quorum::answer;
+use super::quorum::response_body;
 use super::voters::{Replica, State, VoterHistory};
 use super::{Checker, Invariant};
 use crate::client::SECOND;
@@ -27,10 +28,10 @@ use crate::disk::Disk;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 
-/// A quorum leader that no majority fetches from resigns within so many nanoseconds: three fetch timeouts.
-const RESIGNS_WITHIN: u64 = 6 * SECOND;
+/// A quorum leader that no majority fetches from must resign within this many nanoseconds: three fetch timeouts.
+const RESIGN_TIMEOUT: u64 = 6 * SECOND;
 
-/// Partitions that a response must refuse, each with the reason.
+/// Partitions that a response must reject, each with the reason.
 type Outdated = BTreeMap<(Uuid, i32), String>;
 
 #[derive(Clone, Debug)]
@@ -40,26 +41,26 @@ enum Watched {
     Vote { epoch: i32, candidate: i32 },
 }
 
-/// What nodes have asked and granted each other.
+/// The requests and votes that nodes have exchanged.
 #[derive(Clone, Debug, Default)]
 pub struct Fencing {
     /// Requests and their versions, by connection and correlation id.
     watched: BTreeMap<ConnId, BTreeMap<i32, (i16, Watched)>>,
-    /// Whom each voter voted for in each epoch.
+    /// The candidate that each voter voted for in each epoch.
     votes: BTreeMap<(MachineId, i32), i32>,
-    /// When a node last got a fetch of the metadata from another one.
+    /// When a node last received a metadata fetch from each replica.
     fetched: BTreeMap<(MachineId, Replica), u64>,
-    /// When each epoch of the quorum was first led, and its leader's high watermark.
+    /// When each quorum epoch first had a leader, and that leader's high watermark.
     epochs: BTreeMap<LeaderEpoch, (u64, Offset)>,
-    /// Incarnations that asked to register without a previous broker epoch.
+    /// Incarnations that requested a registration without a previous broker epoch.
     unclean: BTreeSet<Uuid>,
-    /// Incarnations that the metadata has shown.
+    /// Incarnations that have appeared in the metadata.
     registered: BTreeSet<Uuid>,
 }
 
 impl Fencing {
-    /// The node of `machine` is about to get a request of another node.
-    pub fn request_comes(
+    /// The node of `machine` is about to receive a request from another node.
+    pub fn request_received(
         &mut self,
         (machine, node): (MachineId, &Node),
         conn: ConnId,
@@ -124,14 +125,14 @@ impl Fencing {
             }
             ApiKey::Vote => {
                 let request = VoteRequest::decode(body, version).ok()?;
-                let asked = request
+                let vote = request
                     .topics
                     .first()?
                     .partitions
                     .first()
-                    .filter(|own| !own.pre_vote)?;
-                let (epoch, candidate) = (asked.replica_epoch, asked.replica_id);
-                self.votes(machine_of(candidate)?, epoch, candidate, checker);
+                    .filter(|vote| !vote.pre_vote)?;
+                let (epoch, candidate) = (vote.replica_epoch, vote.replica_id);
+                self.record_vote(machine_of(candidate)?, epoch, candidate, checker);
                 Some(Watched::Vote { epoch, candidate })
             }
             ApiKey::BrokerRegistration => {
@@ -146,7 +147,7 @@ impl Fencing {
         }
     }
 
-    fn votes(&mut self, voter: MachineId, epoch: i32, candidate: i32, checker: &mut Checker) {
+    fn record_vote(&mut self, voter: MachineId, epoch: i32, candidate: i32, checker: &mut Checker) {
         let first = *self.votes.entry((voter, epoch)).or_insert(candidate);
         if first != candidate {
             let message = format!(
@@ -158,17 +159,20 @@ impl Fencing {
     }
 
     /// The node of `machine` responds to another node.
-    pub fn answer_leaves(
+    pub fn response_sent(
         &mut self,
         (machine, disk): (MachineId, &Disk),
         conn: ConnId,
         parts: &Parts,
         checker: &mut Checker,
     ) {
-        let of_conn = self.watched.get_mut(&conn).filter(|own| !own.is_empty());
-        let watched = of_conn.and_then(|own| {
+        let of_conn = self
+            .watched
+            .get_mut(&conn)
+            .filter(|requests| !requests.is_empty());
+        let watched = of_conn.and_then(|requests| {
             let frame = parts.to_bytes().slice(size_of::<u32>()..);
-            own.remove(&response_correlation_id(&frame).ok()?)
+            requests.remove(&response_correlation_id(&frame).ok()?)
         });
         let id = machine + 1;
         let mut check = |outdated: &Outdated, partition, code| {
@@ -179,45 +183,45 @@ impl Fencing {
         match watched {
             None => {}
             Some((version, Watched::Fetch(outdated))) => {
-                for topic in answer::<FetchRequest>(parts, version)
+                for topic in response_body::<FetchRequest>(parts, version)
                     .unwrap_or_default()
                     .responses
                 {
-                    for told in topic.partitions {
+                    for result in topic.partitions {
                         check(
                             &outdated,
-                            (topic.topic_id, told.partition_index),
-                            told.error_code,
+                            (topic.topic_id, result.partition_index),
+                            result.error_code,
                         );
                     }
                 }
             }
             Some((version, Watched::AlterPartition(outdated))) => {
-                for topic in answer::<AlterPartitionRequest>(parts, version)
+                for topic in response_body::<AlterPartitionRequest>(parts, version)
                     .unwrap_or_default()
                     .topics
                 {
-                    for told in topic.partitions {
+                    for result in topic.partitions {
                         check(
                             &outdated,
-                            (topic.topic_id, told.partition_index),
-                            told.error_code,
+                            (topic.topic_id, result.partition_index),
+                            result.error_code,
                         );
                     }
                 }
             }
             Some((version, Watched::Vote { epoch, candidate })) => {
-                let topics = answer::<VoteRequest>(parts, version)
+                let topics = response_body::<VoteRequest>(parts, version)
                     .unwrap_or_default()
                     .topics;
                 if !topics
                     .iter()
                     .flat_map(|topic| &topic.partitions)
-                    .any(|told| told.vote_granted)
+                    .any(|result| result.vote_granted)
                 {
                     return;
                 }
-                self.votes(machine, epoch, candidate, checker);
+                self.record_vote(machine, epoch, candidate, checker);
                 if !is_saved(disk, epoch, candidate) {
                     let message = format!(
                         "node {id} voted for {candidate} in epoch {epoch} before quorum-state was synced"
@@ -228,14 +232,14 @@ impl Fencing {
         }
     }
 
-    /// Some node serves from `image`, the newest one so far.
-    pub fn metadata_is(&mut self, image: &Image, checker: &mut Checker) {
+    /// Checks `image`, the newest metadata image that any node has.
+    pub fn observe_metadata(&mut self, image: &Image, checker: &mut Checker) {
         for (id, broker) in &image.brokers {
             let is_new = self.registered.insert(broker.incarnation_id) && broker.fenced;
             let mut partitions = image.topics.partitions_after(None);
             if is_new
                 && self.unclean.contains(&broker.incarnation_id)
-                && partitions.any(|(.., own)| own.elr.contains(id))
+                && partitions.any(|(.., partition)| partition.elr.contains(id))
             {
                 let message =
                     format!("broker {id} registered after an unclean start and is still in an ELR");
@@ -263,16 +267,17 @@ impl Fencing {
         }
     }
 
-    /// Has a quorum leader outlived its majority, or its own removal?
+    /// Checks that no quorum leader keeps leading after it has lost its majority, or after its removal is committed.
     pub fn audit(&self, machines: &[Machine], history: &VoterHistory, checker: &mut Checker) {
         let now = checker.now;
-        let is_recent = |at: &u64| at + RESIGNS_WITHIN > now;
+        let is_recent = |at: &u64| at + RESIGN_TIMEOUT > now;
         for (at, machine) in machines.iter().enumerate() {
             let quorum = machine
                 .node()
                 .map(Node::quorum)
-                .filter(|own| own.is_leading());
-            let Some((since, _)) = quorum.and_then(|own| self.epochs.get(&own.epoch())) else {
+                .filter(|quorum| quorum.is_leading());
+            let Some((since, _)) = quorum.and_then(|quorum| self.epochs.get(&quorum.epoch()))
+            else {
                 continue;
             };
             let (voters, record) = (history.in_force(machine), history.record_in_force(machine));
@@ -300,7 +305,7 @@ impl Fencing {
                 let message = format!(
                     "node {} still leads the quorum, though no majority has fetched for {} s",
                     at + 1,
-                    RESIGNS_WITHIN / SECOND
+                    RESIGN_TIMEOUT / SECOND
                 );
                 checker.violate(Invariant::Progress, message);
             }
@@ -308,9 +313,9 @@ impl Fencing {
     }
 }
 
-/// Would this vote, or a later epoch, survive a power cut?
+/// Whether this vote, or a later epoch, would survive a power loss.
 fn is_saved(disk: &Disk, epoch: i32, candidate: i32) -> bool {
-    let file = disk.lasting_in(0, METADATA_LOG, state_file::FILE_NAME);
+    let file = disk.durable_content(0, METADATA_LOG, state_file::FILE_NAME);
     let state = QuorumState::parse(&String::from_utf8_lossy(file.unwrap_or_default()));
     state.is_ok_and(|state| {
         state.epoch.0 > epoch || (state.epoch.0, state.voted.0) == (epoch, candidate)
@@ -320,17 +325,17 @@ fn is_saved(disk: &Disk, epoch: i32, candidate: i32) -> bool {
 fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
     let mut outdated = Outdated::new();
     for topic in &request.topics {
-        for asked in &topic.partitions {
-            let (index, theirs) = (asked.partition, asked.current_leader_epoch);
-            if let Some(own) = node
+        for fetch in &topic.partitions {
+            let (index, theirs) = (fetch.partition, fetch.current_leader_epoch);
+            if let Some(replica) = node
                 .partitions()
                 .find(topic.topic_id, PartitionIndex(index))
-                && theirs < own.assignment().leader_epoch.0
+                && theirs < replica.assignment().leader_epoch.0
             {
-                let ours = own.assignment().leader_epoch;
+                let ours = replica.assignment().leader_epoch;
                 let why = format!(
                     "a follower's fetch of {}-{index} with leader epoch {theirs}, although the current epoch is {ours}",
-                    own.topic
+                    replica.topic
                 );
                 outdated.insert((topic.topic_id, index), why);
             }
@@ -340,7 +345,7 @@ fn outdated_fetches(node: &Node, request: &FetchRequest) -> Outdated {
 }
 
 fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {
-    let is_over = |member: &&BrokerState| {
+    let is_ineligible = |member: &&BrokerState| {
         image.brokers.get(&member.broker_id).is_some_and(|known| {
             (0..known.broker_epoch).contains(&member.broker_epoch)
                 || known.broker_epoch == member.broker_epoch && known.in_controlled_shutdown
@@ -348,35 +353,36 @@ fn outdated_isrs(image: &Image, request: &AlterPartitionRequest) -> Outdated {
     };
     let mut outdated = Outdated::new();
     for topic in &request.topics {
-        for asked in &topic.partitions {
+        for proposal in &topic.partitions {
             let known = image
                 .topics
-                .partition(topic.topic_id, asked.partition_index);
+                .partition(topic.topic_id, proposal.partition_index);
             let name = || {
                 let name = image
                     .topics
                     .by_id(topic.topic_id)
                     .map_or("unknown", |known| &known.name);
-                format!("{name}-{}", asked.partition_index)
+                format!("{name}-{}", proposal.partition_index)
             };
-            if let Some(known) = known.filter(|known| asked.partition_epoch < known.partition_epoch)
+            if let Some(known) =
+                known.filter(|known| proposal.partition_epoch < known.partition_epoch)
             {
                 let why = format!(
                     "an ISR change of {} with partition epoch {}, although the current one is {}",
                     name(),
-                    asked.partition_epoch,
+                    proposal.partition_epoch,
                     known.partition_epoch
                 );
-                outdated.insert((topic.topic_id, asked.partition_index), why);
+                outdated.insert((topic.topic_id, proposal.partition_index), why);
             }
-            if let Some(member) = asked.new_isr_with_epochs.iter().find(is_over) {
+            if let Some(member) = proposal.new_isr_with_epochs.iter().find(is_ineligible) {
                 let why = format!(
                     "an ISR of {} with broker {} in broker epoch {}, although that broker had restarted or was shutting down",
                     name(),
                     member.broker_id,
                     member.broker_epoch
                 );
-                outdated.insert((topic.topic_id, asked.partition_index), why);
+                outdated.insert((topic.topic_id, proposal.partition_index), why);
             }
         }
     }

@@ -1,12 +1,13 @@
-//! A topic with `flush.ms` or `flush.messages` commits records before it syncs them. The disk may lag behind by no more than these say.
+//! A topic with `flush.ms` or `flush.messages` commits records before it syncs them. Checks that the syncs lag by no more than these settings
+//! allow.
 
 use std::collections::BTreeMap;
 
 use trialog_core::ids::{LeaderEpoch, LogId};
 use trialog_core::node::Node;
 
-use super::medium::Place;
-use super::{Checker, Invariant, Sight};
+use super::medium::Cursor;
+use super::{Checker, Invariant, NodeView};
 use crate::client::MILLISECOND;
 use crate::net::MachineId;
 
@@ -14,9 +15,9 @@ use crate::net::MachineId;
 pub(super) type Unflushed = BTreeMap<(MachineId, LogId, LeaderEpoch), (u64, i64)>;
 
 impl Checker {
-    /// Has the broker synced what it had committed at an earlier audit?
-    pub fn audit_flushes(&mut self, node: &Node, sight: &Sight<'_>) {
-        for replica in node.partitions().iter().filter(|own| own.is_open()) {
+    /// Checks that the broker has synced the records that were committed at an earlier audit.
+    pub fn audit_flushes(&mut self, node: &Node, node_view: &NodeView<'_>) {
+        for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
             let properties = self.topic_properties(replica.topic_id);
             let value = |name| properties?.get(name)?.parse::<u32>().ok();
             let (ms, records) = match (value("flush.ms"), value("flush.messages")) {
@@ -25,29 +26,33 @@ impl Checker {
                 (None, None) => continue,
             };
             let key = (
-                sight.machine,
+                node_view.machine,
                 replica.log,
                 replica.assignment().leader_epoch,
             );
             let now = (self.now, replica.high_watermark().0);
             let (since, end) = *self.unflushed.entry(key).or_insert(now);
-            let is_calm = since >= sight.calm_since;
-            if is_calm && self.now < since + u64::from(ms) * MILLISECOND + sight.patience {
+            let is_fault_free = since >= node_view.fault_free_since;
+            if is_fault_free
+                && self.now < since + u64::from(ms) * MILLISECOND + node_view.response_timeout
+            {
                 continue;
             }
             self.unflushed.insert(key, now);
             let dir = format!("{}-{}", replica.topic, replica.index);
             let due = end.min(now.1) - i64::from(records);
-            if let Some(view) = node.store().view(replica.log).filter(|_| is_calm)
-                && !self.is_worn(&dir)
+            if let Some(view) = node.store().view(replica.log).filter(|_| is_fault_free)
+                && !self.is_dir_corrupt(&dir)
                 && let Err(why) = match view.config.compact || self.was_compacted(&dir) {
-                    true => Place::default().reach_compacted(sight.disk, (view.dir, &dir), due),
-                    false => Place::default().reach(sight.disk, (view.dir, &dir), due),
+                    true => {
+                        Cursor::default().reach_compacted(node_view.disk, (view.dir, &dir), due)
+                    }
+                    false => Cursor::default().reach(node_view.disk, (view.dir, &dir), due),
                 }
             {
                 let ago = (self.now - since) / MILLISECOND;
                 self.violate_of(
-                    self.about_dir(&dir, Some(due - 1)),
+                    self.subject_of_dir(&dir, Some(due - 1)),
                     Invariant::Unsynced,
                     format!("a flush is overdue: {dir} was committed up to {end} {ago} ms ago, but {why}"),
                 );

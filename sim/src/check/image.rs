@@ -1,7 +1,6 @@
-//! Image equals replay: what the node believes against what its metadata log says (R).
+//! Checks that a node's metadata image equals the replay of its metadata log (`Invariant::Replay`).
 //!
-//! Reads the log from the simulated disk as any process would see it now, replays it with every rule of the core in force,
-//! and compares. Owns no state.
+//! Reads the log from the simulated disk as a process would see it now, replays it with all mutants disabled, and compares. Owns no state.
 
 use bytes::Bytes;
 use trialog_core::ids::Offset;
@@ -11,32 +10,32 @@ use trialog_core::quorum::records::{Content, decode};
 use trialog_core::quorum::{Checkpoint, SnapshotId};
 use trialog_core::wire::{MetadataRecord, batch};
 
-use super::About;
+use super::Subject;
 use super::leadership::Leadership;
-use crate::client::number_in;
+use crate::client::topic_number;
 use crate::disk::Disk;
 
 pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
 
-/// Compares `image` with the replay of the metadata log on `disk` up to its offset. Where others have committed what is in it, the disk may
-/// lag behind.
+/// Compares `image` with the replay of the metadata log on `disk` up to its offset. With `lags`, the disk may be behind the image, because
+/// other nodes have committed those records.
 ///
 /// # Errors
-/// What differs and where, or why the log cannot be replayed.
-pub fn equals_replay(disk: &Disk, image: &Image, lags: bool) -> Result<(), (About, String)> {
-    let replayed = replayed(disk, image, lags).map_err(|why| (About::Node, why))?;
+/// The first difference and its subject, or why the log cannot be replayed.
+pub fn equals_replay(disk: &Disk, image: &Image, lags: bool) -> Result<(), (Subject, String)> {
+    let replayed = replayed(disk, image, lags).map_err(|why| (Subject::Node, why))?;
     let Some(replayed) = replayed.filter(|replayed| replayed != image) else {
         return Ok(());
     };
-    let (about, difference) = difference(&replayed, image);
+    let (subject, difference) = difference(&replayed, image);
     let message = format!(
         "the metadata image at offset {} differs from a replay of its log: {difference}",
         image.offset
     );
-    Err((about, message))
+    Err((subject, message))
 }
 
-/// What the log says up to the offset of `image`; `None` if it does not go so far.
+/// The replay of the log up to the offset of `image`; `None` if the log does not reach that offset.
 fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, String> {
     let root = (0..disk.roots())
         .find(|root| disk.list(*root, &[METADATA_LOG]).is_some())
@@ -47,7 +46,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
     let snapshot = newest_snapshot(disk, root, image.offset);
     let newest = newest_snapshot(disk, root, Offset(i64::MAX - 1));
     if newest.is_some_and(|(id, _)| id.end > image.offset.next()) {
-        // A follower that was far behind has a snapshot of its leader instead of its log, and is reading it.
+        // A follower that was far behind has replaced its log with its leader's snapshot, and is still loading it.
         return Ok(None);
     }
     let begins = snapshot.as_ref().map_or(Offset(0), |(id, _)| id.end);
@@ -65,7 +64,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
     }
     let mut reached = Offset(begins.0 - 1);
     for segment in segments(disk, root) {
-        for batch in whole(&segment)? {
+        for batch in complete_batches(&segment)? {
             if batch.base < begins {
                 continue;
             }
@@ -104,7 +103,7 @@ fn replayed(disk: &Disk, image: &Image, lags: bool) -> Result<Option<Image>, Str
     Ok(Some(replayed))
 }
 
-/// The newest whole snapshot that holds nothing beyond `offset`, and its records.
+/// The newest intact snapshot that holds nothing beyond `offset`, and its records.
 fn newest_snapshot(
     disk: &Disk,
     root: usize,
@@ -132,8 +131,8 @@ pub(super) fn segments(disk: &Disk, root: usize) -> Vec<Bytes> {
     segments.collect()
 }
 
-/// The batches that are whole: an append in flight may have written a part.
-fn whole(segment: &Bytes) -> Result<Vec<trialog_core::quorum::records::Batch>, String> {
+/// The complete batches of a segment. An append in flight may have written part of another.
+fn complete_batches(segment: &Bytes) -> Result<Vec<trialog_core::quorum::records::Batch>, String> {
     let end = batch::batches(segment)
         .map_while(Result::ok)
         .take_while(|view| view.header.crc == batch::checksum(&view.bytes))
@@ -144,7 +143,7 @@ fn whole(segment: &Bytes) -> Result<Vec<trialog_core::quorum::records::Batch>, S
 }
 
 /// The first part that differs, in a few words.
-fn difference(replayed: &Image, image: &Image) -> (About, String) {
+fn difference(replayed: &Image, image: &Image) -> (Subject, String) {
     let mut topics = replayed.topics.iter().chain(image.topics.iter());
     let topic =
         topics.find(|topic| replayed.topics.by_id(topic.id) != image.topics.by_id(topic.id));
@@ -153,10 +152,10 @@ fn difference(replayed: &Image, image: &Image) -> (About, String) {
             let topic = image.topics.by_id(topic.id);
             topic.map_or("nothing".to_owned(), |topic| format!("{topic:?}"))
         };
-        let number = number_in(&topic.name);
-        let difference = apart(&of(replayed), &of(image));
+        let number = topic_number(&topic.name);
+        let difference = first_difference(&of(replayed), &of(image));
         return (
-            number.map_or(About::Node, About::Topic),
+            number.map_or(Subject::Node, Subject::Topic),
             format!("{}: {difference}", topic.name),
         );
     }
@@ -184,13 +183,13 @@ fn difference(replayed: &Image, image: &Image) -> (About, String) {
     ];
     let differing = parts.iter().find(|(_, replayed, image)| replayed != image);
     let difference = differing.map_or("in other parts".to_owned(), |(name, replayed, image)| {
-        format!("{name}: {}", apart(replayed, image))
+        format!("{name}: {}", first_difference(replayed, image))
     });
-    (About::Node, difference)
+    (Subject::Node, difference)
 }
 
-/// From where on two descriptions differ, with a few words before that.
-fn apart(log: &str, image: &str) -> String {
+/// Quotes two descriptions around their first difference.
+fn first_difference(log: &str, image: &str) -> String {
     const BEFORE: usize = 60;
     const AFTER: usize = 80;
     let same = log.chars().zip(image.chars());

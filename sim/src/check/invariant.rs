@@ -1,6 +1,6 @@
 //! The invariants that the checkers verify, with their names and rules.
 
-use super::About;
+use super::Subject;
 
 /// A property that every run must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,7 +101,7 @@ impl Invariant {
         }
     }
 
-    /// What must hold, for the reader of a report.
+    /// The rule that must hold, for the reader of a report.
     #[must_use]
     pub fn rule(self) -> &'static str {
         match self {
@@ -210,8 +210,8 @@ pub struct Violation {
     pub invariant: Invariant,
     /// Simulated time in nanoseconds.
     pub at: u64,
-    /// What the checker expected and found.
+    /// The expected and the observed behaviour.
     pub message: String,
     /// The affected partition, group or client.
-    pub about: About,
+    pub subject: Subject,
 }

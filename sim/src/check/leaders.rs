@@ -1,4 +1,4 @@
-//! Who leads which partition by the newest metadata: a node that was cut off may still take itself for the leader, and what it answers is old.
+//! Tracks the leader of each partition in the newest metadata. An isolated node may still act as the leader, and its responses are stale.
 
 use std::collections::BTreeMap;
 
@@ -6,42 +6,44 @@ use trialog_core::coordinator::partition_for;
 use trialog_core::ids::Uuid;
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 
-use super::{Bounds, Checker, GroupNo, TopicNo, Tp};
-use crate::client::{group_name, number_in};
+use super::{Bounds, Checker, GroupNo, TopicNo, TopicPartition};
+use crate::client::{group_name, topic_number};
 
-/// Who leads by the newest metadata.
+/// The partition leaders in the newest metadata.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leaders {
-    partitions: BTreeMap<Tp, i32>,
+    partitions: BTreeMap<TopicPartition, i32>,
     topics: BTreeMap<Uuid, TopicNo>,
     /// The eligible leader replicas, where there are any.
-    eligible: BTreeMap<Tp, Vec<i32>>,
-    /// Of the offsets topic, in order: they coordinate the groups.
+    eligible: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The leaders of the offsets topic, by partition index. They are the group coordinators.
     coordinators: Vec<i32>,
 }
 
 impl Leaders {
     /// A partition of a workload topic that still exists.
-    pub(super) fn partition(&self, topic: Uuid, index: i32) -> Option<Tp> {
-        self.topics.get(&topic).map(|&topic| Tp { topic, index })
+    pub(super) fn partition(&self, topic: Uuid, index: i32) -> Option<TopicPartition> {
+        self.topics
+            .get(&topic)
+            .map(|&topic| TopicPartition { topic, index })
     }
 }
 
 impl Checker {
-    /// Some node serves from `image`, the newest one so far.
-    pub fn metadata_is(&mut self, image: &Image) {
+    /// Updates the leaders from `image`, the newest metadata image that any node has.
+    pub fn observe_metadata(&mut self, image: &Image) {
         let (mut partitions, mut eligible) = (BTreeMap::new(), BTreeMap::new());
         let mut topics = BTreeMap::new();
         for topic in image.topics.iter() {
-            let number = number_in(&topic.name).and_then(|name| self.newest_of_name(name));
+            let number = topic_number(&topic.name).and_then(|name| self.newest_of_name(name));
             let Some(number) = number else { continue };
             topics.insert(topic.id, number);
             partitions.extend(topic.partitions.iter().map(|(index, partition)| {
-                let tp = Tp {
+                let tp = TopicPartition {
                     topic: number,
                     index: *index,
                 };
-                self.replicas_are(tp, &partition.replicas);
+                self.observe_assignment(tp, &partition.replicas);
                 if !partition.elr.is_empty() {
                     eligible.insert(tp, partition.elr.clone());
                 }
@@ -68,26 +70,32 @@ impl Checker {
         };
     }
 
-    /// What an answer of `node` must keep to if it is asked now. `None` is the only node.
+    /// The bounds that `node` must respect in its response to a request sent now. `None` stands for the node of a single-node run.
     #[must_use]
-    pub fn bounds_at(&self, tp: Tp, node: Option<i32>) -> Bounds {
+    pub fn bounds_at(&self, tp: TopicPartition, node: Option<i32>) -> Bounds {
         match self.leads(tp, node) {
             true => self.bounds(tp),
             false => Bounds::default(),
         }
     }
 
-    /// Is `node`, which answers as the leader of a partition, not deposed?
+    /// Whether `node`, which responds as the leader of a partition, is still its leader.
     #[must_use]
-    pub fn leads(&self, tp: Tp, node: Option<i32>) -> bool {
-        !self.is_copied(tp) || self.leaders.partitions.get(&tp).copied() == node
+    pub fn leads(&self, tp: TopicPartition, node: Option<i32>) -> bool {
+        !self.is_replicated(tp) || self.leaders.partitions.get(&tp).copied() == node
     }
 
     /// The leader confirms that the `live` replicas have deleted the records below `start`.
     ///
     /// The records may return only if a replica that was fenced is elected from the ELR: Kafka's `Partition.lowWatermarkIfLeader` skips fenced
     /// brokers, and `PartitionChangeBuilder.isValidNewLeader` elects them later. `elr` is the leader's view, which may have changed in this very step.
-    pub(super) fn deletion_confirmed(&mut self, tp: Tp, start: i64, live: &[i32], elr: &[i32]) {
+    pub(super) fn deletion_confirmed(
+        &mut self,
+        tp: TopicPartition,
+        start: i64,
+        live: &[i32],
+        elr: &[i32],
+    ) {
         let model = self.partitions.entry(tp).or_default();
         let eligible = self.leaders.eligible.get(&tp).into_iter().flatten();
         for node in eligible.chain(elr).filter(|node| !live.contains(node)) {
@@ -99,7 +107,8 @@ impl Checker {
         self.records_deleted(tp, start);
     }
 
-    /// Does `node` coordinate the group? One that was cut off goes on to answer members that another node has given up. `None` is the only node.
+    /// Whether `node` coordinates the group. An isolated coordinator keeps responding to members that its successor has evicted. `None` stands
+    /// for the node of a single-node run.
     #[must_use]
     pub fn coordinates(&self, group: GroupNo, node: Option<i32>) -> bool {
         let leaders = &self.leaders.coordinators;

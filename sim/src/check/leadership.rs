@@ -1,4 +1,5 @@
-//! A second opinion on replay: leader, leader epoch and ISR of each partition, folded from the metadata records without the node's code.
+//! An independent check of replay: derives the leader, leader epoch and ISR of each partition from the metadata records, without the node's
+//! code.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +35,14 @@ impl Leadership {
         }
     }
 
-    /// The first partition of `image` that is not as the records say.
+    /// The first partition of `image` that differs from the records.
     pub(super) fn difference(&self, image: &Image) -> Option<String> {
-        image.topics.partitions_after(None).find_map(|(topic, index, own)| {
-            let found = (own.leader.0, own.leader_epoch.0, own.isr.clone());
-            let wanted = self.0.get(&(topic, index));
+        image.topics.partitions_after(None).find_map(|(topic, index, state)| {
+            let found = (state.leader.0, state.leader_epoch.0, state.isr.clone());
+            let expected = self.0.get(&(topic, index));
             let name = &image.topics.by_id(topic)?.name;
-            (wanted != Some(&found)).then(|| {
-                format!("leader, epoch and ISR of {name}-{index} are {found:?} in the image, and {wanted:?} by the metadata log")
+            (expected != Some(&found)).then(|| {
+                format!("leader, epoch and ISR of {name}-{index} are {found:?} in the image, and {expected:?} by the metadata log")
             })
         })
     }

@@ -1,7 +1,7 @@
-//! How far the medium has the log of a partition: what was told to be committed is there, whatever the page cache does.
+//! Checks how far the log of a partition is synced: every record reported as committed must be on the medium, not only in the page cache.
 //!
-//! A power cut shows a promise that came too soon only if it strikes between the promise and the sync. This looks at what would be
-//! left of the log at any time. Owns a place in each log, so that nothing is read twice.
+//! A power loss exposes a premature acknowledgement only if it falls between the acknowledgement and the sync. This check instead reads, at any
+//! time, the data that a power loss would leave. Owns a cursor in each log, so that nothing is read twice.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,28 @@ use trialog_core::wire::batch::{BatchHeader, PREFIX_LEN};
 
 use crate::disk::Disk;
 
-/// A place in a log before which everything is on the medium.
+/// A position in a log. Everything before it is synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
-    /// The first offset of the segment.
+pub struct Cursor {
+    /// The base offset of the segment.
     segment: i64,
-    /// Bytes of it that were read.
+    /// The bytes of that segment that were read.
     at: usize,
-    /// The offset after them.
+    /// The offset that follows those bytes.
     next: i64,
 }
 
-impl Place {
-    /// Was anything passed over because it was seen before?
+impl Cursor {
+    /// Whether the cursor skips batches that an earlier call has read.
     #[must_use]
-    pub fn is_on_the_way(&self) -> bool {
-        *self != Place::default()
+    pub fn has_advanced(&self) -> bool {
+        *self != Cursor::default()
     }
 
-    /// Goes on to `end`, and no further: what nobody was promised may still change.
+    /// Advances to `end`, and no further: uncommitted batches may still change.
     ///
     /// # Errors
-    /// How far the medium has the log, if that is less.
+    /// How far the log is synced, if that is below `end`.
     pub fn reach(
         &mut self,
         disk: &Disk,
@@ -40,8 +40,8 @@ impl Place {
         if self.next >= end {
             return Ok(());
         }
-        // Mostly it is all in the segment where it has got to.
-        let segment = disk.lasting_in(root, dir, &format!("{:020}.log", self.segment));
+        // Fast path: the new batches are usually in the current segment.
+        let segment = disk.durable_content(root, dir, &format!("{:020}.log", self.segment));
         let content = segment.unwrap_or_default();
         while let Some((size, next)) = batch_at(content, self.at, self.next) {
             self.at += size;
@@ -50,13 +50,13 @@ impl Place {
                 return Ok(());
             }
         }
-        let files = disk.lasting(root, dir);
+        let files = disk.durable_files(root, dir);
         let segments = segments(&files);
         if !segments.contains_key(&self.segment) {
-            // Its segment is deleted by now, and perhaps some after it.
+            // The current segment has been deleted, and perhaps later ones too.
             let first = segments.keys().find(|base| **base >= self.next);
             let segment = *first.unwrap_or(&self.next);
-            *self = Place {
+            *self = Cursor {
                 segment,
                 at: 0,
                 next: segment,
@@ -79,17 +79,17 @@ impl Place {
         Ok(())
     }
 
-    /// As [`Place::reach`] for a compacted log, whose batches have gaps and move. Only the segment with the last offset is read.
+    /// Like [`Cursor::reach`], for a compacted log, whose batches have gaps and move. Only the segment with the last offset is read.
     ///
     /// # Errors
-    /// How far the medium has the log, if that is less.
+    /// How far the log is synced, if that is below `end`.
     pub fn reach_compacted(
         &mut self,
         disk: &Disk,
         (root, dir): (usize, &str),
         end: i64,
     ) -> Result<(), String> {
-        let files = disk.lasting(root, dir);
+        let files = disk.durable_files(root, dir);
         let segments = segments(&files);
         let Some((&segment, content)) = segments.range(..end).next_back() else {
             return segments
@@ -98,7 +98,7 @@ impl Place {
                 .map(|_| ())
                 .ok_or_else(|| format!("{dir} has no synced segment"));
         };
-        *self = Place {
+        *self = Cursor {
             segment,
             at: 0,
             next: segment,
@@ -117,7 +117,7 @@ impl Place {
     }
 }
 
-/// The log's segments by their first offset.
+/// The log's segments by base offset.
 pub(super) fn segments<'a>(files: &BTreeMap<&str, &'a [u8]>) -> BTreeMap<i64, &'a [u8]> {
     let segments = files.iter().filter_map(|(name, content)| {
         let base = name.strip_suffix(".log")?.parse().ok()?;
@@ -126,27 +126,27 @@ pub(super) fn segments<'a>(files: &BTreeMap<&str, &'a [u8]>) -> BTreeMap<i64, &'
     segments.collect()
 }
 
-/// The size of the batch that begins at a byte and an offset, and the offset after it, if it is there to its end.
+/// The size and next offset of the batch at byte `at`, if it is complete and its base offset is `offset`.
 fn batch_at(content: &[u8], at: usize, offset: i64) -> Option<(usize, i64)> {
     let rest = content.get(at..).filter(|rest| rest.len() > PREFIX_LEN)?;
     let header = BatchHeader::decode(rest).ok()?;
-    let whole = header.base_offset.0 == offset && header.size() <= rest.len();
-    whole.then(|| (header.size(), header.next_offset().0))
+    let is_complete = header.base_offset.0 == offset && header.size() <= rest.len();
+    is_complete.then(|| (header.size(), header.next_offset().0))
 }
 
-/// The first offset that would be left of a log: its first segment's, or what the checkpoint of start offsets says.
+/// The log start offset after a power loss: the first segment's base offset or the checkpointed one, whichever is greater.
 #[must_use]
 pub fn start(disk: &Disk, (root, dir): (usize, &str)) -> i64 {
-    let files = disk.lasting(root, dir);
+    let files = disk.durable_files(root, dir);
     let first = segments(&files).keys().next().copied().unwrap_or(0);
-    let told = checkpoint(disk, (root, dir), "log-start-offset-checkpoint");
-    told.map_or(first, |told| told.max(first))
+    let checkpointed = checkpoint(disk, (root, dir), "log-start-offset-checkpoint");
+    checkpointed.map_or(first, |offset| offset.max(first))
 }
 
-/// What a checkpoint file of offsets says of a log. Of two lines the later counts.
+/// The offset of a log in a checkpoint file. If it has two lines, the later one counts.
 pub(super) fn checkpoint(disk: &Disk, (root, dir): (usize, &str), file: &str) -> Option<i64> {
     let (topic, index) = dir.rsplit_once('-')?;
-    let text = String::from_utf8_lossy(disk.lasting_file(root, file)?);
+    let text = String::from_utf8_lossy(disk.durable_root_file(root, file)?);
     let mut offsets = text.lines().filter_map(|line| {
         let offset = line.strip_prefix(topic)?.strip_prefix(' ')?;
         let offset = offset.strip_prefix(index)?.strip_prefix(' ')?;

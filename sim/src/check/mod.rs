@@ -1,12 +1,11 @@
-//! The checker: what clients were promised, what they saw, and whether both agree.
+//! The checker: compares the guarantees that clients received with what they observed.
 //!
-//! Owns a model of every partition (a plain list of what stands at which offset) and of every record ever sent. It is
-//! judged incrementally by what clients tell, in full by [`Checker::audit`], and finally by [`Checker::finish`]. The rules are those
-//! of the public Jepsen workload for Kafka, in our words, and the promises of the durability contract: what acks=all
-//! acknowledged or a consumer has read survives every power cut; what acks=1 acknowledged survives a killed process. It
-//! never looks inside the node or its disk; [`image`], [`offsets_log`] and [`stored`] do.
+//! Owns a model of every partition (a list of the record at each offset) and of every record ever sent. It is checked incrementally as clients
+//! report responses, in full by [`Checker::audit`], and finally by [`Checker::finish`]. The rules follow the public Jepsen workload for Kafka,
+//! and the durability contract: a record that acks=all acknowledged or a consumer has read survives every power loss; a record that acks=1
+//! acknowledged survives a process crash. This model never inspects the node or its disk; [`image`], [`offsets_log`] and [`stored`] do.
 
-mod about;
+mod audit;
 pub(crate) mod authorization;
 pub(crate) mod cluster;
 pub(crate) mod compaction;
@@ -18,7 +17,6 @@ mod flushed;
 mod groups;
 pub mod image;
 mod invariant;
-mod last;
 mod leaders;
 mod leadership;
 mod medium;
@@ -34,6 +32,7 @@ mod retained;
 mod risk;
 mod rollback;
 pub mod stored;
+mod subject;
 mod topics;
 mod traffic;
 mod transactions;
@@ -41,14 +40,14 @@ pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use about::About;
 pub use groups::{CommitEnd, CommitNo, GroupNo, GroupRules, Member};
 pub use invariant::{Invariant, Violation};
 pub use partition::{Lookup, Target};
 pub use reads::{Poll, Polled};
-pub use responses::{FORWARDED, Sight};
+pub use responses::{FORWARDED, NodeView};
 pub use retained::Checks;
 pub use risk::{Cause, Outage, Risk};
+pub use subject::Subject;
 pub use topics::{TopicRules, TopicState, name_of, next_of_name};
 pub use transactions::{Consumed, Stream, TxnNo, TxnRecord};
 
@@ -58,19 +57,19 @@ use crate::net::MachineId;
 use partition::PartitionModel;
 use topics::TopicModel;
 
-/// A topic of the run by its number.
+/// The number of a topic in the run.
 pub type TopicNo = u32;
 
 /// A partition of the run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Tp {
-    /// Which topic.
+pub struct TopicPartition {
+    /// The topic's number.
     pub topic: TopicNo,
-    /// Which partition of it.
+    /// The partition index.
     pub index: i32,
 }
 
-impl Tp {
+impl TopicPartition {
     /// The name of its log's directory.
     #[must_use]
     pub fn directory(self) -> String {
@@ -79,13 +78,13 @@ impl Tp {
 }
 
 /// Violation messages print lists and pending tasks that contain partitions.
-impl std::fmt::Debug for Tp {
+impl std::fmt::Debug for TopicPartition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{self}")
     }
 }
 
-impl std::fmt::Display for Tp {
+impl std::fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
@@ -100,21 +99,21 @@ impl std::fmt::Display for Tp {
     }
 }
 
-/// What was promised of a partition when a request left.
+/// The offsets of a partition that were known to be committed and deleted when a request was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// One past the last offset that must survive everything.
-    pub promised: i64,
+    /// One past the last offset that must survive every fault.
+    pub committed: i64,
     /// One past the last offset that must never be read again.
     pub deleted: i64,
 }
 
-/// One record of a run: the producer's number and the record's place among its sends.
+/// Identifies one record of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordId {
-    /// Which producer.
+    /// The producer's number.
     pub producer: u32,
-    /// Which of its records, from 0.
+    /// The record's index among that producer's records, from 0.
     pub nth: u32,
 }
 
@@ -124,38 +123,38 @@ impl std::fmt::Display for RecordId {
     }
 }
 
-/// A record alone in its batch takes no more bytes than this besides its value, whatever the codec does to it.
+/// The most bytes that a record alone in its batch takes in addition to its value, with any codec.
 const OVERHEAD_MAX: u64 = 160;
 
-/// What became of a send.
+/// The outcome of a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendState {
     /// The client still waits or retries.
     Pending,
-    /// Acknowledged, at this offset if the answer told it.
+    /// Acknowledged, with the offset if the response had one.
     Acked { offset: Option<i64>, acks: i16 },
-    /// Refused for good: it is nowhere, if it was tried once only.
-    Refused,
-    /// Nobody knows: the client gave up, asked for no answer, or its acks=1 write met a power cut.
+    /// Definitively rejected at its only attempt, so it is not in the log.
+    Rejected,
+    /// The outcome is unknown: the client gave up or used acks=0, or a power loss followed its acks=1 write.
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Send {
-    to: Tp,
+    to: TopicPartition,
     /// The simulated time at which the producer created it.
     at: u64,
     timestamp: i64,
-    /// The append time that the broker gave it, where topics have it so.
+    /// The timestamp that the broker assigned, if the topic uses LogAppendTime.
     stamped: Option<i64>,
-    /// No more bytes than this are its part of the log.
+    /// An upper bound of its size in the log.
     bytes: u64,
     attempts: u32,
-    /// An attempt told the topic by its name: it may have come to the next one that has it.
+    /// An attempt identified the topic by name, so it may have reached a recreated topic of that name.
     by_name: bool,
     state: SendState,
-    /// Where it was first seen or acknowledged.
-    place: Option<i64>,
+    /// The offset at which it was first read or acknowledged.
+    first_offset: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -166,33 +165,33 @@ struct ProducerModel {
     sends: Vec<Send>,
 }
 
-/// Everything that was promised and seen in one run.
+/// Everything that was acknowledged and observed in one run.
 #[derive(Clone, Debug, Default)]
 pub struct Checker {
     now: u64,
     topics: BTreeMap<TopicNo, TopicModel>,
-    partitions: BTreeMap<Tp, PartitionModel>,
-    compacted: BTreeMap<Tp, compaction::History>,
+    partitions: BTreeMap<TopicPartition, PartitionModel>,
+    compacted: BTreeMap<TopicPartition, compaction::History>,
     producers: Vec<ProducerModel>,
     producer_ids: BTreeSet<i64>,
     groups: BTreeMap<GroupNo, groups::GroupModel>,
     transactions: transactions::Transactions,
-    door: responses::Door,
+    responses: responses::ResponseModel,
     due: retained::Due,
     limits: configured::Limits,
     unflushed: flushed::Unflushed,
-    /// When the broker's wall clock was set: what expires may be old at once.
+    /// The times at which a broker's wall clock jumped. After a jump, anything with an expiry may expire at once.
     clock_set: Vec<u64>,
-    /// Partitions whose records, or a file beside them, rotted on the medium: they may be out of reach, and never wrong.
-    rotten: BTreeMap<Tp, BTreeSet<MachineId>>,
+    /// The machines on which a partition has a corrupt record or auxiliary file. Its records may be unavailable, but never wrong.
+    corrupt: BTreeMap<TopicPartition, BTreeSet<MachineId>>,
     /// Replicas whose corrupt files are set aside, and whose new log no fault has touched.
-    replaced: BTreeSet<(MachineId, Tp)>,
-    /// Partitions with a rotten time index: a lookup by time may pass over a segment.
-    mistimed: BTreeSet<Tp>,
+    replaced: BTreeSet<(MachineId, TopicPartition)>,
+    /// Partitions with a corrupt time index: a lookup by timestamp may skip a segment.
+    corrupt_time_indexes: BTreeSet<TopicPartition>,
     leaders: leaders::Leaders,
-    /// How far the nodes of a cluster know the metadata.
-    spread: Option<topics::Spread>,
-    /// The greatest wall-clock time that the broker ever had, in milliseconds: retention may go by it.
+    /// How far the metadata has propagated in a cluster; `None` in a single-node run.
+    spread: Option<topics::Propagation>,
+    /// The greatest wall-clock time that any broker has had, in milliseconds. Retention may have used it.
     broker_wall_ms: i64,
     operations: u64,
     /// The topic properties that the brokers' configuration sets for all topics.
@@ -203,38 +202,38 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Nothing is promised yet.
+    /// A checker with an empty history.
     #[must_use]
     pub fn new() -> Checker {
         Checker::default()
     }
 
-    /// The simulated time of what is told from now on.
+    /// Sets the simulated time of the events that are reported next.
     pub fn at(&mut self, now: u64) {
         self.now = now;
     }
 
-    /// What the broker's wall clock shows, in milliseconds.
+    /// Records a reading of a broker's wall clock, in milliseconds.
     pub fn broker_wall(&mut self, ms: i64) {
         self.broker_wall_ms = self.broker_wall_ms.max(ms);
     }
 
-    /// A record of this partition rotted, or a file beside its records: whoever needs it may be told so for ever.
-    pub fn rots(&mut self, machine: MachineId, tp: Tp) {
-        self.rotten.entry(tp).or_default().insert(machine);
+    /// A fault corrupted a record or an auxiliary file of this replica. Requests that need it may fail indefinitely.
+    pub fn replica_corrupted(&mut self, machine: MachineId, tp: TopicPartition) {
+        self.corrupt.entry(tp).or_default().insert(machine);
         self.replaced.remove(&(machine, tp));
     }
 
     /// A broker sets the files of a corrupt replica aside. A power loss may still bring them back.
-    pub fn repair_started(&mut self, machine: MachineId, tp: Tp) {
+    pub fn repair_started(&mut self, machine: MachineId, tp: TopicPartition) {
         self.replaced.insert((machine, tp));
     }
 
     /// The log that replaces a corrupt one has caught up, so every rule applies to the replica again.
-    pub fn repaired(&mut self, machine: MachineId, tp: Tp) {
+    pub fn repaired(&mut self, machine: MachineId, tp: TopicPartition) {
         if self.replaced.remove(&(machine, tp)) {
-            self.rotten.entry(tp).or_default().remove(&machine);
-            self.rotten.retain(|_, machines| !machines.is_empty());
+            self.corrupt.entry(tp).or_default().remove(&machine);
+            self.corrupt.retain(|_, machines| !machines.is_empty());
             self.replica_is_replaced(machine, tp);
         }
     }
@@ -245,59 +244,61 @@ impl Checker {
             .take_if(|violation| !invariants.contains(&violation.invariant));
     }
 
-    /// A time index of this partition rotted. Its records must stay, but lookups by time believe the index.
-    pub fn time_index_rots(&mut self, tp: Tp) {
-        self.mistimed.insert(tp);
+    /// A fault corrupted a time index of this partition. Its records must survive, but lookups by timestamp trust the index.
+    pub fn time_index_corrupted(&mut self, tp: TopicPartition) {
+        self.corrupt_time_indexes.insert(tp);
     }
 
-    /// Did a time index of this partition rot?
+    /// Whether a fault corrupted a time index of this partition.
     #[must_use]
-    pub fn is_mistimed(&self, tp: Tp) -> bool {
-        self.mistimed.contains(&tp)
+    pub fn has_corrupt_time_index(&self, tp: TopicPartition) -> bool {
+        self.corrupt_time_indexes.contains(&tp)
     }
 
-    /// A checkpoint of log start offsets rotted: deleted records may come back.
-    pub fn start_offsets_rot(&mut self) {
+    /// A fault corrupted a checkpoint of log start offsets, so deleted records may reappear.
+    pub fn start_offsets_corrupted(&mut self) {
         for partition in self.partitions.values_mut() {
             partition.deleted_end = 0;
         }
     }
 
-    /// Did a file of the replica on this machine rot?
+    /// Whether the replica on this machine has a corrupt file.
     #[must_use]
-    pub fn is_rotten_on(&self, machine: MachineId, tp: Tp) -> bool {
-        self.rotten.get(&tp).is_some_and(|on| on.contains(&machine))
+    pub fn is_corrupt_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
+        self.corrupt
+            .get(&tp)
+            .is_some_and(|on| on.contains(&machine))
     }
 
-    /// Did a record of this partition rot, or a file beside its records?
+    /// Whether any replica of this partition has a corrupt record or auxiliary file.
     #[must_use]
-    pub fn is_rotten(&self, tp: Tp) -> bool {
-        self.rotten.contains_key(&tp)
+    pub fn is_corrupt(&self, tp: TopicPartition) -> bool {
+        self.corrupt.contains_key(&tp)
     }
 
-    /// The first broken promise.
+    /// The first violation of the run.
     #[must_use]
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
-    /// Operations that were acknowledged: batches produced, polls that brought records, lookups, and what the admin did.
+    /// The number of successful operations: produced batches, polls that returned records, lookups and admin requests.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.operations
     }
 
-    /// A promise of the node as a whole is broken, or of the client that says so; the first one counts.
+    /// Records a violation that concerns the node, or the client that reports it. Only the first violation of a run is kept.
     pub fn violate(&mut self, invariant: Invariant, message: String) {
-        self.violate_of(About::Node, invariant, message);
+        self.violate_of(Subject::Node, invariant, message);
     }
 
-    /// An operation of another kind was acknowledged.
+    /// Counts a successful operation of any other kind.
     pub fn acknowledged(&mut self) {
         self.operations += 1;
     }
 
-    /// A producer joins; its number is returned. `ordered`: at most one request in flight, or idempotent.
+    /// Adds a producer and returns its number. It is `ordered` if it is idempotent or has at most one request in flight.
     pub fn add_producer(&mut self, idempotent: bool, ordered: bool, codec: Compression) -> u32 {
         self.producers.push(ProducerModel {
             idempotent,
@@ -309,7 +310,13 @@ impl Checker {
     }
 
     /// A producer will send one more record, with a value of `len` bytes.
-    pub fn sends(&mut self, producer: u32, to: Tp, timestamp: i64, len: usize) -> RecordId {
+    pub fn sends(
+        &mut self,
+        producer: u32,
+        to: TopicPartition,
+        timestamp: i64,
+        len: usize,
+    ) -> RecordId {
         let sends = &mut self.producers[producer as usize].sends;
         sends.push(Send {
             to,
@@ -320,7 +327,7 @@ impl Checker {
             attempts: 0,
             by_name: false,
             state: SendState::Pending,
-            place: None,
+            first_offset: None,
         });
         RecordId {
             producer,
@@ -328,7 +335,7 @@ impl Checker {
         }
     }
 
-    /// The broker gave out a producer id; it never gives one twice.
+    /// A broker allocated a producer id. No id may be allocated twice.
     pub fn producer_id(&mut self, id: i64) {
         self.operations += 1;
         if !self.producer_ids.insert(id) {
@@ -343,7 +350,7 @@ impl Checker {
         &mut self.producers[id.producer as usize].sends[id.nth as usize]
     }
 
-    /// A producer puts records on the wire, once more or for the first time. `by_name`: the request does not tell the id of the topic.
+    /// A producer sends or retries these records. With `by_name`, the request has no topic id.
     pub fn attempts(&mut self, ids: &[RecordId], by_name: bool) {
         for id in ids {
             let send = self.send(*id);
@@ -352,45 +359,52 @@ impl Checker {
         }
     }
 
-    /// A batch was acknowledged. `base` is where it stands, `None` if the answer did not tell.
-    pub fn acked(&mut self, ids: &[RecordId], tp: Tp, base: Option<i64>, acks: i16) {
+    /// A batch was acknowledged at offset `base`; `None` if the response had no offset.
+    pub fn acked(&mut self, ids: &[RecordId], tp: TopicPartition, base: Option<i64>, acks: i16) {
         self.operations += 1;
-        let acks = if self.rules(tp.topic).loose { 1 } else { acks };
+        let acks = if self.rules(tp.topic).loose_flush {
+            1
+        } else {
+            acks
+        };
         // The next leader may lack an acks=1 write. `check_leader_ack` covers it within its leader epoch.
-        if self.is_gone(tp.topic) || self.is_rolled_back(tp) || (acks != -1 && self.is_copied(tp)) {
+        if self.is_gone(tp.topic)
+            || self.is_rolled_back(tp)
+            || (acks != -1 && self.is_replicated(tp))
+        {
             return self.gave_up(ids);
         }
         for (delta, id) in (0_i64..).zip(ids) {
             let offset = base.map(|base| base + delta);
             self.send(*id).state = SendState::Acked { offset, acks };
             if let Some(offset) = offset {
-                self.stands(tp, offset, *id);
+                self.observe_record(tp, offset, *id);
             }
         }
         let partition = self.partitions.entry(tp).or_default();
         if let Some(base) = base {
             let end = base + ids.len() as i64;
             match acks {
-                -1 => partition.promised_end = partition.promised_end.max(end),
+                -1 => partition.committed_end = partition.committed_end.max(end),
                 _ => partition.written_end = partition.written_end.max(end),
             }
         }
     }
 
-    /// A batch was refused for good.
-    pub fn refused(&mut self, ids: &[RecordId]) {
+    /// A batch was rejected with an error that is not retried.
+    pub fn rejected(&mut self, ids: &[RecordId]) {
         for id in ids {
             let send = self.send(*id);
             send.state = match send.attempts {
-                0 | 1 => SendState::Refused,
+                0 | 1 => SendState::Rejected,
                 _ => SendState::Unknown,
             };
         }
     }
 
-    /// A client will never know what became of these.
+    /// The producer will never learn the outcome of these records.
     ///
-    /// A plain producer's old attempt may still arrive, behind what it sends now; an idempotent one's is fenced.
+    /// A plain producer's old attempt may still arrive after its later records; an idempotent one's is fenced.
     pub fn gave_up(&mut self, ids: &[RecordId]) {
         for id in ids {
             self.send(*id).state = SendState::Unknown;
@@ -399,67 +413,67 @@ impl Checker {
         }
     }
 
-    /// One past the last offset that must survive everything.
+    /// One past the last offset that must survive every fault.
     #[must_use]
-    pub fn promised_end(&self, tp: Tp) -> i64 {
+    pub fn committed_end(&self, tp: TopicPartition) -> i64 {
         self.partitions
             .get(&tp)
-            .map_or(0, |partition| partition.promised_end)
+            .map_or(0, |partition| partition.committed_end)
     }
 
-    /// One past the last offset that a record is known to stand at since the last loss of power: below the high watermark or soon so.
+    /// One past the last offset that is known to hold a record since the last power loss. The high watermark has reached it, or soon will.
     #[must_use]
-    pub fn standing_end(&self, tp: Tp) -> i64 {
+    pub fn known_end(&self, tp: TopicPartition) -> i64 {
         self.partitions.get(&tp).map_or(0, |partition| {
             let known = partition.known().last().map_or(0, |(offset, _)| offset + 1);
             known.max(self.ledger.final_end(tp))
         })
     }
 
-    /// Does the partition have several replicas?
+    /// Whether the partition has several replicas.
     #[must_use]
-    pub fn is_copied(&self, tp: Tp) -> bool {
-        self.rules(tp.topic).copied
+    pub fn is_replicated(&self, tp: TopicPartition) -> bool {
+        self.rules(tp.topic).replicated
     }
 
-    /// May records of this partition go by retention, without being asked to?
+    /// Whether retention may delete records of this partition.
     #[must_use]
-    pub fn retains(&self, tp: Tp) -> bool {
-        self.rules(tp.topic).retains()
+    pub fn has_retention(&self, tp: TopicPartition) -> bool {
+        self.rules(tp.topic).has_retention()
     }
 
-    /// The first offset that must still be there, as far as is known: see [`Checker::retains`].
+    /// The first offset that must still exist, unless retention has deleted it: see [`Checker::has_retention`].
     #[must_use]
-    pub fn kept_from(&self, tp: Tp) -> i64 {
+    pub fn kept_from(&self, tp: TopicPartition) -> i64 {
         self.partitions
             .get(&tp)
             .map_or(0, |partition| partition.delete_limit)
     }
 
-    /// Somebody asks to delete the records below `offset` (or retention may).
-    pub fn may_delete(&mut self, tp: Tp, offset: i64) {
+    /// The records below `offset` may be deleted, by a DeleteRecords request or by retention.
+    pub fn may_delete(&mut self, tp: TopicPartition, offset: i64) {
         let partition = self.partitions.entry(tp).or_default();
         partition.delete_limit = partition.delete_limit.max(offset);
     }
 
-    /// Somebody was told that the records below `offset` are deleted.
-    pub fn records_deleted(&mut self, tp: Tp, offset: i64) {
+    /// A response confirmed that the records below `offset` are deleted.
+    pub fn records_deleted(&mut self, tp: TopicPartition, offset: i64) {
         let partition = self.partitions.entry(tp).or_default();
         partition.deleted_end = partition.deleted_end.max(offset);
     }
 
-    /// What an answer must keep to if it is asked for now.
+    /// The bounds that the response to a request sent now must respect.
     #[must_use]
-    pub fn bounds(&self, tp: Tp) -> Bounds {
+    pub fn bounds(&self, tp: TopicPartition) -> Bounds {
         let partition = self.partitions.get(&tp);
         Bounds {
-            promised: partition.map_or(0, |partition| partition.promised_end),
+            committed: partition.map_or(0, |partition| partition.committed_end),
             deleted: partition.map_or(0, |partition| partition.deleted_end),
         }
     }
 
-    /// A record is known to stand at an offset: told by an acknowledgement or a poll.
-    fn stands(&mut self, tp: Tp, offset: i64, id: RecordId) {
+    /// An acknowledgement or a poll shows that record `id` is at `offset`.
+    fn observe_record(&mut self, tp: TopicPartition, offset: i64, id: RecordId) {
         let partition = self.partitions.entry(tp).or_default();
         let before = partition.put(offset, id);
         if let Some(other) = before.filter(|other| *other != id) {
@@ -475,12 +489,12 @@ impl Checker {
         if send.to != tp {
             return;
         }
-        let (place, attempts) = (send.place, send.attempts);
-        match place {
-            None => send.place = Some(offset),
-            Some(place) if place == offset => {}
-            Some(place) if self.may_be_forgotten(tp, place) => {}
-            Some(place) => {
+        let (first_offset, attempts) = (send.first_offset, send.attempts);
+        match first_offset {
+            None => send.first_offset = Some(offset),
+            Some(first_offset) if first_offset == offset => {}
+            Some(first_offset) if self.may_be_forgotten(tp, first_offset) => {}
+            Some(first_offset) => {
                 if idempotent || attempts <= 1 {
                     let kind = if idempotent {
                         "an idempotent"
@@ -488,49 +502,49 @@ impl Checker {
                         "a plain"
                     };
                     self.violate_of(
-                        tp.at_both(place, offset),
+                        tp.at_both(first_offset, offset),
                         Invariant::Duplicate,
-                        format!("{id} of {kind} producer, sent {attempts} times, is in {tp} at both {place} and {offset}"),
+                        format!("{id} of {kind} producer, sent {attempts} times, is in {tp} at both {first_offset} and {offset}"),
                     );
                 }
             }
         }
     }
 
-    /// The process of a machine was killed: what was written survives.
+    /// The process of a machine crashed: written records survive.
     pub fn process_crashed(&mut self, machine: MachineId) {
-        self.door_closes(machine);
-        let there = self.partitions.iter();
-        let ends: Vec<(Tp, i64)> = there
+        self.process_ended(machine);
+        let hosted = self.partitions.iter();
+        let ends: Vec<(TopicPartition, i64)> = hosted
             .filter(|(tp, _)| self.is_on(machine, **tp))
-            .map(|(tp, partition)| (*tp, partition.promised_end.max(partition.written_end)))
+            .map(|(tp, partition)| (*tp, partition.committed_end.max(partition.written_end)))
             .collect();
         self.forget_beyond(&ends);
     }
 
-    /// The power of a machine failed: what was promised survives.
+    /// A machine lost power: only committed records must survive.
     pub fn power_failed(&mut self, machine: MachineId) {
         self.roll_back_single_node();
-        self.door_closes(machine);
-        let there = self.partitions.keys();
-        let there: Vec<Tp> = there
+        self.process_ended(machine);
+        let hosted = self.partitions.keys();
+        let hosted: Vec<TopicPartition> = hosted
             .filter(|tp| self.is_on(machine, **tp))
             .copied()
             .collect();
         let mut ends = Vec::new();
-        for tp in there {
+        for tp in hosted {
             if let Some(partition) = self.partitions.get_mut(&tp) {
-                partition.written_end = partition.promised_end;
-                ends.push((tp, partition.promised_end));
+                partition.written_end = partition.committed_end;
+                ends.push((tp, partition.committed_end));
             }
         }
         self.forget_beyond(&ends);
     }
 
-    fn forget_beyond(&mut self, ends: &[(Tp, i64)]) {
+    fn forget_beyond(&mut self, ends: &[(TopicPartition, i64)]) {
         for (tp, end) in ends {
             let partition = self.partitions.entry(*tp).or_default();
-            for id in partition.cut(*end) {
+            for id in partition.truncate(*end) {
                 let send = self.send(id);
                 if send.to != *tp {
                     continue;
@@ -538,8 +552,8 @@ impl Checker {
                 if matches!(send.state, SendState::Acked { .. }) {
                     send.state = SendState::Unknown;
                 }
-                send.place = send.place.filter(|place| place < end);
-                send.stamped = send.stamped.filter(|_| send.place.is_some());
+                send.first_offset = send.first_offset.filter(|first_offset| first_offset < end);
+                send.stamped = send.stamped.filter(|_| send.first_offset.is_some());
             }
         }
     }

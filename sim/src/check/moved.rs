@@ -17,7 +17,7 @@ pub fn equals_original(disk: &Disk, source: usize, log: &LogView<'_>) -> Result<
             .any(|end| name.ends_with(end))
     };
     let (copies, originals) = (
-        disk.lasting(log.dir, &dir),
+        disk.durable_files(log.dir, &dir),
         disk.list(source, &[&dir]).unwrap_or_default(),
     );
     let names = originals

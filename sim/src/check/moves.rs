@@ -1,4 +1,4 @@
-//! What the metadata says about throttles and cordons, read without the node's code.
+//! Reads throttles and cordons from the metadata, without the node's code.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! The state of groups equals the replay of `__consumer_offsets`: what a coordinator believes against what the next one will load.
+//! Checks that a group coordinator's state equals the replay of `__consumer_offsets`, which the next coordinator will load.
 //!
-//! Reads the log from the simulated disk as any process would see it now, replays it with every rule of the core in force, and compares
-//! everything that is to outlive the coordinator. Owns no state.
+//! Reads the log from the simulated disk as a process would see it now, replays it with all mutants disabled, and compares all state that must
+//! survive a failover. Owns no state.
 
 use std::collections::BTreeMap;
 
@@ -12,31 +12,31 @@ use trialog_core::ids::{Offset, PartitionIndex};
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::node::Node;
 use trialog_core::wire::{GroupRecordKey, Reader, batch};
-use trialog_core::work::{self, Facts, Job};
+use trialog_core::work::{self, Job, JobResult};
 
-use super::About;
-use crate::client::group_in;
+use super::Subject;
+use crate::client::group_number;
 use crate::disk::Disk;
 
-/// Compares each coordinator that serves with the log of its partition, where all that it knows is written.
+/// Compares each active coordinator with the log of its partition, if all its records are written.
 ///
 /// # Errors
-/// Whose state differs and where, or why the log cannot be replayed.
-pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (About, String)> {
+/// The group whose state differs and the difference, or why the log cannot be replayed.
+pub fn equals_replay(disk: &Disk, node: &Node) -> Result<(), (Subject, String)> {
     for (partition, end, groups) in node.groups().machines() {
         let topic = node.image().topics.id(OFFSETS_TOPIC);
         let replica = topic.and_then(|topic| node.partitions().find(topic, partition));
-        let view = replica.and_then(|own| node.store().view(own.log));
+        let view = replica.and_then(|replica| node.store().view(replica.log));
         let log = log(disk, view.map(|view| view.dir), partition, end);
         let start = view.map_or(Offset(0), |view| view.start);
-        if let Some(replayed) = replay(log, start, end).map_err(|why| (About::Node, why))? {
+        if let Some(replayed) = replay(log, start, end).map_err(|why| (Subject::Node, why))? {
             compare(partition, &persistent(&replayed), &persistent(groups))?;
         }
     }
     Ok(())
 }
 
-/// The whole batches of a partition's log.
+/// The complete batches of a partition's log below `end`, by segment.
 fn log(disk: &Disk, serving: Option<usize>, partition: PartitionIndex, end: Offset) -> Vec<Bytes> {
     let dir = format!("__consumer_offsets-{}", partition.0);
     // A move leaves the original behind for a moment.
@@ -53,25 +53,25 @@ fn log(disk: &Disk, serving: Option<usize>, partition: PartitionIndex, end: Offs
     let segments = names
         .iter()
         .filter_map(|name| disk.content(root, &[&dir], name));
-    let whole = segments.map(|segment| {
+    let prefixes = segments.map(|segment| {
         let segment = Bytes::copy_from_slice(segment);
         let batches = batch::batches(&segment).map_while(Result::ok);
-        let whole = batches
+        let ends = batches
             .take_while(|view| view.header.last_offset() < end)
             .take_while(|view| view.header.crc == batch::checksum(&view.bytes))
             .map(|view| view.at + view.bytes.len());
-        let whole = whole.last().unwrap_or(0);
-        segment.slice(..whole)
+        let len = ends.last().unwrap_or(0);
+        segment.slice(..len)
     });
-    whole.collect()
+    prefixes.collect()
 }
 
-/// What the next coordinator will load; `None` if the log does not reach to `end` yet.
+/// The state that the next coordinator will load; `None` if the log does not reach `end` yet.
 fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>, String> {
     let mut groups = Groups::default();
     let mut reached = Offset(0);
     for block in log {
-        let Facts::Unpacked(unpacked) = work::run(Job::Unpack { block }) else {
+        let JobResult::Unpacked(unpacked) = work::run(Job::Unpack { block }) else {
             return Err("the offsets log could not be decoded".to_owned());
         };
         for batch in unpacked.map_err(|fault| fault.message)? {
@@ -96,7 +96,7 @@ fn replay(log: Vec<Bytes>, start: Offset, end: Offset) -> Result<Option<Groups>,
     Ok((reached == end).then_some(groups))
 }
 
-/// What outlives the coordinator, by key.
+/// The state that survives a failover, as record values by key.
 fn persistent(groups: &Groups) -> BTreeMap<Bytes, Option<Bytes>> {
     let mut all = BTreeMap::new();
     let mut after = None;
@@ -111,42 +111,42 @@ fn compare(
     partition: PartitionIndex,
     replayed: &BTreeMap<Bytes, Option<Bytes>>,
     state: &BTreeMap<Bytes, Option<Bytes>>,
-) -> Result<(), (About, String)> {
+) -> Result<(), (Subject, String)> {
     let mut keys = replayed.keys().chain(state.keys());
     let differs = keys.find(|key| replayed.get(*key) != state.get(*key));
     differs.map_or(Ok(()), |key| {
-        let told = |who: &str, side: &BTreeMap<Bytes, Option<Bytes>>| match side.get(key) {
-            Some(Some(value)) => format!("{who} has {}", value_in_words(key, value)),
-            Some(None) | None => format!("{who} has nothing"),
+        let describe = |source: &str, side: &BTreeMap<Bytes, Option<Bytes>>| match side.get(key) {
+            Some(Some(value)) => format!("{source} has {}", describe_value(key, value)),
+            Some(None) | None => format!("{source} has nothing"),
         };
-        // What is short stands first.
-        let mut sides = [told("the log", replayed), told("the state", state)];
+        // The shorter description comes first.
+        let mut sides = [describe("the log", replayed), describe("the state", state)];
         sides.sort_by_key(String::len);
         let message = format!(
             "the state of __consumer_offsets-{partition} differs from a replay of its log: for {} {}",
-            key_in_words(key),
+            describe_key(key),
             sides.join(", ")
         );
         Err((group_of(key), message))
     })
 }
 
-/// Every key has a version, and the name of its group after that.
-fn group_of(key: &Bytes) -> About {
+/// Every key starts with a version, followed by the group id.
+fn group_of(key: &Bytes) -> Subject {
     let mut reader = Reader::new(key.clone());
     let name = reader
         .int16("the version")
         .and_then(|_| reader.string(false, "the group"));
-    let number = name.ok().and_then(|name| group_in(&name));
-    number.map_or(About::Node, |group| About::Group(group, None))
+    let number = name.ok().and_then(|name| group_number(&name));
+    number.map_or(Subject::Node, |group| Subject::Group(group, None))
 }
 
-fn key_in_words(key: &Bytes) -> String {
+fn describe_key(key: &Bytes) -> String {
     GroupRecordKey::decode(key.clone())
         .map_or_else(|_| format!("{key:?}"), |key| format!("{key:?}"))
 }
 
-fn value_in_words(key: &Bytes, value: &Bytes) -> String {
+fn describe_value(key: &Bytes, value: &Bytes) -> String {
     let decoded = GroupRecordKey::decode(key.clone())
         .and_then(|key| key.decode_value(value.clone()))
         .map(|(value, _)| format!("{value:?}"));

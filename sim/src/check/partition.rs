@@ -1,24 +1,25 @@
-//! The model of one partition: what stands at which offset, and how far the promises reach.
+//! The model of one partition: the record at each offset, and the offsets up to which records are guaranteed.
 //!
-//! Owns no rule about clients; a lookup's answer is judged here because it is about this list alone.
+//! Owns no rule about clients. Timestamp lookups are checked here because they depend only on this list.
 
 use std::collections::BTreeMap;
 
-use super::{Bounds, RecordId, Tp};
+use super::{Bounds, RecordId, TopicPartition};
 
-/// What a client knows of one partition's log.
+/// The log of one partition, as clients know it.
 ///
-/// `promised_end` and `deleted_end` never go back; `written_end` falls to it in a power cut.
+/// `committed_end` and `deleted_end` go back only after a permitted rollback, or a lost deletion. A power loss resets `written_end` to
+/// `committed_end`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PartitionModel {
     cells: Vec<Option<RecordId>>,
-    /// Everything below survives everything.
-    pub(super) promised_end: i64,
-    /// Everything below survives a killed process.
+    /// Records below this offset survive every fault.
+    pub(super) committed_end: i64,
+    /// Records below this offset survive a process crash.
     pub(super) written_end: i64,
-    /// Everything below may be deleted.
+    /// Records below this offset may be deleted.
     pub(super) delete_limit: i64,
-    /// Everything below is deleted for ever: somebody was told so.
+    /// Records below this offset must stay deleted, because a response confirmed their deletion.
     pub(super) deleted_end: i64,
     /// Eligible leader replicas that were fenced during a deletion, each with `deleted_end` before that deletion.
     pub(super) missed_deletions: BTreeMap<i32, i64>,
@@ -26,9 +27,9 @@ pub(super) struct PartitionModel {
     pub(super) start_at_rejection: i64,
     /// The first and the last offset that was read of each leader epoch.
     pub(super) epochs: BTreeMap<i32, (i64, i64)>,
-    /// Answers to judge again when more is known.
+    /// Lookups to check again when more records are known.
     pub(super) lookups: Vec<Lookup>,
-    /// What the fresh consumer read in the end.
+    /// The range of offsets that the final consumer read.
     pub(super) final_range: Option<(i64, i64)>,
 }
 
@@ -37,7 +38,7 @@ fn cell(offset: i64) -> usize {
 }
 
 impl PartitionModel {
-    /// Sets what stands at `offset` and returns what stood there.
+    /// Stores `id` at `offset` unless that offset has a record, and returns the previous record.
     pub(super) fn put(&mut self, offset: i64, id: RecordId) -> Option<RecordId> {
         let at = cell(offset);
         if self.cells.len() <= at {
@@ -50,13 +51,13 @@ impl PartitionModel {
         before
     }
 
-    /// Forgets what stands at `end` and beyond, and returns it.
-    pub(super) fn cut(&mut self, end: i64) -> Vec<RecordId> {
+    /// Removes and returns the records at and above `end`.
+    pub(super) fn truncate(&mut self, end: i64) -> Vec<RecordId> {
         let end = cell(end).min(self.cells.len());
         self.cells.drain(end..).flatten().collect()
     }
 
-    /// What stands where, in order, without the holes.
+    /// The known records with their offsets, in order.
     pub(super) fn known(&self) -> impl Iterator<Item = (i64, RecordId)> {
         (0_i64..)
             .zip(&self.cells)
@@ -64,7 +65,7 @@ impl PartitionModel {
     }
 }
 
-/// What a lookup by timestamp asked for.
+/// The target of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The first record that is not older than this, in milliseconds.
@@ -73,36 +74,36 @@ pub enum Target {
     Greatest,
 }
 
-/// A lookup by timestamp and its answer.
+/// A lookup by timestamp and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lookup {
-    /// In which partition.
-    pub tp: Tp,
-    /// For what.
+    /// The partition.
+    pub tp: TopicPartition,
+    /// The requested timestamp.
     pub target: Target,
-    /// The answer: offset and timestamp; `None` if there is no such record.
-    pub answer: Option<(i64, i64)>,
-    /// What was promised when the request left: records from there on need not be considered.
+    /// The returned offset and timestamp; `None` if no record was found.
+    pub response: Option<(i64, i64)>,
+    /// The bounds when the request was sent. The broker may ignore records that were not committed by then.
     pub bounds: Bounds,
-    /// Records below may have been deleted when the answer came.
+    /// Records below this offset may have been deleted when the response arrived.
     pub delete_limit: i64,
 }
 
 impl Lookup {
-    /// Judges the answer against what is known: `(offset, timestamp)` in order of offsets.
-    pub(super) fn fault(&self, known: impl Iterator<Item = (i64, i64)>) -> Option<String> {
-        let said = match self.answer {
+    /// Checks the response against the `known` records, given as `(offset, timestamp)` in offset order.
+    pub(super) fn violation(&self, known: impl Iterator<Item = (i64, i64)>) -> Option<String> {
+        let returned_text = match self.response {
             Some((offset, timestamp)) => format!("offset {offset} with timestamp {timestamp}"),
             None => "no record".to_owned(),
         };
         let complain = |what: String| {
             Some(format!(
-                "{}: ListOffsets for {:?} returned {said}, but {what}",
+                "{}: ListOffsets for {:?} returned {returned_text}, but {what}",
                 self.tp, self.target
             ))
         };
         // As in Kafka the greatest timestamp may be that of a deleted record.
-        if let (Target::AtLeast(target), Some((offset, timestamp))) = (self.target, self.answer) {
+        if let (Target::AtLeast(target), Some((offset, timestamp))) = (self.target, self.response) {
             if timestamp < target {
                 return complain("that is older".to_owned());
             }
@@ -111,8 +112,8 @@ impl Lookup {
             }
         }
         for (offset, timestamp) in known {
-            if let Some((_, answered)) = self.answer.filter(|(at, _)| *at == offset) {
-                if answered != timestamp {
+            if let Some((_, returned)) = self.response.filter(|(at, _)| *at == offset) {
+                if returned != timestamp {
                     return complain(format!("the record at {offset} has {timestamp}"));
                 }
                 continue;
@@ -120,17 +121,17 @@ impl Lookup {
             if offset < self.delete_limit {
                 continue;
             }
-            let overlooked = match (self.target, self.answer) {
-                (Target::AtLeast(target), Some((answer, _))) => {
-                    offset < answer && timestamp >= target
+            let overlooked = match (self.target, self.response) {
+                (Target::AtLeast(target), Some((returned, _))) => {
+                    offset < returned && timestamp >= target
                 }
                 (Target::AtLeast(target), None) => {
-                    offset < self.bounds.promised && timestamp >= target
+                    offset < self.bounds.committed && timestamp >= target
                 }
                 (Target::Greatest, Some((_, greatest))) => {
-                    offset < self.bounds.promised && timestamp > greatest
+                    offset < self.bounds.committed && timestamp > greatest
                 }
-                (Target::Greatest, None) => offset < self.bounds.promised,
+                (Target::Greatest, None) => offset < self.bounds.committed,
             };
             if overlooked {
                 return complain(format!("the record at {offset} has {timestamp}"));

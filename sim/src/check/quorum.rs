@@ -1,7 +1,7 @@
-//! The metadata quorum, judged by what nodes say to each other and by what is on their disks (KIP-595).
+//! Checks the metadata quorum from the messages between nodes and the contents of their disks (KIP-595).
 //!
-//! One leader an epoch. What a leader has told to be committed is never lost or changed: every log of a node that knows it has the same
-//! batches there, and a majority has all of them. Owns what was said; never looks into the memory of a node.
+//! An epoch has one leader. A batch that a leader has reported as committed is never lost or changed: every node that knows of the commit has
+//! the same batches up to it, and a majority has all of them. Owns the history of these messages; never reads a node's memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,46 +24,46 @@ use crate::net::MachineId;
 
 /// The topic of the metadata log, for requests that name topics.
 const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Bytes of a frame's length.
+/// The size of a frame's length prefix.
 const LENGTH: usize = 4;
 
-/// A request that waits for its answer.
+/// A request that has no response yet.
 #[derive(Clone, Debug)]
-struct Waiting {
+struct InFlight {
     header: RequestHeader,
-    /// Of a Fetch of the metadata log: whose node asks, and from which offset on.
+    /// For a Fetch of the metadata log, the sender's node id and the fetch offset.
     fetches: Option<(i32, i64)>,
 }
 
-/// What a batch is known by.
+/// Identifies the contents of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct Fingerprint {
     last: Offset,
     epoch: i32,
     crc: u32,
 }
 
-/// What is known of the quorum.
+/// The model of the quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Quorum {
-    waiting: BTreeMap<ConnId, VecDeque<Waiting>>,
-    /// Who leads each epoch, and where that was said first.
+    in_flight: BTreeMap<ConnId, VecDeque<InFlight>>,
+    /// The leader of each epoch, and the message or log that first named it.
     leaders: BTreeMap<i32, (i32, String)>,
-    /// Below which offset the log of each machine is known to be committed.
+    /// The offset below which each machine's log is known to be committed.
     known: BTreeMap<MachineId, i64>,
-    /// The committed batches by their first offset, each as it was first seen.
-    committed: BTreeMap<Offset, Stamp>,
+    /// The committed batches by base offset, each as it was first seen.
+    committed: BTreeMap<Offset, Fingerprint>,
 }
 
-pub(super) fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
+pub(super) fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
     let frame = parts.to_bytes().slice(LENGTH..);
-    let answer = decode_response::<R>(frame, version).ok();
-    answer.map(|(_, body)| body)
+    let response = decode_response::<R>(frame, version).ok();
+    response.map(|(_, body)| body)
 }
 
 impl Quorum {
-    /// A node is given a request of another one. Returns what it asks for.
-    pub fn request_comes(
+    /// A node receives a request from another node. Returns the request's API.
+    pub fn request_received(
         &mut self,
         conn: ConnId,
         frame: &Bytes,
@@ -87,10 +87,10 @@ impl Quorum {
             ApiKey::BeginQuorumEpoch => {
                 let body = BeginQuorumEpochRequest::decode(&mut reader, version).ok();
                 let topics = body.into_iter().flat_map(|body| body.topics);
-                for told in topics.flat_map(|topic| topic.partitions) {
-                    self.leads(
-                        told.leader_epoch,
-                        told.leader_id,
+                for partition in topics.flat_map(|topic| topic.partitions) {
+                    self.note_leader(
+                        partition.leader_epoch,
+                        partition.leader_id,
                         "BeginQuorumEpoch",
                         checker,
                     );
@@ -99,81 +99,96 @@ impl Quorum {
             ApiKey::EndQuorumEpoch => {
                 let body = EndQuorumEpochRequest::decode(&mut reader, version).ok();
                 let topics = body.into_iter().flat_map(|body| body.topics);
-                for told in topics.flat_map(|topic| topic.partitions) {
-                    self.leads(told.leader_epoch, told.leader_id, "EndQuorumEpoch", checker);
+                for partition in topics.flat_map(|topic| topic.partitions) {
+                    self.note_leader(
+                        partition.leader_epoch,
+                        partition.leader_id,
+                        "EndQuorumEpoch",
+                        checker,
+                    );
                 }
             }
             _ => {}
         }
-        let waiting = self.waiting.entry(conn).or_default();
-        waiting.push_back(Waiting { header, fetches });
+        let in_flight = self.in_flight.entry(conn).or_default();
+        in_flight.push_back(InFlight { header, fetches });
         Some(api)
     }
 
-    /// The node of `machine` answers another one.
-    pub fn answer_leaves(
+    /// The node of `machine` responds to another node.
+    pub fn response_sent(
         &mut self,
         machine: MachineId,
         conn: ConnId,
         parts: &Parts,
         checker: &mut Checker,
     ) {
-        let waiting = self.waiting.get_mut(&conn).and_then(VecDeque::pop_front);
-        let Some(Waiting { header, fetches }) = waiting else {
+        let in_flight = self.in_flight.get_mut(&conn).and_then(VecDeque::pop_front);
+        let Some(InFlight { header, fetches }) = in_flight else {
             return;
         };
         let version = header.version;
-        let mut told = Vec::new();
+        let mut claims = Vec::new();
         match header.api {
             ApiKey::Vote => {
-                let topics = answer::<VoteRequest>(parts, version).map(|body| body.topics);
-                let partitions = topics.into_iter().flatten().flat_map(|of| of.partitions);
-                told.extend(partitions.map(|one| (one.leader_epoch, one.leader_id)));
+                let topics = response_body::<VoteRequest>(parts, version).map(|body| body.topics);
+                let partitions = topics
+                    .into_iter()
+                    .flatten()
+                    .flat_map(|topic| topic.partitions);
+                claims.extend(
+                    partitions.map(|partition| (partition.leader_epoch, partition.leader_id)),
+                );
             }
             ApiKey::BeginQuorumEpoch => {
-                let body = answer::<BeginQuorumEpochRequest>(parts, version);
+                let body = response_body::<BeginQuorumEpochRequest>(parts, version);
                 let partitions = body.into_iter().flat_map(|body| body.topics);
-                let partitions = partitions.flat_map(|of| of.partitions);
-                told.extend(partitions.map(|one| (one.leader_epoch, one.leader_id)));
+                let partitions = partitions.flat_map(|topic| topic.partitions);
+                claims.extend(
+                    partitions.map(|partition| (partition.leader_epoch, partition.leader_id)),
+                );
             }
             ApiKey::EndQuorumEpoch => {
-                let body = answer::<EndQuorumEpochRequest>(parts, version);
+                let body = response_body::<EndQuorumEpochRequest>(parts, version);
                 let partitions = body.into_iter().flat_map(|body| body.topics);
-                let partitions = partitions.flat_map(|of| of.partitions);
-                told.extend(partitions.map(|one| (one.leader_epoch, one.leader_id)));
+                let partitions = partitions.flat_map(|topic| topic.partitions);
+                claims.extend(
+                    partitions.map(|partition| (partition.leader_epoch, partition.leader_id)),
+                );
             }
             ApiKey::FetchSnapshot => {
-                let body = answer::<FetchSnapshotRequest>(parts, version);
+                let body = response_body::<FetchSnapshotRequest>(parts, version);
                 let partitions = body.into_iter().flat_map(|body| body.topics);
                 let leaders = partitions
-                    .flat_map(|of| of.partitions)
-                    .map(|one| one.current_leader);
-                told.extend(leaders.map(|leader| (leader.leader_epoch, leader.leader_id)));
+                    .flat_map(|topic| topic.partitions)
+                    .map(|partition| partition.current_leader);
+                claims.extend(leaders.map(|leader| (leader.leader_epoch, leader.leader_id)));
             }
             ApiKey::Fetch => {
-                let body = answer::<FetchRequest>(parts, version);
+                let body = response_body::<FetchRequest>(parts, version);
                 let topics = body.into_iter().flat_map(|body| body.responses);
                 let of_log = topics.filter(|topic| is_metadata(&topic.topic, topic.topic_id));
-                for one in of_log.flat_map(|topic| topic.partitions) {
-                    let leader = &one.current_leader;
-                    told.push((leader.leader_epoch, leader.leader_id));
-                    let goes_on = one.diverging_epoch.epoch < 0 && one.snapshot_id.end_offset < 0;
+                for partition in of_log.flat_map(|topic| topic.partitions) {
+                    let leader = &partition.current_leader;
+                    claims.push((leader.leader_epoch, leader.leader_id));
+                    let is_consistent =
+                        partition.diverging_epoch.epoch < 0 && partition.snapshot_id.end_offset < 0;
                     if let Some((node, from)) = fetches
-                        && one.error_code == ErrorCode::NONE
-                        && goes_on
+                        && partition.error_code == ErrorCode::NONE
+                        && is_consistent
                     {
-                        self.is_committed(machine, one.high_watermark);
-                        // Only up to there the follower is known to have the log of its leader.
+                        self.note_committed(machine, partition.high_watermark);
+                        // The follower's log is known to match its leader's only up to the fetch offset.
                         if let Some(follower) = machine_of(node) {
-                            self.is_committed(follower, one.high_watermark.min(from));
+                            self.note_committed(follower, partition.high_watermark.min(from));
                         }
                     }
                 }
             }
             _ => {}
         }
-        for (epoch, leader) in told {
-            self.leads(
+        for (epoch, leader) in claims {
+            self.note_leader(
                 epoch,
                 leader,
                 &format!("a response to {:?}", header.api),
@@ -182,27 +197,27 @@ impl Quorum {
         }
     }
 
-    fn is_committed(&mut self, machine: MachineId, end: i64) {
+    fn note_committed(&mut self, machine: MachineId, end: i64) {
         let known = self.known.entry(machine).or_default();
         *known = end.max(*known);
     }
 
-    /// Somebody says who leads an epoch; nobody does if it is no node's id.
-    fn leads(&mut self, epoch: i32, leader: i32, said_by: &str, checker: &mut Checker) {
+    /// `source` names the leader of an epoch. A negative id means that it knows none.
+    fn note_leader(&mut self, epoch: i32, leader: i32, source: &str, checker: &mut Checker) {
         if leader < 0 {
             return;
         }
-        let first = || (leader, said_by.to_owned());
+        let first = || (leader, source.to_owned());
         let (known, before) = self.leaders.entry(epoch).or_insert_with(first);
         if *known != leader {
             let message = format!(
-                "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {said_by}"
+                "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {source}"
             );
             checker.violate(Invariant::LeaderEpoch, message);
         }
     }
 
-    /// Compares the metadata logs of all machines with what was said, and with each other. `is_majority` takes the machines that have a batch.
+    /// Compares the metadata logs of all machines with the messages, and with each other. `is_majority` takes the machines that have a batch.
     pub fn audit(
         &mut self,
         disks: &[&Disk],
@@ -214,8 +229,8 @@ impl Quorum {
             let node = machine + 1;
             for view in log {
                 if let Some(leader) = leader_in(view) {
-                    let place = format!("the log of node {node}");
-                    self.leads(view.header.leader_epoch.0, leader, &place, checker);
+                    let source = format!("the log of node {node}");
+                    self.note_leader(view.header.leader_epoch.0, leader, &source, checker);
                 }
             }
             let end = self.known.get(&machine).copied().unwrap_or(0);
@@ -223,16 +238,20 @@ impl Quorum {
                 .iter()
                 .take_while(|view| view.header.last_offset().0 < end);
             for view in known {
-                self.is_as_before(node, view, checker);
+                self.check_unchanged(node, view, checker);
             }
         }
-        let Some((base, stamp)) = self.committed.last_key_value() else {
+        let Some((base, fingerprint)) = self.committed.last_key_value() else {
             return;
         };
-        let having =
-            Vec::from_iter((0..disks.len()).filter(|at| has(disks[*at], &logs[*at], *base, stamp)));
+        let having = Vec::from_iter(
+            (0..disks.len()).filter(|at| has(disks[*at], &logs[*at], *base, fingerprint)),
+        );
         if !is_majority(&having) {
-            let (last, nodes) = (stamp.last, Vec::from_iter(having.iter().map(|at| at + 1)));
+            let (last, nodes) = (
+                fingerprint.last,
+                Vec::from_iter(having.iter().map(|at| at + 1)),
+            );
             let message = format!(
                 "the metadata up to offset {last} was committed, but only the nodes {nodes:?} have it, which are no majority of the voters"
             );
@@ -240,27 +259,27 @@ impl Quorum {
         }
     }
 
-    /// Does each of these disks have the last batch that is known to be committed?
+    /// Whether each of these disks has the last batch that is known to be committed.
     pub fn is_held_by_all(&self, disks: &[&Disk]) -> bool {
         let last = self.committed.last_key_value();
-        last.is_none_or(|(base, stamp)| {
+        last.is_none_or(|(base, fingerprint)| {
             let mut disks = disks.iter();
-            disks.all(|disk| has(disk, &log(disk), *base, stamp))
+            disks.all(|disk| has(disk, &log(disk), *base, fingerprint))
         })
     }
 
-    /// A committed batch in the log of a node is the one that was there before, in whichever log.
-    fn is_as_before(&mut self, node: usize, view: &BatchView, checker: &mut Checker) {
-        let (base, stamp) = (view.header.base_offset, stamp_of(view));
-        let before = self.committed.range(..=stamp.last).next_back();
+    /// Checks that a committed batch equals the one first seen at its offsets, in any node's log.
+    fn check_unchanged(&mut self, node: usize, view: &BatchView, checker: &mut Checker) {
+        let (base, fingerprint) = (view.header.base_offset, fingerprint_of(view));
+        let before = self.committed.range(..=fingerprint.last).next_back();
         match before.filter(|(_, before)| before.last >= base) {
             None => {
-                self.committed.insert(base, stamp);
+                self.committed.insert(base, fingerprint);
             }
-            Some((at, before)) if (*at, *before) != (base, stamp) => {
+            Some((at, before)) if (*at, *before) != (base, fingerprint) => {
                 let message = format!(
                     "the committed metadata at offset {base} has changed: it was a batch of epoch {} at offset {at}, and node {node} now has a different one of epoch {}",
-                    before.epoch, stamp.epoch
+                    before.epoch, fingerprint.epoch
                 );
                 checker.violate(Invariant::InconsistentOffset, message);
             }
@@ -269,26 +288,26 @@ impl Quorum {
     }
 }
 
-/// Is this batch on the disk with this metadata log, or in a snapshot?
-fn has(disk: &Disk, log: &[BatchView], base: Offset, stamp: &Stamp) -> bool {
+/// Whether the batch is in this metadata log, or covered by a snapshot on its disk.
+fn has(disk: &Disk, log: &[BatchView], base: Offset, fingerprint: &Fingerprint) -> bool {
     let mut log = log.iter();
-    log.any(|view| view.header.base_offset == base && stamp_of(view) == *stamp)
-        || snapshot_end(disk).is_some_and(|end| end > stamp.last)
+    log.any(|view| view.header.base_offset == base && fingerprint_of(view) == *fingerprint)
+        || snapshot_end(disk).is_some_and(|end| end > fingerprint.last)
 }
 
 fn is_metadata(name: &str, id: Uuid) -> bool {
     name == METADATA_TOPIC || id == Uuid::METADATA_TOPIC
 }
 
-fn stamp_of(view: &BatchView) -> Stamp {
-    Stamp {
+fn fingerprint_of(view: &BatchView) -> Fingerprint {
+    Fingerprint {
         last: view.header.last_offset(),
         epoch: view.header.leader_epoch.0,
         crc: view.header.crc,
     }
 }
 
-/// The whole batches of a machine's metadata log.
+/// The intact batches of a machine's metadata log.
 pub(crate) fn log(disk: &Disk) -> Vec<BatchView> {
     let root = root(disk);
     let segments = root.map(|root| segments(disk, root)).unwrap_or_default();
@@ -323,17 +342,17 @@ fn leader_in(view: &BatchView) -> Option<i32> {
     })
 }
 
-/// One past the last offset that a whole snapshot covers.
+/// One past the last offset that an intact snapshot covers.
 fn snapshot_end(disk: &Disk) -> Option<Offset> {
     let root = root(disk)?;
     let names = disk.list(root, &[METADATA_LOG])?;
-    let whole = names.iter().filter_map(|name| {
+    let ends = names.iter().filter_map(|name| {
         let id = SnapshotId::from_file_name(name)?;
         let content = disk.content(root, &[METADATA_LOG], name)?;
         Checkpoint::decode(&Bytes::copy_from_slice(content)).ok()?;
         Some(id.end)
     });
-    whole.max()
+    ends.max()
 }
 
 #[cfg(test)]

@@ -1,45 +1,45 @@
-//! What readers saw: records, high watermarks, the ends of logs, lookups.
+//! Checks what readers observe: records, high watermarks, log start and end offsets, and lookups.
 //!
-//! Owns the rules about one answer, and what an answer adds to the model.
+//! Owns the rules for a single response, and adds its contents to the model.
 
 use trialog_core::wire::batch::Compression;
 
-use super::{Bounds, Checker, Invariant, Lookup, RecordId, SendState, Tp};
+use super::{Bounds, Checker, Invariant, Lookup, RecordId, SendState, TopicPartition};
 
-/// A record as a consumer got it.
+/// A record as a consumer received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Polled {
     /// Its offset.
     pub offset: i64,
-    /// Who it is; `None` if its value is none of ours.
+    /// Its id; `None` if no simulated producer could have written its value.
     pub id: Option<RecordId>,
     /// Its timestamp in milliseconds.
     pub timestamp: i64,
     /// How its batch is compressed.
     pub codec: Compression,
-    /// Its batch says that the timestamp is the broker's.
+    /// Its batch has the timestamp type LogAppendTime.
     pub log_append_time: bool,
     /// The leader epoch that its batch was appended in.
     pub leader_epoch: i32,
 }
 
-/// What a partition's answer to a fetch said.
+/// The Fetch response for one partition.
 #[derive(Clone, Debug)]
 pub struct Poll {
-    /// Which partition.
-    pub tp: Tp,
-    /// The offset that was asked for.
+    /// The partition.
+    pub tp: TopicPartition,
+    /// The fetch offset.
     pub from: i64,
-    /// What was promised when the request left.
+    /// The bounds when the request was sent.
     pub bounds: Bounds,
-    /// The high watermark of the answer.
+    /// The high watermark in the response.
     pub high_watermark: i64,
-    /// The records from the offset on.
+    /// The records at and above the fetch offset.
     pub records: Vec<Polled>,
 }
 
 impl Checker {
-    /// A fetch brought an answer without error for one partition. `consumer` is for the sentence.
+    /// Checks a successful Fetch response for one partition. `consumer` names the client in violation messages.
     pub fn polled(&mut self, consumer: &str, poll: &Poll) {
         let tp = poll.tp;
         self.ledger.polled(poll);
@@ -50,13 +50,13 @@ impl Checker {
             return;
         }
         // A new leader may start with a lower high watermark. `check_high_watermark` covers replicated partitions within a leader epoch.
-        if poll.high_watermark < poll.bounds.promised && !self.is_copied(tp) {
+        if poll.high_watermark < poll.bounds.committed && !self.is_replicated(tp) {
             self.violate_of(
-                tp.at_both(poll.high_watermark, poll.bounds.promised - 1),
+                tp.at_both(poll.high_watermark, poll.bounds.committed - 1),
                 Invariant::Lost,
                 format!(
                     "{tp} ends at {} for {consumer}, but everything below {} was acknowledged by acks=all or read before the request",
-                    poll.high_watermark, poll.bounds.promised
+                    poll.high_watermark, poll.bounds.committed
                 ),
             );
             return;
@@ -94,13 +94,13 @@ impl Checker {
                 );
                 return;
             }
-            if !self.saw(consumer, tp, record) {
+            if !self.check_record(consumer, tp, record) {
                 return;
             }
         }
         // The high watermark covers every record that was read. The fetch offset proves nothing: a consumer may seek above it.
         let partition = self.partitions.entry(tp).or_default();
-        partition.promised_end = partition.promised_end.max(poll.high_watermark);
+        partition.committed_end = partition.committed_end.max(poll.high_watermark);
     }
 
     /// As [`Checker::polled`], for a consumer that continues at `next`.
@@ -113,7 +113,7 @@ impl Checker {
         self.skipped(consumer, poll.tp, end..next);
     }
 
-    fn saw(&mut self, consumer: &str, tp: Tp, record: &Polled) -> bool {
+    fn check_record(&mut self, consumer: &str, tp: TopicPartition, record: &Polled) -> bool {
         let known = record.id.filter(|id| {
             let producer = self.producers.get(id.producer as usize);
             producer.is_some_and(|producer| (id.nth as usize) < producer.sends.len())
@@ -138,7 +138,7 @@ impl Checker {
             );
             return false;
         }
-        if send.state == SendState::Refused {
+        if send.state == SendState::Rejected {
             self.violate_of(
                 tp.at(record.offset),
                 Invariant::RefusedRead,
@@ -149,7 +149,7 @@ impl Checker {
             );
             return false;
         }
-        self.stands(tp, record.offset, id);
+        self.observe_record(tp, record.offset, id);
         self.check_leader_ack(tp, record, id);
         self.read_in_epoch(consumer, tp, record);
         if record.log_append_time && send.to == tp {
@@ -159,7 +159,7 @@ impl Checker {
     }
 
     /// Leader epochs ascend along a log. KIP-101.
-    fn read_in_epoch(&mut self, consumer: &str, tp: Tp, record: &Polled) {
+    fn read_in_epoch(&mut self, consumer: &str, tp: TopicPartition, record: &Polled) {
         let (offset, epoch) = (record.offset, record.leader_epoch);
         let epochs = &mut self.partitions.entry(tp).or_default().epochs;
         let (first, last) = epochs.entry(epoch).or_insert((offset, offset));
@@ -178,47 +178,47 @@ impl Checker {
         }
     }
 
-    /// The leader epochs that records of a partition were read in, each with the last offset of them.
+    /// The leader epochs of the records that were read from a partition, each with the last offset read.
     #[must_use]
-    pub fn leader_epochs(&self, tp: Tp) -> Vec<(i32, i64)> {
+    pub fn leader_epochs(&self, tp: TopicPartition) -> Vec<(i32, i64)> {
         let epochs = self.partitions.get(&tp).map(|partition| &partition.epochs);
         let epochs = epochs.into_iter().flatten();
         epochs.map(|(epoch, (_, last))| (*epoch, *last)).collect()
     }
 
-    /// An answer said that the greatest leader epoch up to `asked` is `told`, and ends before `end`; records of `asked` up to
-    /// `last` had been read when it was asked for.
+    /// Checks an OffsetForLeaderEpoch response: the greatest epoch up to `requested` is `returned`, and its end offset is `end`. Records of
+    /// `requested` up to `last` had been read when the request was sent.
     pub fn epoch_ended(
         &mut self,
-        who: &str,
-        tp: Tp,
-        (asked, last): (i32, i64),
-        (told, end): (i32, i64),
+        reader: &str,
+        tp: TopicPartition,
+        (requested, last): (i32, i64),
+        (returned, end): (i32, i64),
     ) {
         self.operations += 1;
         let Some(partition) = self.partitions.get(&tp).filter(|_| !self.is_gone(tp.topic)) else {
             return;
         };
-        // Epochs whose records are all deleted are forgotten: the first one that is left begins where the log does.
-        let deleted = |offset: i64| offset <= partition.delete_limit || self.retains(tp);
-        let next = partition.epochs.range(asked + 1..).next();
+        // An epoch whose records are all deleted is dropped: the first remaining epoch begins at the log start offset.
+        let deleted = |offset: i64| offset <= partition.delete_limit || self.has_retention(tp);
+        let next = partition.epochs.range(requested + 1..).next();
         let too_far = next.is_some_and(|(_, (first, _))| end > *first) && !deleted(end);
-        let right = match told == asked {
+        let right = match returned == requested {
             true => end > last && !too_far,
-            false => told < asked && deleted(last + 1),
+            false => returned < requested && deleted(last + 1),
         };
         if !right {
             let epochs = partition.epochs.clone();
             self.violate_of(
                 tp.at(last),
                 Invariant::LeaderEpoch,
-                format!("{who} requested the end of leader epoch {asked} of {tp} and got epoch {told}, offset {end}, but records up to {last} were read in it, and later {epochs:?}"),
+                format!("{reader} requested the end of leader epoch {requested} of {tp} and got epoch {returned}, offset {end}, but records up to {last} were read in it, and later {epochs:?}"),
             );
         }
     }
 
-    /// What is not as it was sent, or as the topic's rules make it.
-    fn alteration(&self, tp: Tp, record: &Polled, id: RecordId) -> Option<String> {
+    /// Describes how a record differs from the one sent, allowing for the topic's compression and timestamp type.
+    fn alteration(&self, tp: TopicPartition, record: &Polled, id: RecordId) -> Option<String> {
         let producer = &self.producers[id.producer as usize];
         let send = &producer.sends[id.nth as usize];
         let rules = self.rules(tp.topic);
@@ -226,9 +226,9 @@ impl Checker {
             return Some("it was never sent".to_owned());
         }
         if send.to != tp {
-            // Sent by name to the topic that had it before, and never heard of again: it may arrive late.
+            // A record sent by name to an earlier topic of this name may arrive late, unless its only attempt was acknowledged.
             let settled = matches!(send.state, SendState::Acked { .. }) && send.attempts == 1;
-            if settled || !send.by_name || !self.may_stray(send.to, tp) {
+            if settled || !send.by_name || !self.may_reach_successor(send.to, tp) {
                 return Some(format!("it was sent to {}", send.to));
             }
         }
@@ -250,62 +250,68 @@ impl Checker {
             .then(|| format!("it has the timestamp {}, not {timestamp}", record.timestamp))
     }
 
-    /// The broker gave a record this append time: an answer or a batch said so.
+    /// A Produce response or a fetched batch reports this LogAppendTime for a record.
     pub fn stamped(&mut self, id: RecordId, timestamp: i64) {
         let send = self.send(id);
         let before = *send.stamped.get_or_insert(timestamp);
         if before != timestamp && send.attempts == 1 {
-            let (to, place) = (send.to, send.place);
+            let (to, first_offset) = (send.to, send.first_offset);
             self.violate_of(
-                place.map_or(to.into(), |place| to.at(place)),
+                first_offset.map_or(to.into(), |first_offset| to.at(first_offset)),
                 Invariant::Altered,
                 format!("{id} got the append time {before}, and now {timestamp}"),
             );
         }
     }
 
-    /// An answer said where a partition begins. What is below was deleted: somebody asked for it, or retention let it go.
-    pub fn begins(&mut self, who: &str, tp: Tp, start: i64, bounds: Bounds) {
+    /// Checks a reported log start offset. DeleteRecords or retention must explain the deletion of the records below it.
+    pub fn check_log_start(
+        &mut self,
+        reader: &str,
+        tp: TopicPartition,
+        start: i64,
+        bounds: Bounds,
+    ) {
         let limit = self.kept_from(tp);
         if self.is_gone(tp.topic) {
             return;
         }
         if start < bounds.deleted {
-            return self.undeleted(who, tp, start, bounds.deleted);
+            return self.undeleted(reader, tp, start, bounds.deleted);
         }
         if start <= limit {
             return;
         }
-        match self.gone_too_soon(tp, limit, start) {
+        match self.premature_deletion(tp, limit, start) {
             Some(why) => self.violate_of(
                 tp.at(start - 1),
                 Invariant::Lost,
-                format!("{tp} starts at {start} for {who}, but no request deleted records beyond {limit}{why}"),
+                format!("{tp} starts at {start} for {reader}, but no request deleted records beyond {limit}{why}"),
             ),
             None => self.may_delete(tp, start),
         }
     }
 
-    fn undeleted(&mut self, who: &str, tp: Tp, offset: i64, deleted: i64) {
+    fn undeleted(&mut self, reader: &str, tp: TopicPartition, offset: i64, deleted: i64) {
         self.violate_of(
             tp.at(offset),
             Invariant::Undeleted,
-            format!("{who} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before the request"),
+            format!("{reader} found {tp} at {offset}, although the deletion of everything below {deleted} was acknowledged before the request"),
         );
     }
 
-    /// May the next leader not know who wrote the record at `offset`? Who copies a log after the record was deleted learns only of what is
-    /// left, as with Kafka.
-    pub(super) fn may_be_forgotten(&self, tp: Tp, offset: i64) -> bool {
+    /// Whether the next leader may lack the producer state of the record at `offset`. As in Kafka, a follower that replicates a log after the
+    /// record was deleted learns only of the remaining batches.
+    pub(super) fn may_be_forgotten(&self, tp: TopicPartition, offset: i64) -> bool {
         let kept = self.kept_from(tp);
-        let is_deleted = offset < kept || self.gone_too_soon(tp, kept, offset + 1).is_none();
-        self.is_copied(tp) && is_deleted
+        let is_deleted = offset < kept || self.premature_deletion(tp, kept, offset + 1).is_none();
+        self.is_replicated(tp) && is_deleted
     }
 
-    /// Records that retention may not have taken: the last one of `from..to` that is not old enough while what is behind it is too little.
-    fn gone_too_soon(&self, tp: Tp, from: i64, to: i64) -> Option<String> {
+    /// Explains why retention cannot have deleted all of `from..to`: its last unexpired record is followed by less than `retention.bytes`.
+    fn premature_deletion(&self, tp: TopicPartition, from: i64, to: i64) -> Option<String> {
         let rules = self.rules(tp.topic);
-        if !rules.retains() {
+        if !rules.has_retention() {
             return Some(String::new());
         }
         if self.now < self.due.first_check {
@@ -324,7 +330,7 @@ impl Checker {
             .filter(|(offset, id)| !self.may_be_compacted(tp, *offset, *id))
             .last();
         let (offset, id) = young?;
-        let behind = self.bytes_behind(tp, offset);
+        let behind = self.bytes_after(tp, offset);
         if rules.retention_bytes.is_some_and(|kept| behind >= kept) {
             return None;
         }
@@ -334,34 +340,41 @@ impl Checker {
         ))
     }
 
-    /// No more bytes than this can ever have been behind an offset.
-    fn bytes_behind(&self, tp: Tp, offset: i64) -> u64 {
+    /// An upper bound of the bytes that the log can ever have had after `offset`.
+    fn bytes_after(&self, tp: TopicPartition, offset: i64) -> u64 {
         let sends = self.producers.iter().flat_map(|producer| &producer.sends);
         sends
             .filter(|send| {
-                send.to.index == tp.index && (send.to == tp || self.may_stray(send.to, tp))
+                send.to.index == tp.index
+                    && (send.to == tp || self.may_reach_successor(send.to, tp))
             })
-            .filter(|send| send.attempts > 1 || send.place.is_none_or(|place| place > offset))
+            .filter(|send| {
+                send.attempts > 1
+                    || send
+                        .first_offset
+                        .is_none_or(|first_offset| first_offset > offset)
+            })
             .map(|send| send.bytes * u64::from(send.attempts))
             .sum()
     }
 
     /// The timestamp of a record in the log, as far as it is known.
-    pub(super) fn timestamp(&self, tp: Tp, id: RecordId) -> Option<i64> {
+    pub(super) fn timestamp(&self, tp: TopicPartition, id: RecordId) -> Option<i64> {
         let producer = self.producers.get(id.producer as usize)?;
         let send = producer.sends.get(id.nth as usize)?;
         match self.rules(tp.topic).log_append_time {
-            // A retry may be there twice, with two times: that of a plain producer, or of one that a new leader has forgotten.
+            // A retried record may be in the log twice, with two timestamps, if its producer is plain or a new leader has lost its state.
             true => send.stamped.filter(|_| {
-                send.to == tp && (send.attempts == 1 || producer.idempotent && !self.is_copied(tp))
+                send.to == tp
+                    && (send.attempts == 1 || producer.idempotent && !self.is_replicated(tp))
             }),
             false => Some(send.timestamp),
         }
     }
 
-    /// A reader's high watermark in two answers, the later one second.
-    pub fn high_watermarks(&mut self, consumer: &str, tp: Tp, before: i64, after: i64) {
-        if after < before && !self.is_gone(tp.topic) && !self.is_copied(tp) {
+    /// Checks the high watermarks in two consecutive responses to one consumer.
+    pub fn high_watermarks(&mut self, consumer: &str, tp: TopicPartition, before: i64, after: i64) {
+        if after < before && !self.is_gone(tp.topic) && !self.is_replicated(tp) {
             self.violate_of(
                 tp.at_both(after, before - 1),
                 Invariant::HighWatermarkRegressed,
@@ -372,20 +385,20 @@ impl Checker {
         }
     }
 
-    /// An answer to a lookup by timestamp.
+    /// Checks the response to a lookup by timestamp.
     pub fn looked_up(&mut self, mut lookup: Lookup) {
         self.operations += 1;
         if self.is_gone(lookup.tp.topic) {
             return;
         }
-        if self.retains(lookup.tp) {
-            // Any record before the answer may have gone.
+        if self.has_retention(lookup.tp) {
+            // Retention may have deleted any record before the returned one.
             lookup.delete_limit = i64::MAX;
         }
-        let fault = self.check_lookup(&lookup);
+        let violation = self.check_lookup(&lookup);
         let partition = self.partitions.entry(lookup.tp).or_default();
         partition.lookups.push(lookup);
-        if let Some(message) = fault {
+        if let Some(message) = violation {
             self.violate_of(lookup.tp, Invariant::TimestampLookup, message);
         }
     }

@@ -12,20 +12,20 @@ use trialog_core::metadata::{self, Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
-use super::{About, Cause, Checker, Invariant, Tp};
+use super::{Cause, Checker, Invariant, Subject, TopicPartition};
 use crate::client::SECOND;
 use crate::machine::{Machine, machine_of};
 use crate::net::MachineId;
 
-/// A broker gives up a replica within so many nanoseconds after its image has moved it away.
-const GIVES_UP_WITHIN: u64 = 15 * SECOND;
+/// A broker must remove a replica within this many nanoseconds after its image reassigns it.
+const REMOVAL_TIMEOUT: u64 = 15 * SECOND;
 
 type Key = (Uuid, PartitionIndex);
 
-/// What was last seen of one replica.
+/// The last observed state of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Seen {
-    life: u64,
+    incarnation: u64,
     high_watermark: Offset,
     written: Offset,
     durable: Offset,
@@ -42,27 +42,28 @@ struct History {
     /// ISR and ELR by the newest metadata.
     electable: Vec<i32>,
     /// Its topic sets `flush.ms` or `flush.messages`.
-    is_loose: bool,
-    /// Machines whose replica of a loose topic has not caught up since a power cut.
+    loose_flush: bool,
+    /// With `loose_flush`, the machines whose replica has not caught up since a power loss.
     unflushed: BTreeSet<MachineId>,
-    /// All electable replicas were among these. Committed records may be lost, as in Kafka, and the replicas are not compared any more.
-    is_forfeited: bool,
+    /// All electable replicas were `unflushed`, or an election was unclean. Committed records may be lost, as in Kafka, and the replicas are
+    /// not compared any more.
+    is_rolled_back: bool,
 }
 
-/// What is committed in each partition.
+/// The committed history of each partition.
 #[derive(Clone, Debug, Default)]
 pub struct Replicas {
     histories: BTreeMap<Key, History>,
     /// By machine and log.
     seen: BTreeMap<MachineId, Vec<Option<Seen>>>,
-    /// Since when each machine holds replicas that its own image gives to other brokers.
+    /// Since when each machine has held a replica that its own image assigns to other brokers.
     moved: BTreeMap<(MachineId, Key), u64>,
 }
 
 fn violate(checker: &mut Checker, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
-    let about = checker.about_dir(&dir, Some(end.0 - 1));
-    checker.violate_of(about, invariant, format!("{dir}: {what}"));
+    let subject = checker.subject_of_dir(&dir, Some(end.0 - 1));
+    checker.violate_of(subject, invariant, format!("{dir}: {what}"));
 }
 
 /// The log of a replica that is open and not being truncated.
@@ -76,28 +77,32 @@ impl History {
         Offset(self.epochs.len() as i64)
     }
 
-    /// Is the replica's last record below `end` the committed one?
+    /// Whether the replica's last record below `end` is the committed one.
     fn agrees(&self, node: &Node, replica: &Partition, end: Offset) -> bool {
         let last = Offset(end.0 - 1);
         let committed = usize::try_from(last.0)
             .ok()
             .and_then(|at| self.epochs.get(at));
-        let own = node.store().epoch_at(replica.log, last);
-        committed.is_none_or(|epoch| own == *epoch || [own, *epoch].contains(&LeaderEpoch::NONE))
+        let actual = node.store().epoch_at(replica.log, last);
+        committed
+            .is_none_or(|epoch| actual == *epoch || [actual, *epoch].contains(&LeaderEpoch::NONE))
     }
 
     fn check_electable(&mut self, key: Key, machines: &[Machine], checker: &mut Checker) {
         let mut electable = self.electable.iter().filter_map(|id| machine_of(*id));
-        if !self.is_forfeited && self.is_loose && electable.all(|at| self.unflushed.contains(&at)) {
-            self.is_forfeited = true;
+        if !self.is_rolled_back
+            && self.loose_flush
+            && electable.all(|at| self.unflushed.contains(&at))
+        {
+            self.is_rolled_back = true;
             checker.roll_back(&self.name, Cause::Flush);
         }
-        if self.is_forfeited {
+        if self.is_rolled_back {
             return;
         }
         let end = self.end();
         for id in &self.electable {
-            // A broker opens its replicas only after its registration, which ends a membership that it cannot vouch for.
+            // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
             if let Some(node) = machine_of(*id).and_then(|at| machines.get(at)?.node())
                 && let Some(replica) = node.partitions().find(key.0, key.1)
                 && let Some(view) = log(node, replica)
@@ -119,14 +124,14 @@ impl History {
 }
 
 impl Replicas {
-    /// Some node serves from `image`, the newest one so far.
-    pub fn metadata_is(&mut self, image: &Image, machines: &[Machine], checker: &mut Checker) {
+    /// Updates the electable replicas from `image`, the newest metadata image that any node has.
+    pub fn observe_metadata(&mut self, image: &Image, machines: &[Machine], checker: &mut Checker) {
         self.histories
             .retain(|(topic, _), _| image.topics.by_id(*topic).is_some());
         for (topic, index, partition) in image.topics.partitions_after(None) {
             let key = (topic, PartitionIndex(index));
             let history = self.histories.entry(key).or_insert_with(|| History {
-                is_loose: checker.rules_in(image, topic).loose,
+                loose_flush: checker.rules_in(image, topic).loose_flush,
                 name: image
                     .topics
                     .by_id(topic)
@@ -134,12 +139,12 @@ impl Replicas {
                 ..History::default()
             });
             let electable = [partition.isr.as_slice(), &partition.elr].concat();
-            // An unclean election replaces the whole ISR and ELR. Its winner may be fenced again within the same image.
+            // An unclean election replaces the entire ISR and ELR. Its winner may be fenced again within the same image.
             let is_unclean = partition.leader_epoch.0 > 0
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
             if is_unclean && checker.rules_in(image, topic).unclean {
-                history.is_forfeited = true;
+                history.is_rolled_back = true;
                 checker.roll_back(&history.name, Cause::UncleanElection);
             }
             history.electable = electable;
@@ -154,13 +159,17 @@ impl Replicas {
         machines: &[Machine],
         checker: &mut Checker,
     ) {
-        for (key, history) in self.histories.iter_mut().filter(|(_, own)| own.is_loose) {
+        for (key, history) in self
+            .histories
+            .iter_mut()
+            .filter(|(_, history)| history.loose_flush)
+        {
             history.unflushed.insert(machine);
             history.check_electable(*key, machines, checker);
         }
     }
 
-    /// Does a broker hold on to a replica that was reassigned?
+    /// Checks that no broker keeps a replica that was reassigned.
     pub fn audit(&mut self, machines: &[Machine], checker: &mut Checker) {
         let before = std::mem::take(&mut self.moved);
         for (at, machine) in machines.iter().enumerate() {
@@ -170,14 +179,15 @@ impl Replicas {
                     .image()
                     .topics
                     .partition(replica.topic_id, replica.index.0);
-                if known.is_none_or(|own| own.replicas.iter().any(|id| machine_of(*id) == Some(at)))
+                if known
+                    .is_none_or(|state| state.replicas.iter().any(|id| machine_of(*id) == Some(at)))
                 {
                     continue;
                 }
                 let key = (at, (replica.topic_id, replica.index));
                 let since = before.get(&key).copied().unwrap_or(checker.now);
                 self.moved.insert(key, since);
-                if since + GIVES_UP_WITHIN <= checker.now {
+                if since + REMOVAL_TIMEOUT <= checker.now {
                     let what = format!("node {} keeps a replica that was reassigned", at + 1);
                     violate(
                         checker,
@@ -196,23 +206,25 @@ impl Replicas {
         let Some(node) = machines[machine].node() else {
             return;
         };
-        let (id, life) = (machine + 1, machines[machine].incarnation);
-        checker.image_is(machine, node.image());
+        let (id, incarnation) = (machine + 1, machines[machine].incarnation);
+        checker.observe_image(machine, node.image());
         let seen = self.seen.entry(machine).or_default();
-        for replica in node.partitions().iter().filter(|own| own.is_open()) {
+        for replica in node.partitions().iter().filter(|replica| replica.is_open()) {
             let (high_watermark, epoch) =
                 (replica.high_watermark(), replica.assignment().leader_epoch);
             let now = Seen {
                 is_truncating: replica.is_truncating(),
                 written: replica.written(),
                 durable: replica.durable(),
-                life,
+                incarnation,
                 high_watermark,
                 epoch,
             };
             let at = replica.log.0 as usize;
             seen.resize(seen.len().max(at + 1), None);
-            let before = seen[at].replace(now).filter(|before| before.life == life);
+            let before = seen[at]
+                .replace(now)
+                .filter(|before| before.incarnation == incarnation);
             if before == Some(now) {
                 continue;
             }
@@ -226,7 +238,7 @@ impl Replicas {
             else {
                 continue;
             };
-            if history.is_forfeited {
+            if history.is_rolled_back {
                 continue;
             }
             if high_watermark >= history.end() {
@@ -283,20 +295,22 @@ pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) 
     let stuck = image
         .topics
         .partitions_after(None)
-        .filter_map(|(topic, index, own)| {
-            let leader = machine_of(own.leader.0).and_then(|at| machines.get(at)?.node());
+        .filter_map(|(topic, index, state)| {
+            let leader = machine_of(state.leader.0).and_then(|at| machines.get(at)?.node());
             let replica =
                 leader.and_then(|node| node.partitions().find(topic, PartitionIndex(index)));
             let is_served = replica.is_some_and(Partition::is_open);
-            if is_served && own.isr.len() == own.replicas.len() {
+            if is_served && state.isr.len() == state.replicas.len() {
                 return None;
             }
             let dir = format!("{}-{index}", image.topics.by_id(topic)?.name);
-            match checker.about_dir(&dir, None) {
-                About::Partition(tp, _) if is_beyond_repair(image, own, tp, checker) => {
-                    let mut isr = own.isr.iter().filter_map(|id| machine_of(*id));
-                    (!is_served && can_report(image) && isr.any(|at| !checker.is_rotten_on(at, tp)))
-                        .then_some(dir)
+            match checker.subject_of_dir(&dir, None) {
+                Subject::Partition(tp, _) if is_beyond_repair(image, state, tp, checker) => {
+                    let mut isr = state.isr.iter().filter_map(|id| machine_of(*id));
+                    (!is_served
+                        && can_report(image)
+                        && isr.any(|at| !checker.is_corrupt_on(at, tp)))
+                    .then_some(dir)
                 }
                 _ => Some(dir),
             }
@@ -309,15 +323,18 @@ pub fn under_replicated(image: &Image, machines: &[Machine], checker: &Checker) 
 pub fn is_beyond_repair(
     image: &Image,
     state: &metadata::Partition,
-    tp: Tp,
+    tp: TopicPartition,
     checker: &Checker,
 ) -> bool {
     let has_intact_leader =
-        machine_of(state.leader.0).is_some_and(|at| !checker.is_rotten_on(at, tp));
-    checker.is_rotten(tp) && !(has_intact_leader && can_report(image))
+        machine_of(state.leader.0).is_some_and(|at| !checker.is_corrupt_on(at, tp));
+    checker.is_corrupt(tp) && !(has_intact_leader && can_report(image))
 }
 
 /// Without directory ids a broker cannot report a corrupt replica.
 fn can_report(image: &Image) -> bool {
-    image.brokers.values().all(|own| !own.log_dirs.is_empty())
+    image
+        .brokers
+        .values()
+        .all(|broker| !broker.log_dirs.is_empty())
 }

@@ -1,8 +1,8 @@
-//! What passes the door of the node: each request, and the answer that leaves, judged at that moment.
+//! Checks each response against its request at the moment the node sends it.
 //!
-//! Clients see an answer late, when what it says has become true meanwhile. Here nothing has happened since: what it says to be committed
-//! or deleted is on the medium, it holds no more than was asked for, and it was not held back. Owns the requests that wait, the
-//! sessions of fetches (KIP-227), and since when each log is known to be committed how far.
+//! A client receives a response late, when a premature claim may have become true. Here no time has passed: offsets reported as committed or
+//! deleted must be synced, the response must respect the requested sizes, and it must not be overdue. Owns the requests in flight, the fetch
+//! sessions (KIP-227), and the timeline of each log's committed offset.
 
 mod deadlines;
 mod fetch;
@@ -27,59 +27,59 @@ use trialog_core::wire::{
     Parts, ProduceRequest, Reader, Request, RequestHeader, Str, decode_response,
 };
 
-use super::medium::{self, Place};
+use super::medium::{self, Cursor};
 
-use super::{About, Checker, Invariant, TopicNo, Tp, name_of};
-use crate::client::{MILLISECOND, SECOND, number_in};
+use super::{Checker, Invariant, Subject, TopicNo, TopicPartition, name_of};
+use crate::client::{MILLISECOND, SECOND, topic_number};
 use crate::disk::Disk;
 use crate::machine::Machine;
 use crate::net::MachineId;
 use timeline::{Term, Timeline};
 
-/// Bytes before the frame of an answer: its length.
+/// The size of a frame's length prefix.
 const LENGTH: usize = 4;
 
-/// A node asks the controller for so many nanoseconds for what a client has asked of it.
+/// A broker keeps forwarding a client's request to the controller for this many nanoseconds.
 pub const FORWARDED: u64 = 60 * SECOND;
 
-/// What the checker looks at when an answer leaves.
+/// The state of a node that the checker reads when it sends a response.
 #[derive(Clone, Copy, Debug)]
-pub struct Sight<'a> {
+pub struct NodeView<'a> {
     /// The disk of the node.
     pub disk: &'a Disk,
-    /// Its image of the metadata: which topic has which name and id.
+    /// The node's metadata image, which maps topic names to ids.
     pub image: &'a Image,
-    /// The image of the node that knows most.
+    /// The newest image of any node.
     pub newest: &'a Image,
     /// The machine of the node.
     pub machine: MachineId,
     /// All machines.
     pub machines: &'a [Machine],
     /// No fault of this node's own process or disk has delayed it since this time.
-    pub local_calm_since: u64,
-    /// Nothing has held the node up since.
-    pub calm_since: u64,
-    /// What it can do at once takes no longer than this, in nanoseconds.
-    pub prompt: u64,
-    /// Whatever waits for nobody is answered within this, in nanoseconds.
-    pub patience: u64,
-    /// `fetch.max.bytes`: no answer to a fetch has more, but for its first batch.
+    pub local_fault_free_since: u64,
+    /// No fault on any node has delayed this node since this time.
+    pub fault_free_since: u64,
+    /// The most nanoseconds that the node needs for work without a sync.
+    pub latency_max: u64,
+    /// The most nanoseconds that the node needs for a request that waits for no other client.
+    pub response_timeout: u64,
+    /// `fetch.max.bytes`: no Fetch response has more bytes, apart from its first batch.
     pub fetch_max_bytes: i64,
 }
 
-/// A log by its topic's id: a name may come to another topic.
+/// A partition by topic id, because a recreated topic reuses the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Log {
     topic: Uuid,
     index: i32,
 }
 
-/// A topic as a request has it: by name, or by id.
-type Named = (Str, Uuid);
+/// A topic as a request identifies it: by name, or by id.
+type TopicRef = (Str, Uuid);
 
 #[derive(Clone, Debug)]
-enum Ask {
-    Fetch(fetch::Ask),
+enum RequestKind {
+    Fetch(fetch::FetchParams),
     Produce(produce::Produce),
     Offsets(ListOffsetsRequest),
     DeleteRecords(DeleteRecordsRequest),
@@ -91,7 +91,7 @@ enum Ask {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct InFlight {
     machine: MachineId,
     conn: ConnId,
     api: ApiKey,
@@ -99,25 +99,25 @@ pub(super) struct Waiting {
     correlation: i32,
     client_id: Option<Str>,
     arrived: u64,
-    ask: Ask,
+    kind: RequestKind,
 }
 
-/// What is known of a log by the answers that left.
+/// The progress of a log, according to the responses sent so far.
 #[derive(Clone, Debug, Default)]
-struct Known {
-    places: BTreeMap<MachineId, Place>,
-    /// From when on it was known to be committed up to where.
+struct LogProgress {
+    cursors: BTreeMap<MachineId, Cursor>,
+    /// The offsets that responses have reported as committed.
     ends: Timeline,
     /// The last stable offsets that fetch responses have reported.
     stable: Timeline,
 }
 
-/// Everything that passed.
+/// The model of the requests and responses of all nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Door {
-    pub(super) waiting: BTreeMap<ConnId, VecDeque<Waiting>>,
+pub(super) struct ResponseModel {
+    pub(super) waiting: BTreeMap<ConnId, VecDeque<InFlight>>,
     sessions: BTreeMap<MachineId, fetch::Sessions>,
-    logs: BTreeMap<Log, Known>,
+    logs: BTreeMap<Log, LogProgress>,
     topics: topics::Topics,
     /// How many processes of each machine have ended.
     ended: BTreeMap<MachineId, u64>,
@@ -132,50 +132,54 @@ pub(super) struct Door {
     quorum_conns: BTreeSet<ConnId>,
     /// When the network last dropped a connection between nodes without notifying them.
     silent_drop: Option<u64>,
-    /// When the last answer of a connection left: the next one does not leave before.
-    free: BTreeMap<ConnId, u64>,
-    /// When each node first saw each topic, and how far its image went that was looked at last.
-    born: BTreeMap<(MachineId, Uuid), u64>,
-    seen: BTreeMap<MachineId, Offset>,
-    /// The machine that has each partition, by what the names of topics have in common, and how far the image went that told it.
-    homes: BTreeMap<(TopicNo, i32), MachineId>,
-    housed: Option<Offset>,
+    /// When the last response on each connection was sent. The next one cannot be sent earlier.
+    last_response_at: BTreeMap<ConnId, u64>,
+    /// When each node first saw each topic, and the offset of its last observed image.
+    first_seen: BTreeMap<(MachineId, Uuid), u64>,
+    image_offsets: BTreeMap<MachineId, Offset>,
+    /// The machine of each single-replica partition, by [`name_of`] its topic, and the offset of the image that this is from.
+    hosts: BTreeMap<(TopicNo, i32), MachineId>,
+    hosts_offset: Option<Offset>,
     /// Topics that have or had a partition with several replicas.
     replicated: BTreeSet<Uuid>,
 }
 
-impl Waiting {
+impl InFlight {
     fn changes(&self) -> &[topics::Change] {
-        match &self.ask {
-            Ask::Topics(changes) => changes,
+        match &self.kind {
+            RequestKind::Topics(changes) => changes,
             _ => &[],
         }
     }
 }
 
-impl Door {
-    /// Takes note of new topics: a name may come to another one while a request waits.
-    fn sees(&mut self, machine: MachineId, image: &Image, now: u64) {
-        if self.seen.insert(machine, image.offset) != Some(image.offset) {
+impl ResponseModel {
+    /// Records new topics: a topic may be recreated under the same name while a request waits.
+    fn observe_image(&mut self, machine: MachineId, image: &Image, now: u64) {
+        if self.image_offsets.insert(machine, image.offset) != Some(image.offset) {
             self.peers.image_changed(machine, image, now);
             self.selection.image_changed(machine, image, now);
             self.quotas.image_changed(machine, image, now);
             for topic in image.topics.iter() {
-                self.born.entry((machine, topic.id)).or_insert(now);
-                if topic.partitions.values().any(|own| own.replicas.len() > 1) {
+                self.first_seen.entry((machine, topic.id)).or_insert(now);
+                if topic
+                    .partitions
+                    .values()
+                    .any(|partition| partition.replicas.len() > 1)
+                {
                     self.replicated.insert(topic.id);
                 }
             }
-            if self.housed < Some(image.offset) {
-                self.housed = Some(image.offset);
-                self.homes = homes(image);
+            if self.hosts_offset < Some(image.offset) {
+                self.hosts_offset = Some(image.offset);
+                self.hosts = hosts(image);
             }
         }
     }
 
-    /// Two brokers that forward changes of one topic may answer in another order than the controller decided in.
+    /// Two brokers that forward changes of one topic may respond in a different order than the controller applied them.
     fn note_overlap(&mut self, changes: &[topics::Change], now: u64) {
-        for other in self.waiting.values().flatten().flat_map(Waiting::changes) {
+        for other in self.waiting.values().flatten().flat_map(InFlight::changes) {
             for change in changes
                 .iter()
                 .filter(|change| change.topic() == other.topic())
@@ -187,7 +191,7 @@ impl Door {
     }
 }
 
-impl<'a> Sight<'a> {
+impl<'a> NodeView<'a> {
     fn node(&self) -> Option<&'a Node> {
         self.machines.get(self.machine)?.node()
     }
@@ -209,12 +213,12 @@ impl<'a> Sight<'a> {
     }
 
     /// The most nanoseconds that this node needs for work without a sync.
-    fn local_prompt(&self) -> u64 {
+    fn local_latency_max(&self) -> u64 {
         let pace = self.machines.get(self.machine).map(|machine| machine.pace);
         30 * MILLISECOND + pace.map_or(0, |pace| 100 * (pace.disk + pace.work + pace.chunk))
     }
 
-    /// The most nanoseconds that this node needs for a request that waits for nobody else.
+    /// The most nanoseconds that this node needs for a request that waits for no other node or client.
     fn local_slack(&self) -> u64 {
         let pace = self.machines.get(self.machine).map(|machine| machine.pace);
         2 * SECOND
@@ -229,8 +233,8 @@ impl<'a> Sight<'a> {
         format!("{name}-{}", log.index)
     }
 
-    /// The log directory and the directory of a log.
-    fn place(&self, log: Log) -> Option<(usize, String)> {
+    /// The index of the log directory that holds a log, and the name of its partition directory.
+    fn location(&self, log: Log) -> Option<(usize, String)> {
         let topic = self.image.topics.by_id(log.topic)?;
         let (dir, id) = (
             format!("{}-{}", topic.name, log.index),
@@ -242,7 +246,7 @@ impl<'a> Sight<'a> {
         };
         // During a move, the original counts until the copy durably has its name.
         let is_durable = |root: &usize| {
-            let metadata = self.disk.lasting_in(*root, &dir, "partition.metadata");
+            let metadata = self.disk.durable_content(*root, &dir, "partition.metadata");
             metadata.is_some()
         };
         let (serving, all) = (self.view(log).map(|view| view.dir), 0..self.disk.roots());
@@ -252,11 +256,11 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// The machine that has each partition: nodes count from 1.
-fn homes(image: &Image) -> BTreeMap<(TopicNo, i32), MachineId> {
+/// The machine of each single-replica partition. Node ids count from 1, machines from 0.
+fn hosts(image: &Image) -> BTreeMap<(TopicNo, i32), MachineId> {
     let topics = image.topics.iter();
-    let numbered = topics.filter_map(|topic| Some((number_in(&topic.name)?, topic)));
-    let homes = numbered.flat_map(|(number, topic)| {
+    let numbered = topics.filter_map(|topic| Some((topic_number(&topic.name)?, topic)));
+    let hosts = numbered.flat_map(|(number, topic)| {
         let partitions = topic.partitions.iter();
         let single = partitions.filter(|(_, partition)| partition.replicas.len() == 1);
         single.filter_map(move |(index, partition)| {
@@ -264,14 +268,14 @@ fn homes(image: &Image) -> BTreeMap<(TopicNo, i32), MachineId> {
             Some(((number, *index), node.checked_sub(1)?))
         })
     });
-    homes.collect()
+    hosts.collect()
 }
 
 fn body<M: Message>(reader: &mut Reader, version: i16) -> Option<M> {
     M::decode(reader, version).ok()
 }
 
-fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
+fn response_body<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
     let frame = parts.to_bytes().slice(LENGTH..);
     decode_response::<R>(frame, version)
         .ok()
@@ -279,14 +283,21 @@ fn answer<R: Request>(parts: &Parts, version: i16) -> Option<R::Response> {
 }
 
 impl Checker {
-    /// The log that a request of `since` was about.
-    fn log(&self, since: u64, (name, id): &Named, index: i32, sight: &Sight<'_>) -> Option<Log> {
+    /// The log that a request that arrived at `since` refers to; `None` if the node learned of the topic only later.
+    fn log(
+        &self,
+        since: u64,
+        (name, id): &TopicRef,
+        index: i32,
+        node_view: &NodeView<'_>,
+    ) -> Option<Log> {
         let topic = match *id == Uuid::ZERO {
-            true => sight.image.topics.id(name)?,
-            false => sight.image.topics.by_id(*id)?.id,
+            true => node_view.image.topics.id(name)?,
+            false => node_view.image.topics.by_id(*id)?.id,
         };
-        let born = self.door.born.get(&(sight.machine, topic));
-        born.is_some_and(|born| *born <= since)
+        let first_seen = self.responses.first_seen.get(&(node_view.machine, topic));
+        first_seen
+            .is_some_and(|first_seen| *first_seen <= since)
             .then_some(Log { topic, index })
     }
 
@@ -296,24 +307,24 @@ impl Checker {
         offset: i64,
         invariant: Invariant,
         message: &str,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        let name = sight.name(log);
+        let name = node_view.name(log);
         self.violate_of(
-            self.about_dir(&name, Some(offset)),
+            self.subject_of_dir(&name, Some(offset)),
             invariant,
             format!("{name}: {message}"),
         );
     }
 
-    /// A step has left the node of `machine` with this image.
-    pub(super) fn image_is(&mut self, machine: MachineId, image: &Image) {
-        self.door.sees(machine, image, self.now);
+    /// Records the image of the node of `machine` after a step.
+    pub(super) fn observe_image(&mut self, machine: MachineId, image: &Image) {
+        self.responses.observe_image(machine, image, self.now);
     }
 
     /// The node of `machine` receives a request from another node. The fetches of followers are checked like those of consumers.
-    pub fn peer_request_comes(&mut self, machine: MachineId, conn: ConnId, frame: &Bytes) {
-        if self.door.quorum_conns.contains(&conn) {
+    pub fn peer_request_received(&mut self, machine: MachineId, conn: ConnId, frame: &Bytes) {
+        if self.responses.quorum_conns.contains(&conn) {
             return;
         }
         let mut reader = Reader::new(frame.clone());
@@ -324,7 +335,7 @@ impl Checker {
             let from = request.replica_state.replica_id;
             for topic in &request.topics {
                 if topic.topic_id == Uuid::METADATA_TOPIC {
-                    self.door.quorum_conns.insert(conn);
+                    self.responses.quorum_conns.insert(conn);
                     return;
                 }
                 for partition in &topic.partitions {
@@ -332,66 +343,83 @@ impl Checker {
                         topic: topic.topic_id,
                         index: partition.partition,
                     };
-                    let start = self.door.follower_starts.entry((log, from)).or_default();
+                    let start = self
+                        .responses
+                        .follower_starts
+                        .entry((log, from))
+                        .or_default();
                     *start = partition.log_start_offset.max(*start);
                 }
             }
-            self.door.peers.fetch_arrives(machine, from, conn, self.now);
-            self.enqueue(machine, conn, &header, Ask::Fetch(fetch::Ask::of(&request)));
+            self.responses
+                .peers
+                .fetch_arrives(machine, from, conn, self.now);
+            self.enqueue(
+                machine,
+                conn,
+                &header,
+                RequestKind::Fetch(fetch::FetchParams::of(&request)),
+            );
         }
     }
 
     /// True if a request on `conn` waits for a response that must be checked.
     #[must_use]
     pub fn awaits_response(&self, conn: ConnId) -> bool {
-        self.door
+        self.responses
             .waiting
             .get(&conn)
             .is_some_and(|waiting| !waiting.is_empty())
     }
 
-    /// The node of a machine is given a request.
-    pub fn request_comes(
+    /// The node of `machine` receives a request from a client.
+    pub fn request_received(
         &mut self,
         machine: MachineId,
         conn: ConnId,
         frame: &Bytes,
         image: &Image,
     ) {
-        self.door.sees(machine, image, self.now);
+        self.responses.observe_image(machine, image, self.now);
         let mut reader = Reader::new(frame.clone());
         let Ok(header) = RequestHeader::decode(&mut reader) else {
             return;
         };
         let version = header.version;
-        let ask = match header.api {
-            ApiKey::Fetch => {
-                body(&mut reader, version).map(|body| Ask::Fetch(fetch::Ask::of(&body)))
-            }
+        let kind = match header.api {
+            ApiKey::Fetch => body(&mut reader, version)
+                .map(|body| RequestKind::Fetch(fetch::FetchParams::of(&body))),
             ApiKey::Produce => match body::<ProduceRequest>(&mut reader, version) {
-                // It is not answered.
+                // acks=0 gets no response.
                 Some(body) if body.acks == 0 => return,
-                body => body.map(produce::Produce::of).map(Ask::Produce),
+                body => body.map(produce::Produce::of).map(RequestKind::Produce),
             },
-            ApiKey::ListOffsets => body(&mut reader, version).map(Ask::Offsets),
-            ApiKey::DeleteRecords => body(&mut reader, version).map(Ask::DeleteRecords),
+            ApiKey::ListOffsets => body(&mut reader, version).map(RequestKind::Offsets),
+            ApiKey::DeleteRecords => body(&mut reader, version).map(RequestKind::DeleteRecords),
             ApiKey::InitProducerId => body::<InitProducerIdRequest>(&mut reader, version)
                 .and_then(|body| body.transactional_id)
-                .map(|_| Ask::InitTransactions),
-            api => topics::changes(api, &mut reader, version, &self.door.topics).map(Ask::Topics),
+                .map(|_| RequestKind::InitTransactions),
+            api => topics::changes(api, &mut reader, version, &self.responses.topics)
+                .map(RequestKind::Topics),
         };
-        if let Some(Ask::Topics(changes)) = &ask {
-            self.door.note_overlap(changes, self.now);
+        if let Some(RequestKind::Topics(changes)) = &kind {
+            self.responses.note_overlap(changes, self.now);
         }
-        self.enqueue(machine, conn, &header, ask.unwrap_or(Ask::Other));
+        self.enqueue(machine, conn, &header, kind.unwrap_or(RequestKind::Other));
     }
 
-    fn enqueue(&mut self, machine: MachineId, conn: ConnId, header: &RequestHeader, ask: Ask) {
-        self.door
+    fn enqueue(
+        &mut self,
+        machine: MachineId,
+        conn: ConnId,
+        header: &RequestHeader,
+        kind: RequestKind,
+    ) {
+        self.responses
             .waiting
             .entry(conn)
             .or_default()
-            .push_back(Waiting {
+            .push_back(InFlight {
                 machine,
                 conn,
                 api: header.api,
@@ -399,183 +427,192 @@ impl Checker {
                 correlation: header.correlation_id,
                 client_id: header.client_id.clone(),
                 arrived: self.now,
-                ask,
+                kind,
             });
     }
 
-    /// A connection is over: what waits there is not answered any more.
+    /// A connection has closed, so its requests in flight get no response.
     pub fn connection_ends(&mut self, conn: ConnId) {
-        self.door.free.remove(&conn);
-        self.door.quotas.pauses.remove(&conn);
-        let waiting = self.door.waiting.remove(&conn);
-        for change in waiting.iter().flatten().flat_map(Waiting::changes) {
-            self.door.topics.abandon(change, self.now);
+        self.responses.last_response_at.remove(&conn);
+        self.responses.quotas.pauses.remove(&conn);
+        let waiting = self.responses.waiting.remove(&conn);
+        for change in waiting.iter().flatten().flat_map(InFlight::changes) {
+            self.responses.topics.abandon(change, self.now);
         }
     }
 
-    /// The process of a machine is over, and its sessions with it.
-    pub(super) fn door_closes(&mut self, machine: MachineId) {
-        let waiting = self.door.waiting.iter();
-        let there = waiting.filter(|(_, waiting)| {
+    /// The process of a machine has ended, and its connections and fetch sessions with it.
+    pub(super) fn process_ended(&mut self, machine: MachineId) {
+        let waiting = self.responses.waiting.iter();
+        let hosted = waiting.filter(|(_, waiting)| {
             let first = waiting.front();
             first.is_none_or(|first| first.machine == machine)
         });
-        for conn in there.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+        for conn in hosted.map(|(conn, _)| *conn).collect::<Vec<_>>() {
             self.connection_ends(conn);
         }
-        self.door.sessions.remove(&machine);
-        self.door.terms.retain(|(leader, _), _| *leader != machine);
-        self.door.acks.process_ended(machine);
-        *self.door.ended.entry(machine).or_default() += 1;
+        self.responses.sessions.remove(&machine);
+        self.responses
+            .terms
+            .retain(|(leader, _), _| *leader != machine);
+        self.responses.acks.process_ended(machine);
+        *self.responses.ended.entry(machine).or_default() += 1;
         self.due.remove(&machine);
     }
 
     /// True if an abandoned request may still create or delete a topic of this name.
     pub(super) fn is_unclear(&self, name: &str) -> bool {
-        self.door.topics.may_be_created(name) || self.door.topics.may_be_deleted(name)
+        self.responses.topics.may_be_created(name) || self.responses.topics.may_be_deleted(name)
     }
 
     /// True if an abandoned request may still create a topic of this name.
     pub(super) fn may_be_created(&self, name: &str) -> bool {
-        self.door.topics.may_be_created(name)
+        self.responses.topics.may_be_created(name)
     }
 
     /// The partition counts that abandoned requests may still give a topic of this name.
     pub(super) fn may_grow_to(&self, name: &str) -> BTreeSet<i32> {
-        self.door.topics.may_grow_to(name)
+        self.responses.topics.may_grow_to(name)
     }
 
     /// How many processes of a node have ended so far.
     #[must_use]
     pub fn ended(&self, node: i32) -> u64 {
         let machine = usize::try_from(node).unwrap_or(0).wrapping_sub(1);
-        self.door.ended.get(&machine).copied().unwrap_or(0)
+        self.responses.ended.get(&machine).copied().unwrap_or(0)
     }
 
-    /// Is the partition on this machine, or not known to be on another one?
-    pub(super) fn is_on(&self, machine: MachineId, tp: Tp) -> bool {
-        let home = self.door.homes.get(&(name_of(tp.topic), tp.index));
-        home.is_none_or(|home| *home == machine)
+    /// Whether the partition is on this machine, or not known to be on another one.
+    pub(super) fn is_on(&self, machine: MachineId, tp: TopicPartition) -> bool {
+        let host = self.responses.hosts.get(&(name_of(tp.topic), tp.index));
+        host.is_none_or(|home| *home == machine)
     }
 
-    /// The node sends an answer.
-    pub fn answer_leaves(&mut self, conn: ConnId, parts: &Parts, sight: &Sight<'_>) {
-        self.door.sees(sight.machine, sight.image, self.now);
-        // The answer of another node comes in its own slice, behind the length.
+    /// Checks a response that the node sends.
+    pub fn response_sent(&mut self, conn: ConnId, parts: &Parts, node_view: &NodeView<'_>) {
+        self.responses
+            .observe_image(node_view.machine, node_view.image, self.now);
+        // A forwarded response is in a separate slice after the length prefix.
         let bytes = parts.slices().iter().flat_map(|slice| slice.iter());
         let correlation = bytes
             .skip(LENGTH)
             .take(4)
             .fold(0, |id, byte| id << 8 | i32::from(*byte));
-        let waiting = self.door.waiting.get_mut(&conn).filter(|waiting| {
+        let waiting = self.responses.waiting.get_mut(&conn).filter(|waiting| {
             waiting
                 .front()
                 .is_some_and(|first| first.correlation == correlation)
         });
-        let Some(asked) = waiting.and_then(VecDeque::pop_front) else {
+        let Some(request) = waiting.and_then(VecDeque::pop_front) else {
             return;
         };
-        let sight = &self.after_throttling(conn, sight);
-        self.check_deadline(&asked, sight);
-        let version = asked.version;
-        match &asked.ask {
-            Ask::Fetch(ask) => {
-                if let Some(answer) = answer::<FetchRequest>(parts, version) {
-                    let was_innocent = self.violation.is_none();
-                    self.fetch_leaves(&asked, ask, &answer, sight);
-                    if was_innocent {
-                        self.is_about(About::Conn(conn));
+        let node_view = &self.after_throttling(conn, node_view);
+        self.check_deadline(&request, node_view);
+        let version = request.version;
+        match &request.kind {
+            RequestKind::Fetch(params) => {
+                if let Some(response) = response_body::<FetchRequest>(parts, version) {
+                    let had_no_violation = self.violation.is_none();
+                    self.check_fetch(&request, params, &response, node_view);
+                    if had_no_violation {
+                        self.set_subject(Subject::Conn(conn));
                     }
                 }
             }
-            Ask::Produce(produce) => {
-                if let Some(response) = answer::<ProduceRequest>(parts, version) {
-                    self.check_produce(&asked, produce, &response, sight);
+            RequestKind::Produce(produce) => {
+                if let Some(response) = response_body::<ProduceRequest>(parts, version) {
+                    self.check_produce(&request, produce, &response, node_view);
                 }
             }
-            Ask::Offsets(body) => {
-                if let Some(response) = answer::<ListOffsetsRequest>(parts, version) {
-                    self.check_list_offsets(&asked, body, &response, sight);
+            RequestKind::Offsets(body) => {
+                if let Some(response) = response_body::<ListOffsetsRequest>(parts, version) {
+                    self.check_list_offsets(&request, body, &response, node_view);
                 }
             }
-            Ask::DeleteRecords(body) => {
-                if let Some(response) = answer::<DeleteRecordsRequest>(parts, version) {
-                    self.check_delete_records(&asked, body, &response, sight);
+            RequestKind::DeleteRecords(body) => {
+                if let Some(response) = response_body::<DeleteRecordsRequest>(parts, version) {
+                    self.check_delete_records(&request, body, &response, node_view);
                 }
             }
-            Ask::Topics(changes) => {
-                let results = topics::results(asked.api, parts, version).unwrap_or_default();
+            RequestKind::Topics(changes) => {
+                let results = topics::results(request.api, parts, version).unwrap_or_default();
                 for change in changes {
                     let error = results.get(change.topic()).copied();
-                    self.door
+                    self.responses
                         .topics
-                        .complete(change, error, sight.newest, self.now);
+                        .complete(change, error, node_view.newest, self.now);
                 }
             }
-            Ask::InitTransactions | Ask::Other => {}
+            RequestKind::InitTransactions | RequestKind::Other => {}
         }
-        self.door.free.insert(conn, self.now);
+        self.responses.last_response_at.insert(conn, self.now);
     }
 
     /// Those properties of a topic that no abandoned request can still change.
     pub(super) fn topic_properties(&self, topic: Uuid) -> Option<&BTreeMap<String, String>> {
-        self.door.topics.properties(topic)
+        self.responses.topics.properties(topic)
     }
 
     /// How often the properties of a topic were set.
     pub(super) fn topic_altered(&self, topic: Uuid) -> u64 {
-        self.door.topics.altered(topic)
+        self.responses.topics.altered(topic)
     }
 
     /// Compares the responses to admins with the newest image of the metadata.
-    pub fn audit_topics(&mut self, sight: &Sight<'_>) {
-        let waiting = self.door.waiting.values().flatten();
+    pub fn audit_topics(&mut self, node_view: &NodeView<'_>) {
+        let waiting = self.responses.waiting.values().flatten();
         let changing = waiting
-            .flat_map(Waiting::changes)
+            .flat_map(InFlight::changes)
             .map(topics::Change::topic);
         let changing: BTreeSet<&str> = changing.collect();
-        if let Some(difference) = self.door.topics.difference(sight.image, &changing) {
+        if let Some(difference) = self.responses.topics.difference(node_view.image, &changing) {
             return self.violate(Invariant::Replay, difference);
         }
-        self.door.topics.settle(sight, &changing, self.now);
-        self.settle_deleted_topics(sight.image);
+        self.responses.topics.settle(node_view, &changing, self.now);
+        self.settle_deleted_topics(node_view.image);
     }
 
-    /// An answer says that a log is committed up to `end`.
-    fn is_committed(&mut self, what: &str, log: Option<Log>, end: i64, sight: &Sight<'_>) {
+    /// A response reports that a log is committed up to `end`. Checks that it is synced that far.
+    fn check_committed(
+        &mut self,
+        what: &str,
+        log: Option<Log>,
+        end: i64,
+        node_view: &NodeView<'_>,
+    ) {
         let Some(log) = log else {
             return;
         };
         let now = self.now;
-        let known = self.door.logs.entry(log).or_default();
+        let known = self.responses.logs.entry(log).or_default();
         if known.ends.last() >= end {
             return;
         }
-        let rules = self.rules_in(sight.image, log.topic);
-        if rules.loose {
+        let rules = self.rules_in(node_view.image, log.topic);
+        if rules.loose_flush {
             return;
         }
-        let known = self.door.logs.entry(log).or_default();
+        let known = self.responses.logs.entry(log).or_default();
         known.ends.advance(now, end);
-        let Some((root, dir)) = sight.place(log) else {
+        let Some((root, dir)) = node_view.location(log) else {
             return;
         };
         let was_compacted = rules.compact || self.was_compacted(&dir);
-        let known = self.door.logs.entry(log).or_default();
-        let place = known.places.entry(sight.machine).or_default();
-        let mut reached = place.reach(sight.disk, (root, &dir), end);
+        let known = self.responses.logs.entry(log).or_default();
+        let cursor = known.cursors.entry(node_view.machine).or_default();
+        let mut reached = cursor.reach(node_view.disk, (root, &dir), end);
         if reached.is_err() && was_compacted {
-            reached = place.reach_compacted(sight.disk, (root, &dir), end);
-        } else if reached.is_err() && place.is_on_the_way() {
-            // A log that was cut, or made anew, has other batches there by now.
-            *place = medium::Place::default();
-            reached = place.reach(sight.disk, (root, &dir), end);
+            reached = cursor.reach_compacted(node_view.disk, (root, &dir), end);
+        } else if reached.is_err() && cursor.has_advanced() {
+            // A log that was truncated or recreated has other batches at the cursor by now.
+            *cursor = medium::Cursor::default();
+            reached = cursor.reach(node_view.disk, (root, &dir), end);
         }
         if let Err(why) = reached
-            && !self.is_worn(&dir)
+            && !self.is_dir_corrupt(&dir)
         {
             self.violate_of(
-                self.about_dir(&dir, Some(end - 1)),
+                self.subject_of_dir(&dir, Some(end - 1)),
                 Invariant::Unsynced,
                 format!("{what} implies that {dir} is committed up to {end}, but {why}"),
             );
@@ -584,11 +621,11 @@ impl Checker {
 
     /// Whether the log in this directory was created with `cleanup.policy=compact`. The admin may have changed that since.
     pub(super) fn was_compacted(&self, dir: &str) -> bool {
-        matches!(self.about_dir(dir, None), About::Partition(tp, _) if self.rules(tp.topic).compact)
+        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.rules(tp.topic).compact)
     }
 
-    /// Did something of the log in this directory rot?
-    pub(super) fn is_worn(&self, dir: &str) -> bool {
-        matches!(self.about_dir(dir, None), About::Partition(tp, _) if self.is_rotten(tp))
+    /// Whether the partition with this directory name has a corrupt file.
+    pub(super) fn is_dir_corrupt(&self, dir: &str) -> bool {
+        matches!(self.subject_of_dir(dir, None), Subject::Partition(tp, _) if self.is_corrupt(tp))
     }
 }

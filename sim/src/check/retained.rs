@@ -1,12 +1,13 @@
-//! Records that are past their retention go, some checks later. Kafka deletes whole segments from the front, and not the last one.
+//! Checks that records past their retention are deleted within a few retention checks. Like Kafka, a node deletes only entire segments from the
+//! start of the log. The check ignores the last segment.
 //!
-//! Owns since when the first segment of each log has been due.
+//! Owns the time since which the first segment of each log has been due for deletion.
 
 use std::collections::BTreeMap;
 
 use trialog_core::wire::batch::BatchHeader;
 
-use super::{Checker, Invariant, Sight, medium};
+use super::{Checker, Invariant, NodeView, medium};
 use crate::client::SECOND;
 use crate::net::MachineId;
 
@@ -36,7 +37,7 @@ impl Due {
 pub struct Checks {
     /// `log.retention.check.interval.ms`, in nanoseconds.
     pub every: u64,
-    /// What its wall clock shows, in milliseconds.
+    /// The node's wall-clock time, in milliseconds.
     pub wall_ms: i64,
 }
 
@@ -47,41 +48,52 @@ impl Checker {
         self.due.first_check = interval - interval / 100;
     }
 
-    /// Looks for a first segment that has been due for longer than some checks take.
-    pub fn audit_retention(&mut self, dirs: &[(usize, String)], checks: Checks, sight: &Sight<'_>) {
-        let before = self.due.segments.remove(&sight.machine).unwrap_or_default();
+    /// Checks that no first segment has been due for deletion for more than three retention checks.
+    pub fn audit_retention(
+        &mut self,
+        dirs: &[(usize, String)],
+        checks: Checks,
+        node_view: &NodeView<'_>,
+    ) {
+        let before = self
+            .due
+            .segments
+            .remove(&node_view.machine)
+            .unwrap_or_default();
         let mut due = BTreeMap::new();
         for (root, dir) in dirs {
-            let Some(base) = self.due_segment((*root, dir), checks, sight) else {
+            let Some(base) = self.due_segment((*root, dir), checks, node_view) else {
                 continue;
             };
             let known = before.get(dir).filter(|(known, _)| *known == base);
-            let since = known.map_or(self.now, |(_, since)| (*since).max(sight.calm_since));
+            let since = known.map_or(self.now, |(_, since)| {
+                (*since).max(node_view.fault_free_since)
+            });
             due.insert(dir.clone(), (base, since));
             if self.now.saturating_sub(since)
                 > checks
                     .every
                     .saturating_mul(3)
-                    .saturating_add(4 * SECOND + sight.prompt)
+                    .saturating_add(4 * SECOND + node_view.latency_max)
             {
                 self.violate_of(
-                    self.about_dir(dir, None),
+                    self.subject_of_dir(dir, None),
                     Invariant::Retained,
                     format!("the first segment of {dir}, {base}, has been past its retention for {} s, and it is still there", (self.now - since) / SECOND),
                 );
             }
         }
-        self.due.segments.insert(sight.machine, due);
+        self.due.segments.insert(node_view.machine, due);
     }
 
     fn due_segment(
         &self,
         (root, dir): (usize, &str),
         checks: Checks,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) -> Option<i64> {
         let (name, _) = dir.rsplit_once('-')?;
-        let properties = self.topic_properties(sight.image.topics.id(name)?)?;
+        let properties = self.topic_properties(node_view.image.topics.id(name)?)?;
         let value = |name: &str| properties.get(name)?.parse::<i64>().ok();
         let (age, size) = (value("retention.ms"), value("retention.bytes"));
         let deletes =
@@ -89,16 +101,16 @@ impl Checker {
         if !deletes || (age.is_none() && size.is_none()) {
             return None;
         }
-        let files = sight.disk.lasting(root, dir);
+        let files = node_view.disk.durable_files(root, dir);
         let segments = medium::segments(&files);
         let (base, first) = segments.iter().next().filter(|_| segments.len() > 1)?;
         let all: usize = segments.values().map(|segment| segment.len()).sum();
-        let is_too_much = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
+        let is_too_large = size.is_some_and(|size| size >= 0 && (all - first.len()) as i64 >= size);
         let is_old = age.is_some_and(|age| {
             let newest = newest(first);
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         });
-        (is_too_much || is_old).then_some(*base)
+        (is_too_large || is_old).then_some(*base)
     }
 }
 

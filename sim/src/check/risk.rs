@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checker, Invariant, Poll, RecordId, Tp};
+use super::{Checker, Invariant, Poll, RecordId, TopicPartition};
 use crate::client::MILLISECOND;
 
 /// The setting that permits a loss.
@@ -38,7 +38,7 @@ pub struct Outage {
     /// Its start in simulated time.
     pub since: u64,
     /// The partition.
-    pub partition: Tp,
+    pub partition: TopicPartition,
 }
 
 /// The measurements of one run.
@@ -59,7 +59,7 @@ pub struct Risk {
 #[derive(Clone, Copy, Debug)]
 struct Ack {
     record: RecordId,
-    partition: Tp,
+    partition: TopicPartition,
     offset: i64,
     acks: i16,
     at: u64,
@@ -78,16 +78,16 @@ struct Writes {
 pub(super) struct Ledger {
     pub(super) risk: Risk,
     acks: Vec<Ack>,
-    writes: BTreeMap<Tp, Writes>,
+    writes: BTreeMap<TopicPartition, Writes>,
     /// The leaders' log end offsets at the start of the final read; empty until then.
-    final_ends: BTreeMap<Tp, i64>,
+    final_ends: BTreeMap<TopicPartition, i64>,
     /// The records of the final read, each with the first offset at which it was seen.
     survivors: BTreeMap<RecordId, i64>,
     duplicates: BTreeSet<RecordId>,
 }
 
 impl Ledger {
-    pub(super) fn final_end(&self, tp: Tp) -> i64 {
+    pub(super) fn final_end(&self, tp: TopicPartition) -> i64 {
         self.final_ends.get(&tp).copied().unwrap_or(0)
     }
 
@@ -106,7 +106,7 @@ impl Ledger {
         }
     }
 
-    fn waited(&mut self, partition: Tp, created: u64, now: u64) {
+    fn waited(&mut self, partition: TopicPartition, created: u64, now: u64) {
         if let Some(writes) = self.writes.get_mut(&partition) {
             writes.stalled_since = writes.stalled_since.min(created);
             let since = writes.stalled_since.max(writes.last_ack);
@@ -127,7 +127,13 @@ impl Checker {
     }
 
     /// A producer of the plan received an acknowledgement for `records`, the first at offset `base`.
-    pub fn track_ack(&mut self, records: &[RecordId], partition: Tp, base: i64, acks: i16) {
+    pub fn track_ack(
+        &mut self,
+        records: &[RecordId],
+        partition: TopicPartition,
+        base: i64,
+        acks: i16,
+    ) {
         self.partitions.entry(partition).or_default();
         self.ledger.risk.acknowledged += records.len() as u64;
         let at = self.now;
@@ -143,7 +149,7 @@ impl Checker {
     }
 
     /// A batch that has waited since `created` is acknowledged.
-    pub fn write_succeeded(&mut self, tp: Tp, created: u64) {
+    pub fn write_succeeded(&mut self, tp: TopicPartition, created: u64) {
         self.ledger.waited(tp, created, self.now);
         self.ledger.writes.insert(
             tp,
@@ -155,14 +161,14 @@ impl Checker {
     }
 
     /// A batch that has waited since `created` reaches its delivery timeout.
-    pub fn write_timed_out(&mut self, tp: Tp, created: u64) {
-        if self.topic_lives(tp.topic) {
+    pub fn write_timed_out(&mut self, tp: TopicPartition, created: u64) {
+        if self.topic_exists(tp.topic) {
             self.ledger.waited(tp, created, self.now);
         }
     }
 
     /// The final read of `tp` begins. It waits for the records below `log_end`, so that a late commit is not taken for a loss.
-    pub fn begin_final_read(&mut self, tp: Tp, log_end: i64) {
+    pub fn begin_final_read(&mut self, tp: TopicPartition, log_end: i64) {
         self.ledger.final_ends.insert(tp, log_end);
     }
 
@@ -204,7 +210,7 @@ impl Checker {
         {
             return None;
         }
-        let flush = self.rules(tp.topic).loose.then_some(Cause::Flush);
+        let flush = self.rules(tp.topic).loose_flush.then_some(Cause::Flush);
         (ack.acks == 1)
             .then_some(Cause::AcksOne)
             .or(self.rollbacks.cause(tp))

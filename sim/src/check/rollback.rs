@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::metadata::OFFSETS_TOPIC;
 
-use super::{About, Cause, Checker, Invariant, SendState, TopicNo, Tp};
+use super::{Cause, Checker, Invariant, SendState, Subject, TopicNo, TopicPartition};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rollbacks {
-    partitions: BTreeMap<Tp, Cause>,
+    partitions: BTreeMap<TopicPartition, Cause>,
     /// A partition of the offsets topic was rolled back, and with it the state of groups.
     has_offsets: bool,
     /// Topics without consumers and idempotent producers. No client notices when they lose unflushed records, so they need no exemption.
@@ -20,15 +20,15 @@ pub(super) struct Rollbacks {
 }
 
 impl Rollbacks {
-    pub(super) fn cause(&self, tp: Tp) -> Option<Cause> {
+    pub(super) fn cause(&self, tp: TopicPartition) -> Option<Cause> {
         self.partitions.get(&tp).copied()
     }
 
-    pub(super) fn exempt(&self, about: About, invariant: Invariant) -> bool {
+    pub(super) fn exempt(&self, subject: Subject, invariant: Invariant) -> bool {
         use Invariant::*;
-        match (about, invariant) {
+        match (subject, invariant) {
             (
-                About::Partition(tp, _),
+                Subject::Partition(tp, _),
                 Lost
                 | Undeleted
                 | InconsistentOffset
@@ -52,14 +52,14 @@ impl Checker {
 
     /// May `tp` have lost committed records?
     #[must_use]
-    pub fn is_rolled_back(&self, tp: Tp) -> bool {
+    pub fn is_rolled_back(&self, tp: TopicPartition) -> bool {
         self.rollbacks.partitions.contains_key(&tp)
     }
 
     /// The partition called `name` may have lost committed records.
     pub(super) fn roll_back(&mut self, name: &str, cause: Cause) {
         self.rollbacks.has_offsets |= name.starts_with(OFFSETS_TOPIC);
-        if let About::Partition(tp, _) = self.about_dir(name, None) {
+        if let Subject::Partition(tp, _) = self.subject_of_dir(name, None) {
             self.roll_back_partition(tp, cause);
         }
     }
@@ -69,25 +69,28 @@ impl Checker {
         if self.spread.is_some() {
             return;
         }
-        self.rollbacks.has_offsets |= self.rules_with(&BTreeMap::new()).loose;
-        let loose = self.topics.iter().filter(|(_, model)| model.rules.loose);
+        self.rollbacks.has_offsets |= self.rules_with(&BTreeMap::new()).loose_flush;
+        let loose = self
+            .topics
+            .iter()
+            .filter(|(_, model)| model.rules.loose_flush);
         let partitions = loose.flat_map(|(&topic, model)| {
-            (0..model.partitions).map(move |index| Tp { topic, index })
+            (0..model.partitions).map(move |index| TopicPartition { topic, index })
         });
         for tp in Vec::from_iter(partitions) {
             self.roll_back_partition(tp, Cause::Flush);
         }
     }
 
-    fn roll_back_partition(&mut self, tp: Tp, cause: Cause) {
+    fn roll_back_partition(&mut self, tp: TopicPartition, cause: Cause) {
         if cause == Cause::Flush && self.rollbacks.unobserved.contains(&tp.topic) {
             return;
         }
         self.rollbacks.partitions.entry(tp).or_insert(cause);
         let partition = self.partitions.entry(tp).or_default();
-        partition.cut(0);
+        partition.truncate(0);
         (
-            partition.promised_end,
+            partition.committed_end,
             partition.written_end,
             partition.deleted_end,
         ) = (0, 0, 0);

@@ -1,25 +1,25 @@
-//! What stands on the disk below what was promised: whole batches, one after the other, and all of them.
+//! Checks that the committed part of a log is on disk: intact, contiguous batches, with none missing.
 //!
-//! No client can tell why a broker does not answer for a partition; the disk says it. A batch that recovery kept although it
-//! was torn is refused at every read, and nobody gets past it to what was acknowledged behind it. Owns this rule only; who
-//! has rotted is the checker's knowledge.
+//! A client cannot see why a broker fails to serve a partition, but the disk shows it. If recovery keeps a torn batch, every read of it fails,
+//! and no consumer reaches the acknowledged records after it. Owns only this rule; [`Checker`](super::Checker) tracks which replicas a fault
+//! has corrupted.
 
 use bytes::Bytes;
 use trialog_core::wire::batch;
 
 use crate::disk::Disk;
 
-/// Are the batches of the log in `dir` whole and dense up to `promised_end`? It may begin anywhere up to `deletable`: segments go from
-/// the front, and the last one stays. A `compacted` log has gaps within its segments, but none between them.
+/// Checks that the batches of the log in `dir` are intact and contiguous up to `committed_end`. The log may start anywhere up to `deletable`:
+/// segments are deleted from the start, and the last one stays. A `compacted` log has gaps within its segments, but none between them.
 ///
 /// # Errors
-/// The first one that is not.
-pub fn is_whole(
+/// The first damaged or missing batch.
+pub fn is_intact(
     disk: &Disk,
     root: usize,
     dir: &str,
     deletable: i64,
-    promised_end: i64,
+    committed_end: i64,
     compacted: bool,
 ) -> Result<(), String> {
     let mut end = None;
@@ -32,7 +32,7 @@ pub fn is_whole(
             continue;
         };
         let expected = *end.get_or_insert(base.min(deletable));
-        if expected >= promised_end {
+        if expected >= committed_end {
             return Ok(());
         }
         if base < expected && is_swapping {
@@ -40,35 +40,35 @@ pub fn is_whole(
         }
         if base != expected {
             return Err(format!(
-                "found {dir}/{name} where offset {expected} was expected; everything below {promised_end} was committed and must be retained"
+                "found {dir}/{name} where offset {expected} was expected; everything below {committed_end} was committed and must be retained"
             ));
         }
-        let segment_end = segment_end(content, base, promised_end, compacted);
+        let segment_end = segment_end(content, base, committed_end, compacted);
         end = Some(segment_end.map_err(|(offset, what)| {
             format!(
-                "{dir}/{name} has no intact batch at offset {offset}: {what}; everything below {promised_end} was committed"
+                "{dir}/{name} has no intact batch at offset {offset}: {what}; everything below {committed_end} was committed"
             )
         })?);
     }
     match end.unwrap_or(0) {
-        end if end < promised_end => Err(format!(
-            "{dir} ends at offset {end}, but everything below {promised_end} was committed"
+        end if end < committed_end => Err(format!(
+            "{dir} ends at offset {end}, but everything below {committed_end} was committed"
         )),
         _ => Ok(()),
     }
 }
 
-/// Where the whole batches of a segment end, or one beyond what was promised.
+/// The offset after the intact batches of a segment. Stops at the first batch that reaches `committed_end`.
 fn segment_end(
     content: &[u8],
     base: i64,
-    promised_end: i64,
+    committed_end: i64,
     compacted: bool,
 ) -> Result<i64, (i64, String)> {
     let mut expected = base;
     for view in batch::batches(&Bytes::copy_from_slice(content)) {
-        // What nobody was promised may be in the making, or torn.
-        if expected >= promised_end {
+        // An uncommitted batch may be partly written, or torn.
+        if expected >= committed_end {
             break;
         }
         let view = view.map_err(|error| (expected, format!("{error:?}")))?;
@@ -107,10 +107,10 @@ mod tests {
         bytes
     }
 
-    fn judged_segments(
+    fn check_segments(
         segments: &[(i64, &[Vec<u8>])],
         deletable: i64,
-        promised_end: i64,
+        committed_end: i64,
     ) -> Result<(), String> {
         let mut disk = Disk::new(1);
         let name = |name: &str| Name::new(name).expect("a name");
@@ -118,44 +118,47 @@ mod tests {
             let segment = name(&format!("{base:020}.log"));
             disk.install(0, Some(&name("t-0")), &segment, &batches.concat());
         }
-        is_whole(&disk, 0, "t-0", deletable, promised_end, false)
+        is_intact(&disk, 0, "t-0", deletable, committed_end, false)
     }
 
-    fn judged(batches: &[Vec<u8>], promised_end: i64) -> Result<(), String> {
-        judged_segments(&[(0, batches)], 0, promised_end)
+    fn check_batches(batches: &[Vec<u8>], committed_end: i64) -> Result<(), String> {
+        check_segments(&[(0, batches)], 0, committed_end)
     }
 
     #[test]
-    fn segments_follow_one_another_and_reach_the_promise() {
+    fn segments_are_contiguous_and_reach_the_committed_end() {
         let batches = [batch_at(0), batch_at(1), batch_at(2), batch_at(3)];
         let [first, second, third] = [(0, &batches[..1]), (1, &batches[1..3]), (3, &batches[3..])];
-        let whole = [first, second, third];
-        assert_eq!(judged_segments(&whole, 0, 4), Ok(()));
-        assert!(judged_segments(&whole, 0, 5).is_err(), "it ends at 4");
-        assert_eq!(judged_segments(&whole[1..], 2, 4), Ok(()));
-        assert!(judged_segments(&whole[1..], 0, 4).is_err());
-        assert_eq!(judged_segments(&whole[1..], 0, 0), Ok(()));
+        let complete = [first, second, third];
+        assert_eq!(check_segments(&complete, 0, 4), Ok(()));
+        assert!(check_segments(&complete, 0, 5).is_err(), "it ends at 4");
+        assert_eq!(check_segments(&complete[1..], 2, 4), Ok(()));
+        assert!(check_segments(&complete[1..], 0, 4).is_err());
+        assert_eq!(check_segments(&complete[1..], 0, 0), Ok(()));
         let hole = [first, third];
-        assert!(judged_segments(&hole, 4, 4).is_err(), "in the middle");
-        assert_eq!(judged_segments(&hole, 0, 1), Ok(()), "a tail in the making");
+        assert!(check_segments(&hole, 4, 4).is_err(), "in the middle");
+        assert_eq!(check_segments(&hole, 0, 1), Ok(()), "an uncommitted tail");
         let empty = (4, &[][..]);
-        assert_eq!(judged_segments(&[empty], 4, 4), Ok(()), "all is deleted");
-        assert!(judged_segments(&[], 4, 4).is_err(), "and the end forgotten");
+        assert_eq!(check_segments(&[empty], 4, 4), Ok(()), "all is deleted");
+        assert!(
+            check_segments(&[], 4, 4).is_err(),
+            "the log end offset is lost"
+        );
     }
 
     #[test]
-    fn damage_and_gaps_are_seen_below_the_promise_only() {
+    fn damage_and_gaps_count_only_below_the_committed_end() {
         let mut torn = batch_at(1);
         let last = torn.len() - 1;
         torn[last] ^= 1;
         let log = [batch_at(0), torn, batch_at(2)];
-        assert_eq!(judged(&log, 1), Ok(()));
-        assert!(judged(&log, 2).is_err());
+        assert_eq!(check_batches(&log, 1), Ok(()));
+        assert!(check_batches(&log, 2).is_err());
         let gap = [batch_at(0), batch_at(2)];
-        assert_eq!(judged(&gap, 1), Ok(()));
-        assert!(judged(&[batch_at(7)], 3).is_err());
-        assert!(judged(&gap, 3).is_err());
-        assert!(judged(&[batch_at(0), vec![0; 70]], 2).is_err());
-        assert_eq!(judged(&[vec![0; 70]], 0), Ok(()));
+        assert_eq!(check_batches(&gap, 1), Ok(()));
+        assert!(check_batches(&[batch_at(7)], 3).is_err());
+        assert!(check_batches(&gap, 3).is_err());
+        assert!(check_batches(&[batch_at(0), vec![0; 70]], 2).is_err());
+        assert_eq!(check_batches(&[vec![0; 70]], 0), Ok(()));
     }
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 
-const T: Tp = Tp { topic: 0, index: 0 };
+const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
 
-/// A checker, an idempotent producer and `count` records of it, tried once, with timestamps 100, 101, …
+/// A checker with one producer and `count` records of it, each sent once, with timestamps 100, 101, …
 fn with_records(idempotent: bool, count: i64) -> (Checker, Vec<RecordId>) {
     let mut checker = Checker::new();
     checker.creating(0, 1, TopicRules::default());
@@ -17,7 +17,7 @@ fn with_records(idempotent: bool, count: i64) -> (Checker, Vec<RecordId>) {
     (checker, ids)
 }
 
-/// A record as a good broker hands it out.
+/// A record as a correct broker returns it.
 fn polled(offset: i64, id: Option<RecordId>, timestamp: i64) -> Polled {
     Polled {
         offset,
@@ -50,12 +50,12 @@ fn poll(checker: &mut Checker, from: i64, high_watermark: i64, ids: &[RecordId])
     );
 }
 
-fn broken(checker: &Checker) -> Option<Invariant> {
+fn violated(checker: &Checker) -> Option<Invariant> {
     checker.violation().map(|violation| violation.invariant)
 }
 
 #[test]
-fn a_good_history_is_good() {
+fn a_valid_history_passes() {
     let (mut checker, ids) = with_records(true, 4);
     checker.acked(&ids[..2], T, Some(0), -1);
     poll(&mut checker, 0, 2, &ids[..2]);
@@ -71,36 +71,36 @@ fn a_good_history_is_good() {
 }
 
 #[test]
-fn what_acks_all_promised_must_survive() {
+fn records_acknowledged_with_acks_all_must_survive() {
     let (mut checker, ids) = with_records(true, 2);
     checker.acked(&ids, T, Some(0), -1);
     checker.power_failed(0);
     poll(&mut checker, 0, 1, &ids[..1]);
-    assert_eq!(broken(&checker), Some(Invariant::Lost));
+    assert_eq!(violated(&checker), Some(Invariant::Lost));
 }
 
 #[test]
-fn what_a_consumer_has_read_must_survive() {
+fn consumed_records_must_survive() {
     let (mut checker, ids) = with_records(true, 2);
     poll(&mut checker, 0, 2, &ids);
     checker.power_failed(0);
     checker.read_to_end(T, 0, 1);
-    assert_eq!(broken(&checker), Some(Invariant::Lost));
+    assert_eq!(violated(&checker), Some(Invariant::Lost));
 }
 
 #[test]
 fn acks_one_survives_a_crash_and_not_a_power_cut() {
     let (mut checker, ids) = with_records(true, 1);
     checker.acked(&ids, T, Some(0), 1);
-    let mut cut = checker.clone();
+    let mut power_loss = checker.clone();
     checker.process_crashed(0);
     checker.read_to_end(T, 0, 0);
     checker.finish();
-    assert_eq!(broken(&checker), Some(Invariant::Lost));
-    cut.power_failed(0);
-    cut.read_to_end(T, 0, 0);
-    cut.finish();
-    assert_eq!(cut.violation(), None);
+    assert_eq!(violated(&checker), Some(Invariant::Lost));
+    power_loss.power_failed(0);
+    power_loss.read_to_end(T, 0, 0);
+    power_loss.finish();
+    assert_eq!(power_loss.violation(), None);
 }
 
 #[test]
@@ -108,11 +108,11 @@ fn one_offset_holds_one_record() {
     let (mut checker, ids) = with_records(true, 2);
     poll(&mut checker, 0, 1, &ids[..1]);
     checker.acked(&ids[1..], T, Some(0), 1);
-    assert_eq!(broken(&checker), Some(Invariant::InconsistentOffset));
+    assert_eq!(violated(&checker), Some(Invariant::InconsistentOffset));
 }
 
 #[test]
-fn an_offset_that_only_acks_one_knew_may_be_used_again_after_a_power_cut() {
+fn an_acks_one_offset_may_be_reused_after_a_power_cut() {
     let (mut checker, ids) = with_records(false, 2);
     checker.acked(&ids[..1], T, Some(0), 1);
     checker.power_failed(0);
@@ -125,11 +125,11 @@ fn duplicates_need_a_plain_producer_that_retried() {
     let (mut checker, ids) = with_records(true, 1);
     checker.attempts(&ids, true);
     poll(&mut checker, 0, 2, &[ids[0], ids[0]]);
-    assert_eq!(broken(&checker), Some(Invariant::Duplicate));
+    assert_eq!(violated(&checker), Some(Invariant::Duplicate));
 
     let (mut checker, ids) = with_records(false, 1);
     poll(&mut checker, 0, 2, &[ids[0], ids[0]]);
-    assert_eq!(broken(&checker), Some(Invariant::Duplicate));
+    assert_eq!(violated(&checker), Some(Invariant::Duplicate));
 
     let (mut checker, ids) = with_records(false, 1);
     checker.attempts(&ids, true);
@@ -142,7 +142,7 @@ fn records_of_one_producer_keep_their_order() {
     let (mut checker, ids) = with_records(true, 2);
     poll(&mut checker, 0, 2, &[ids[1], ids[0]]);
     checker.audit();
-    assert_eq!(broken(&checker), Some(Invariant::Order));
+    assert_eq!(violated(&checker), Some(Invariant::Order));
 }
 
 #[test]
@@ -150,19 +150,19 @@ fn polls_are_dense_and_below_the_high_watermark() {
     let (mut checker, ids) = with_records(true, 2);
     let record = |offset, id| polled(offset, Some(id), 100);
     let mut skip = checker.clone();
-    let mut answer = Poll {
+    let mut response = Poll {
         tp: T,
         from: 0,
         bounds: Bounds::default(),
         high_watermark: 5,
         records: vec![record(1, ids[0])],
     };
-    skip.polled("c0", &answer);
-    assert_eq!(broken(&skip), Some(Invariant::PollSkip));
-    answer.high_watermark = 0;
-    answer.records = vec![record(0, ids[0])];
-    checker.polled("c0", &answer);
-    assert_eq!(broken(&checker), Some(Invariant::AboveHighWatermark));
+    skip.polled("c0", &response);
+    assert_eq!(violated(&skip), Some(Invariant::PollSkip));
+    response.high_watermark = 0;
+    response.records = vec![record(0, ids[0])];
+    checker.polled("c0", &response);
+    assert_eq!(violated(&checker), Some(Invariant::AboveHighWatermark));
 }
 
 #[test]
@@ -171,15 +171,15 @@ fn a_high_watermark_does_not_go_back() {
     checker.high_watermarks("c0", T, 5, 5);
     assert_eq!(checker.violation(), None);
     checker.high_watermarks("c0", T, 5, 4);
-    assert_eq!(broken(&checker), Some(Invariant::HighWatermarkRegressed));
+    assert_eq!(violated(&checker), Some(Invariant::HighWatermarkRegressed));
 }
 
 #[test]
-fn what_was_refused_is_nowhere() {
+fn a_rejected_record_is_never_read() {
     let (mut checker, ids) = with_records(true, 1);
-    checker.refused(&ids);
+    checker.rejected(&ids);
     poll(&mut checker, 0, 1, &ids);
-    assert_eq!(broken(&checker), Some(Invariant::RefusedRead));
+    assert_eq!(violated(&checker), Some(Invariant::RefusedRead));
 }
 
 #[test]
@@ -198,15 +198,15 @@ fn values_and_timestamps_come_back_as_sent() {
     ];
     for (id, timestamp) in cases {
         let mut checker = checker.clone();
-        let answer = Poll {
+        let response = Poll {
             tp: T,
             from: 0,
             bounds: Bounds::default(),
             high_watermark: 1,
             records: vec![polled(0, id, timestamp)],
         };
-        checker.polled("c0", &answer);
-        assert_eq!(broken(&checker), Some(Invariant::Altered));
+        checker.polled("c0", &response);
+        assert_eq!(violated(&checker), Some(Invariant::Altered));
     }
 }
 
@@ -214,12 +214,12 @@ fn values_and_timestamps_come_back_as_sent() {
 fn a_lookup_names_the_first_record_that_is_not_older() {
     let (mut checker, ids) = with_records(true, 4);
     poll(&mut checker, 0, 4, &ids);
-    let lookup = |target, answer| Lookup {
+    let lookup = |target, response| Lookup {
         tp: T,
         target,
-        answer,
+        response,
         bounds: Bounds {
-            promised: 4,
+            committed: 4,
             deleted: 1,
         },
         delete_limit: 1,
@@ -248,7 +248,7 @@ fn a_lookup_names_the_first_record_that_is_not_older() {
         let mut checker = checker.clone();
         checker.looked_up(lookup);
         assert_eq!(
-            broken(&checker),
+            violated(&checker),
             Some(Invariant::TimestampLookup),
             "{lookup:?}"
         );
@@ -256,19 +256,19 @@ fn a_lookup_names_the_first_record_that_is_not_older() {
 }
 
 #[test]
-fn a_lookup_is_judged_again_when_more_is_known() {
+fn a_lookup_is_checked_again_when_more_records_are_known() {
     let (mut checker, ids) = with_records(true, 2);
     checker.looked_up(Lookup {
         tp: T,
         target: Target::AtLeast(100),
-        answer: Some((1, 101)),
+        response: Some((1, 101)),
         bounds: Bounds::default(),
         delete_limit: 0,
     });
     assert_eq!(checker.violation(), None);
     poll(&mut checker, 0, 2, &ids);
     checker.audit();
-    assert_eq!(broken(&checker), Some(Invariant::TimestampLookup));
+    assert_eq!(violated(&checker), Some(Invariant::TimestampLookup));
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn acknowledged_records_are_seen_in_the_end() {
     poll(&mut checker, 0, 1, &ids[..1]);
     checker.read_to_end(T, 0, 1);
     checker.finish();
-    assert_eq!(broken(&checker), Some(Invariant::Lost));
+    assert_eq!(violated(&checker), Some(Invariant::Lost));
 }
 
 #[test]
@@ -292,11 +292,11 @@ fn deleted_records_may_be_gone_and_others_not() {
     checker.finish();
     assert_eq!(checker.violation(), None);
     bad.read_to_end(T, 2, 2);
-    assert_eq!(broken(&bad), Some(Invariant::Lost));
+    assert_eq!(violated(&bad), Some(Invariant::Lost));
 }
 
 #[test]
-fn what_was_said_to_be_deleted_is_gone_for_ever() {
+fn records_stay_deleted_after_a_confirmed_deletion() {
     let (mut checker, ids) = with_records(true, 3);
     checker.acked(&ids, T, Some(0), -1);
     checker.may_delete(T, 2);
@@ -304,15 +304,15 @@ fn what_was_said_to_be_deleted_is_gone_for_ever() {
     checker.records_deleted(T, 2);
     checker.power_failed(0);
     let mut good = checker.clone();
-    good.begins("who asked before", T, 0, before);
+    good.check_log_start("an earlier reader", T, 0, before);
     poll(&mut good, 2, 3, &ids[2..]);
     good.read_to_end(T, 2, 3);
     assert_eq!(good.violation(), None);
     let mut read = checker.clone();
     poll(&mut read, 1, 3, &ids[1..]);
-    assert_eq!(broken(&read), Some(Invariant::Undeleted));
+    assert_eq!(violated(&read), Some(Invariant::Undeleted));
     checker.read_to_end(T, 1, 3);
-    assert_eq!(broken(&checker), Some(Invariant::Undeleted));
+    assert_eq!(violated(&checker), Some(Invariant::Undeleted));
 }
 
 #[test]
@@ -328,19 +328,19 @@ fn topics_are_listed_as_they_were_acknowledged() {
     let expected = checker.expected_topics();
     let mut missing = checker.clone();
     missing.listed("a0", &BTreeMap::new(), &expected);
-    assert_eq!(broken(&missing), Some(Invariant::Replay));
+    assert_eq!(violated(&missing), Some(Invariant::Replay));
     let mut shrunk = checker.clone();
     shrunk.listed("a0", &BTreeMap::from([(1, 1)]), &expected);
-    assert_eq!(broken(&shrunk), Some(Invariant::Replay));
+    assert_eq!(violated(&shrunk), Some(Invariant::Replay));
     let mut invented = checker.clone();
     invented.listed("a0", &BTreeMap::from([(1, 2), (9, 1)]), &expected);
-    assert_eq!(broken(&invented), Some(Invariant::Replay));
+    assert_eq!(violated(&invented), Some(Invariant::Replay));
     checker.deleting(1);
     checker.listed("a0", &BTreeMap::new(), &expected);
     assert_eq!(checker.violation(), None, "its deletion may have happened");
     checker.deleted(1);
     checker.listed("a0", &BTreeMap::from([(1, 2)]), &checker.expected_topics());
-    assert_eq!(broken(&checker), Some(Invariant::Replay));
+    assert_eq!(violated(&checker), Some(Invariant::Replay));
 }
 
 /// A checker whose topic has `rules`, and records as [`with_records`] has them.
@@ -398,13 +398,13 @@ fn batches_are_compressed_as_they_were_sent_or_as_the_topic_says() {
             ..polled(0, Some(ids[0]), 100)
         };
         read_one(&mut checker, record);
-        let wanted = (!good).then_some(Invariant::Altered);
-        assert_eq!(broken(&checker), wanted, "{sent:?} {read:?}");
+        let expected = (!good).then_some(Invariant::Altered);
+        assert_eq!(violated(&checker), expected, "{sent:?} {read:?}");
     }
 }
 
 #[test]
-fn an_append_time_is_told_as_one_and_does_not_change() {
+fn log_append_time_is_flagged_and_does_not_change() {
     let rules = TopicRules {
         log_append_time: true,
         ..TopicRules::default()
@@ -419,14 +419,14 @@ fn an_append_time_is_told_as_one_and_does_not_change() {
     assert_eq!(checker.violation(), None);
     let mut other = checker.clone();
     read_one(&mut other, at(ids[0], 7001));
-    assert_eq!(broken(&other), Some(Invariant::Altered));
-    // The producer's own time where the broker's is due.
+    assert_eq!(violated(&other), Some(Invariant::Altered));
+    // The producer's timestamp, where the broker's is required.
     read_one(&mut checker, polled(0, Some(ids[0]), 100));
-    assert_eq!(broken(&checker), Some(Invariant::Altered));
+    assert_eq!(violated(&checker), Some(Invariant::Altered));
 }
 
 #[test]
-fn retention_takes_what_is_old_or_too_much_and_nothing_else() {
+fn retention_deletes_only_by_time_or_size() {
     let by_time = TopicRules {
         retention_ms: Some(1000),
         ..TopicRules::default()
@@ -435,18 +435,18 @@ fn retention_takes_what_is_old_or_too_much_and_nothing_else() {
     poll(&mut checker, 0, 3, &ids);
     let mut soon = checker.clone();
     soon.broker_wall(1100);
-    soon.begins("c0", T, 1, Bounds::default());
+    soon.check_log_start("c0", T, 1, Bounds::default());
     assert_eq!(
-        broken(&soon),
+        violated(&soon),
         Some(Invariant::Lost),
         "it is 1000 ms old, not more"
     );
     checker.broker_wall(1101);
-    checker.begins("c0", T, 1, Bounds::default());
+    checker.check_log_start("c0", T, 1, Bounds::default());
     assert_eq!(checker.violation(), None);
-    checker.begins("c0", T, 2, Bounds::default());
+    checker.check_log_start("c0", T, 2, Bounds::default());
     assert_eq!(
-        broken(&checker),
+        violated(&checker),
         Some(Invariant::Lost),
         "the next one is younger"
     );
@@ -457,14 +457,14 @@ fn retention_takes_what_is_old_or_too_much_and_nothing_else() {
     };
     let (mut checker, ids) = with_rules(by_size, Compression::None, 4);
     poll(&mut checker, 0, 4, &ids);
-    checker.begins("c0", T, 2, Bounds::default());
+    checker.check_log_start("c0", T, 2, Bounds::default());
     assert_eq!(
         checker.violation(),
         None,
         "two records of at most 180 bytes are left"
     );
-    checker.begins("c0", T, 3, Bounds::default());
-    assert_eq!(broken(&checker), Some(Invariant::Lost), "one is too few");
+    checker.check_log_start("c0", T, 3, Bounds::default());
+    assert_eq!(violated(&checker), Some(Invariant::Lost), "one is too few");
 }
 
 #[test]
@@ -478,10 +478,10 @@ fn leader_epochs_ascend_and_end_where_the_next_begins() {
     read_one(&mut checker, at(1, 2));
     let mut back = checker.clone();
     read_one(&mut back, at(2, 1));
-    assert_eq!(broken(&back), Some(Invariant::LeaderEpoch));
+    assert_eq!(violated(&back), Some(Invariant::LeaderEpoch));
     read_one(&mut checker, at(2, 2));
     assert_eq!(checker.violation(), None);
-    for (asked, told, good) in [
+    for (requested, returned, good) in [
         ((0, 0), (0, 1), true),
         ((0, 0), (0, 2), false),
         ((2, 2), (2, 3), true),
@@ -489,9 +489,9 @@ fn leader_epochs_ascend_and_end_where_the_next_begins() {
         ((2, 2), (-1, -1), false),
     ] {
         let mut checker = checker.clone();
-        checker.epoch_ended("c0", T, asked, told);
-        let wanted = (!good).then_some(Invariant::LeaderEpoch);
-        assert_eq!(broken(&checker), wanted, "{asked:?} {told:?}");
+        checker.epoch_ended("c0", T, requested, returned);
+        let expected = (!good).then_some(Invariant::LeaderEpoch);
+        assert_eq!(violated(&checker), expected, "{requested:?} {returned:?}");
     }
 }
 
@@ -512,8 +512,8 @@ fn a_producer_with_several_requests_in_flight_keeps_the_order_of_what_it_sent_on
         checker.acked(&ids[1..], T, Some(0), -1);
         checker.acked(&ids[..1], T, Some(1), -1);
         checker.audit();
-        let wanted = (!good).then_some(Invariant::Order);
-        assert_eq!(broken(&checker), wanted, "{attempts} attempts");
+        let expected = (!good).then_some(Invariant::Order);
+        assert_eq!(violated(&checker), expected, "{attempts} attempts");
     }
 }
 
@@ -524,12 +524,12 @@ fn a_producer_id_is_given_out_once() {
     checker.producer_id(2);
     assert_eq!(checker.violation(), None);
     checker.producer_id(1);
-    assert_eq!(broken(&checker), Some(Invariant::Replay));
+    assert_eq!(violated(&checker), Some(Invariant::Replay));
 }
 
 #[test]
 fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
-    let next = Tp {
+    let next = TopicPartition {
         topic: next_of_name(T.topic),
         index: 0,
     };
@@ -552,7 +552,7 @@ fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
             },
         );
     };
-    // Nobody knows what became of this one: sent by name, it may come late.
+    // The outcome of this record is unknown, and it was sent by name, so it may arrive late.
     let mut late = checker.clone();
     read(&mut late, ids[1], 101);
     assert_eq!(late.violation(), None);
@@ -560,9 +560,9 @@ fn a_topic_that_has_the_name_of_a_deleted_one_has_none_of_its_records() {
     let sent = by_id.sends(ids[0].producer, T, 102, 20);
     by_id.attempts(&[sent], false);
     read(&mut by_id, sent, 102);
-    assert_eq!(broken(&by_id), Some(Invariant::Altered));
+    assert_eq!(violated(&by_id), Some(Invariant::Altered));
     read(&mut checker, ids[0], 100);
-    assert_eq!(broken(&checker), Some(Invariant::Altered));
+    assert_eq!(violated(&checker), Some(Invariant::Altered));
 }
 
 mod responses;

@@ -1,7 +1,7 @@
-//! The model of the topics: what the admin was told, and what metadata answers must therefore list.
+//! The model of the topics: the admin's acknowledged changes, and what Metadata responses must therefore list.
 //!
-//! Owns the rule R as far as clients can see it. A name may be used again when its topic was deleted: that is another topic, with
-//! another number.
+//! Owns `Invariant::Replay` as far as clients can observe it. A topic that reuses the name of a deleted one is a different topic, with a
+//! different number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,28 +11,28 @@ use trialog_core::config::{Config, log, table};
 use trialog_core::ids::{Offset, Uuid};
 use trialog_core::metadata::{Image, Resource};
 
-use super::{About, Checker, Invariant, TopicNo, Tp};
+use super::{Checker, Invariant, Subject, TopicNo, TopicPartition};
 use crate::client::topic_name;
 
-/// Numbers of topics that have one name, one after the other, are so far apart.
+/// The difference between the numbers of consecutive topics with the same name.
 const INCARNATION: TopicNo = 1000;
 
-/// No record of a run gets this old, even by a wrong clock.
+/// No record of a run gets this old, even on a skewed clock.
 const RETENTION_MS_MAX: i64 = 48 * 3_600_000;
 
-/// Topics of one name have this number in common.
+/// The number that all topics with the same name share.
 #[must_use]
 pub fn name_of(topic: TopicNo) -> TopicNo {
     topic % INCARNATION
 }
 
-/// The number of the topic that has the same name after `topic` was deleted.
+/// The number of the topic that reuses the name after `topic` is deleted.
 #[must_use]
 pub fn next_of_name(topic: TopicNo) -> TopicNo {
     topic + INCARNATION
 }
 
-/// What a topic's configuration makes of what is sent to it.
+/// The topic settings that affect its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicRules {
     /// `compression.type`; `None`: as the producer sent it.
@@ -51,16 +51,16 @@ pub struct TopicRules {
     pub delete_retention_ms: i64,
     /// `min.compaction.lag.ms`.
     pub min_compaction_lag_ms: i64,
-    /// Its partitions have several replicas: who leads may change at any time.
-    pub copied: bool,
-    /// `flush.ms` or `flush.messages` is set: a power cut may take committed records.
-    pub loose: bool,
+    /// Its partitions have several replicas, so their leaders may change at any time.
+    pub replicated: bool,
+    /// `flush.ms` or `flush.messages` is set: a power loss may lose committed records.
+    pub loose_flush: bool,
     /// `unclean.leader.election.enable`.
     pub unclean: bool,
 }
 
 impl TopicRules {
-    /// The rules that a topic's properties make.
+    /// The rules that follow from a topic's properties.
     #[must_use]
     pub fn of(configs: &[(String, String)]) -> TopicRules {
         TopicRules::from_lookup(|name| {
@@ -99,29 +99,29 @@ impl TopicRules {
             retention_bytes: value("retention.bytes")
                 .filter(|_| deletes)
                 .and_then(|bytes| bytes.parse().ok()),
-            copied: false,
-            loose: number("flush.ms").is_some()
+            replicated: false,
+            loose_flush: number("flush.ms").is_some()
                 || number("flush.messages").is_some_and(|count| count > 1),
             unclean: value("unclean.leader.election.enable")
                 .is_some_and(|flag| flag.eq_ignore_ascii_case("true")),
         }
     }
 
-    /// May records go without being asked to?
+    /// Whether retention may delete records.
     #[must_use]
-    pub fn retains(self) -> bool {
+    pub fn has_retention(self) -> bool {
         self.retention_ms.is_some() || self.retention_bytes.is_some()
     }
 }
 
-/// What is known of a topic.
+/// The state of a topic, as far as clients know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicState {
-    /// Its creation was asked for.
+    /// Its creation was requested.
     Creating,
-    /// Its creation was acknowledged, or an answer listed it.
+    /// Its creation was acknowledged, or a response listed it.
     Exists,
-    /// Its deletion was asked for.
+    /// Its deletion was requested.
     Deleting,
     /// Its deletion was acknowledged.
     Gone,
@@ -130,20 +130,20 @@ pub enum TopicState {
 #[derive(Clone, Debug)]
 pub(super) struct TopicModel {
     pub(super) state: TopicState,
-    /// Partitions that were acknowledged.
+    /// The acknowledged partition count.
     pub(super) partitions: i32,
-    /// The counts that were asked for: a creation brings all its partitions or none.
-    asked: BTreeSet<i32>,
+    /// The requested partition counts. A request creates all its partitions or none.
+    requested: BTreeSet<i32>,
     pub(super) rules: TopicRules,
-    /// Who has an image up to there knows what was acknowledged last.
-    told_at: Offset,
+    /// An image that reaches this metadata offset includes the last acknowledged change.
+    changed_at: Offset,
     /// It was deleted while a broker could still forward an abandoned request to create it.
     may_return: bool,
 }
 
-/// How far the nodes of a cluster know the metadata: up to `newest` somebody does, up to `everywhere` all of them.
+/// How far the metadata has propagated: some node's image reaches `newest`, and every node's reaches `everywhere`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spread {
+pub(super) struct Propagation {
     newest: Offset,
     everywhere: Offset,
 }
@@ -184,45 +184,45 @@ impl Checker {
     }
 
     /// The image of some node of a cluster goes up to `newest`, and those of all nodes go up to `everywhere`.
-    pub fn metadata_spreads(&mut self, newest: Offset, everywhere: Offset) {
-        self.spread = Some(Spread { newest, everywhere });
+    pub fn metadata_propagated(&mut self, newest: Offset, everywhere: Offset) {
+        self.spread = Some(Propagation { newest, everywhere });
     }
 
-    /// An answer has told something new of a topic; another node may hear of it later.
-    fn told_of(&mut self, topic: TopicNo) {
+    /// A response has reported a change of a topic. Other nodes may apply it later.
+    fn note_change(&mut self, topic: TopicNo) {
         let newest = self.spread.map_or(Offset(0), |spread| spread.newest);
         if let Some(model) = self.topics.get_mut(&topic) {
-            model.told_at = newest;
+            model.changed_at = newest;
         }
     }
 
-    /// Does every node know what was acknowledged of a topic, and has no older request changed it since?
+    /// Whether every node has applied the topic's acknowledged changes, and no abandoned request can still create or delete it.
     fn is_known(&self, topic: TopicNo, model: &TopicModel) -> bool {
         let spread = self.spread.as_ref();
         spread.is_none_or(|spread| {
-            model.told_at <= spread.everywhere && !self.is_unclear(&topic_name(topic))
+            model.changed_at <= spread.everywhere && !self.is_unclear(&topic_name(topic))
         })
     }
 
-    /// The admin asks for a topic.
+    /// The admin requests the creation of a topic.
     pub fn creating(&mut self, topic: TopicNo, partitions: i32, rules: TopicRules) {
-        let mut asked = BTreeSet::from([partitions]);
+        let mut requested = BTreeSet::from([partitions]);
         // CreatePartitions has no topic id, so a forwarded request for a deleted topic may reach the next topic of that name.
         if self.spread.is_some() {
             let late = self.may_grow_to(&topic_name(topic));
-            asked.extend(late.into_iter().filter(|count| *count > partitions));
+            requested.extend(late.into_iter().filter(|count| *count > partitions));
         }
         self.topics.entry(topic).or_insert(TopicModel {
             state: TopicState::Creating,
             partitions: 0,
-            asked,
+            requested,
             rules,
-            told_at: Offset(0),
+            changed_at: Offset(0),
             may_return: false,
         });
     }
 
-    /// A topic exists with at least so many partitions: an answer said so.
+    /// A response shows that a topic exists with at least this many partitions.
     pub fn created(&mut self, topic: TopicNo, partitions: i32) {
         if let Some(model) = self.topics.get_mut(&topic) {
             let before = (model.state, model.partitions);
@@ -231,19 +231,19 @@ impl Checker {
             }
             model.partitions = model.partitions.max(partitions);
             if before != (model.state, model.partitions) {
-                self.told_of(topic);
+                self.note_change(topic);
             }
         }
     }
 
-    /// The admin asks for more partitions.
+    /// The admin requests more partitions.
     pub fn growing(&mut self, topic: TopicNo, partitions: i32) {
         if let Some(model) = self.topics.get_mut(&topic) {
-            model.asked.insert(partitions);
+            model.requested.insert(partitions);
         }
     }
 
-    /// The admin asks to delete a topic.
+    /// The admin requests the deletion of a topic.
     pub fn deleting(&mut self, topic: TopicNo) {
         if let Some(model) = self.topics.get_mut(&topic) {
             model.state = TopicState::Deleting;
@@ -257,7 +257,7 @@ impl Checker {
             model.may_return = may_return;
             model.state = TopicState::Gone;
         }
-        self.told_of(topic);
+        self.note_change(topic);
     }
 
     /// A deleted topic must stay deleted once the newest `image` lacks it and no abandoned request can create it any more.
@@ -274,7 +274,7 @@ impl Checker {
         }
     }
 
-    /// What is known of a topic.
+    /// The state of a topic; `None` if its creation was never requested.
     #[must_use]
     pub fn topic(&self, topic: TopicNo) -> Option<TopicState> {
         self.topics.get(&topic).map(|model| model.state)
@@ -288,7 +288,7 @@ impl Checker {
             .map_or_else(TopicRules::default, |model| model.rules)
     }
 
-    /// The newest topic of this name that was asked for.
+    /// The newest topic of this name whose creation was requested.
     #[must_use]
     pub fn newest_of_name(&self, name: TopicNo) -> Option<TopicNo> {
         let mut same = self.topics.keys().filter(|topic| name_of(**topic) == name);
@@ -299,7 +299,7 @@ impl Checker {
     #[must_use]
     pub fn successor(&self, topic: TopicNo) -> Option<TopicNo> {
         let newest = self.newest_of_name(name_of(topic))?;
-        // A node that has not heard of it yet would take what is meant for it as the old one's.
+        // A node that has not applied the change yet would route requests for the new topic to the old one.
         let is_known = |model| self.is_known(newest, model);
         let succeeds = self.topic(topic) == Some(TopicState::Gone)
             && self.topics.get(&newest).is_some_and(is_known)
@@ -308,25 +308,26 @@ impl Checker {
         succeeds.then_some(newest)
     }
 
-    /// What was sent to `from` by name may have come to `to`, which has the name now.
-    pub(super) fn may_stray(&self, from: Tp, to: Tp) -> bool {
+    /// Whether a record sent to `from` by name may have reached `to`, which has that name now.
+    pub(super) fn may_reach_successor(&self, from: TopicPartition, to: TopicPartition) -> bool {
         from.index == to.index
             && name_of(from.topic) == name_of(to.topic)
             && from.topic < to.topic
             && self.topic(from.topic) == Some(TopicState::Gone)
     }
 
-    /// Was it deleted? What is said of it then may be about the next topic of its name.
+    /// Whether the topic was deleted. A response that names it may then refer to its successor.
     pub(super) fn is_gone(&self, topic: TopicNo) -> bool {
         self.topic(topic) == Some(TopicState::Gone)
     }
 
-    pub(super) fn topic_lives(&self, topic: TopicNo) -> bool {
+    pub(super) fn topic_exists(&self, topic: TopicNo) -> bool {
         self.topic(topic)
             .is_none_or(|state| state == TopicState::Exists)
     }
 
-    /// What every list of all topics must say if it is asked for now: topic, whether it is there, and its least partitions.
+    /// The entries that a full Metadata response must match if it is requested now: the topic, whether it exists, and its minimum partition
+    /// count.
     #[must_use]
     pub fn expected_topics(&self) -> Vec<(TopicNo, bool, i32)> {
         self.topics
@@ -340,61 +341,61 @@ impl Checker {
             .collect()
     }
 
-    /// A list of all topics with their partitions came back; `expected` is [`Checker::expected_topics`] when it was asked for.
+    /// Checks a list of all topics with their partition counts. `expected` is [`Checker::expected_topics`] at the time of the request.
     pub fn listed(
         &mut self,
-        who: &str,
+        reader: &str,
         listed: &BTreeMap<TopicNo, i32>,
         expected: &[(TopicNo, bool, i32)],
     ) {
         self.operations += 1;
-        for (topic, there, partitions) in expected {
+        for (topic, exists, partitions) in expected {
             let found = listed.get(topic).copied();
             let now = self.topic(*topic);
             match found {
-                None if *there && now == Some(TopicState::Exists) => self.violate_of(
-                    About::Topic(*topic),
+                None if *exists && now == Some(TopicState::Exists) => self.violate_of(
+                    Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed all topics without {}, which was created",
+                        "{reader} listed all topics without {}, which was created",
                         topic_name(*topic)
                     ),
                 ),
-                Some(count) if *there && count < *partitions => self.violate_of(
-                    About::Topic(*topic),
+                Some(count) if *exists && count < *partitions => self.violate_of(
+                    Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed {} with {count} partitions, it had {partitions}",
+                        "{reader} listed {} with {count} partitions, it had {partitions}",
                         topic_name(*topic)
                     ),
                 ),
-                Some(_) if !there => self.violate_of(
-                    About::Topic(*topic),
+                Some(_) if !exists => self.violate_of(
+                    Subject::Topic(*topic),
                     Invariant::Replay,
-                    format!("{who} listed {}, which was deleted", topic_name(*topic)),
+                    format!("{reader} listed {}, which was deleted", topic_name(*topic)),
                 ),
                 Some(_) | None => {}
             }
         }
-        // A node that has not heard of the last changes yet may list the topic that had the name before.
+        // A node that has not applied the latest changes yet may list the previous topic of that name.
         let is_sure = |topic: TopicNo| expected.iter().any(|(known, ..)| *known == topic);
         let alone = self.spread.is_none();
         for (topic, count) in listed.iter().filter(|(topic, _)| alone || is_sure(**topic)) {
-            let asked = self.topics.get(topic).map(|model| &model.asked);
-            match asked.map(|asked| asked.contains(count)) {
+            let requested = self.topics.get(topic).map(|model| &model.requested);
+            match requested.map(|requested| requested.contains(count)) {
                 None => self.violate_of(
-                    About::Topic(*topic),
+                    Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed {}, which no client created",
+                        "{reader} listed {}, which no client created",
                         topic_name(*topic)
                     ),
                 ),
                 Some(false) => self.violate_of(
-                    About::Topic(*topic),
+                    Subject::Topic(*topic),
                     Invariant::Replay,
                     format!(
-                        "{who} listed {} with {count} partitions, more than any client requested",
+                        "{reader} listed {} with {count} partitions, more than any client requested",
                         topic_name(*topic)
                     ),
                 ),

@@ -10,7 +10,7 @@ use trialog_core::wire::{
     response_correlation_id,
 };
 
-use crate::net::{Talk, talk};
+use crate::net::{ConnRole, conn_role};
 
 /// A request that a node has sent or received.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl Call {
     }
 
     pub fn is_from_client(&self) -> bool {
-        matches!(talk(self.conn), Talk::AnswersClient)
+        matches!(conn_role(self.conn), ConnRole::ServesClient)
     }
 }
 
@@ -103,9 +103,11 @@ impl Traffic {
         let Input::Frame { conn, frame } = input else {
             return None;
         };
-        match talk(*conn) {
-            Talk::Asks => self.response(*conn, frame.clone()),
-            Talk::AnswersClient | Talk::AnswersNode => self.request(*conn, frame.clone(), now),
+        match conn_role(*conn) {
+            ConnRole::Outbound => self.response(*conn, frame.clone()),
+            ConnRole::ServesClient | ConnRole::ServesNode => {
+                self.request(*conn, frame.clone(), now)
+            }
         }
     }
 
@@ -114,9 +116,9 @@ impl Traffic {
             return None;
         };
         let frame = parts.to_bytes().slice(size_of::<u32>()..);
-        match talk(*conn) {
-            Talk::Asks => self.request(*conn, frame, now),
-            Talk::AnswersClient | Talk::AnswersNode => self.response(*conn, frame),
+        match conn_role(*conn) {
+            ConnRole::Outbound => self.request(*conn, frame, now),
+            ConnRole::ServesClient | ConnRole::ServesNode => self.response(*conn, frame),
         }
     }
 

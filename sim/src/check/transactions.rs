@@ -34,7 +34,7 @@ pub struct TxnRecord {
     pub nth: u32,
 }
 
-/// What a copier's transaction consumes.
+/// The input of a copier's transaction.
 #[derive(Clone, Debug)]
 pub struct Consumed {
     /// The input partition.
@@ -216,7 +216,7 @@ impl Checker {
         }
     }
 
-    /// A `read_committed` fetch has covered `range`, and the consumer was handed `records`.
+    /// A `read_committed` fetch has covered `range`, and returned `records` to the consumer.
     pub fn read_committed(
         &mut self,
         stream: Stream,
@@ -267,16 +267,16 @@ impl Checker {
         position.copied().unwrap_or(0)
     }
 
-    /// A stable OffsetFetch has returned `offset`, whose metadata names its transaction. `least` is from [`Checker::committed_position`].
-    pub fn position_fetched(&mut self, input: Stream, offset: i64, of: Option<TxnNo>, least: i64) {
+    /// A stable OffsetFetch has returned `offset`, whose metadata names its transaction. `min` is from [`Checker::committed_position`].
+    pub fn position_fetched(&mut self, input: Stream, offset: i64, of: Option<TxnNo>, min: i64) {
         if let Some(number) = of {
             self.transaction_committed(number, || {
                 format!("OffsetFetch returned its offset {offset} of {input}")
             });
         }
-        if offset < least {
+        if offset < min {
             let message = format!(
-                "a transaction committed offset {least} of {input}, but a later stable OffsetFetch returned {offset}"
+                "a transaction committed offset {min} of {input}, but a later stable OffsetFetch returned {offset}"
             );
             self.violate(Invariant::Atomicity, message);
         }

@@ -29,7 +29,7 @@ pub struct Replica {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet(pub BTreeSet<Replica>);
 
-/// What an operator can request.
+/// A change of the voter set that an operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     Add(Replica),
@@ -394,7 +394,7 @@ impl VoterHistory {
             let mut reader =
                 CheckpointReader::new(Bytes::copy_from_slice(content.unwrap_or_default()));
             // A fault may have corrupted the file.
-            if !matches!(reader.go_on(), Ok(Some(_))) {
+            if !matches!(reader.resume(), Ok(Some(_))) {
                 continue;
             }
             let mut records = self.records.iter();
@@ -445,7 +445,7 @@ impl Record {
     }
 }
 
-/// A node id, with the end of the directory id, which tells the disks of a node apart.
+/// A node id, with the end of the directory id, which distinguishes the disks of a node.
 impl fmt::Display for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = self.directory.to_string();

@@ -1,7 +1,7 @@
-//! An admin: creates the topics of the run, then creates, grows, lists and deletes some, and deletes records.
+//! The admin client: creates the plan's topics, then creates, grows, lists and deletes topics, and deletes records.
 //!
-//! Owns what it still has to do; one request at a time. What it was told goes to the checker; an answer that never came
-//! leaves the checker in doubt, and it tries again.
+//! Owns a queue of tasks, and sends one request at a time. It reports results to the checker. After a lost response the checker treats the
+//! outcome as unknown, and the admin retries.
 
 mod settings;
 
@@ -27,37 +27,39 @@ use trialog_core::wire::{
 };
 
 use super::leaders::Leaders;
-use super::session::{Happened, Session};
-use super::{Cx, MILLISECOND, SECOND, number_in, topic_name};
-use crate::check::{FORWARDED, Invariant, TopicNo, TopicRules, TopicState, Tp, next_of_name};
+use super::session::{Session, SessionEvent};
+use super::{Cx, MILLISECOND, SECOND, topic_name, topic_number};
+use crate::check::{
+    FORWARDED, Invariant, TopicNo, TopicPartition, TopicRules, TopicState, next_of_name,
+};
 use crate::limits;
 use crate::net::ToClient;
 pub use settings::{NewTopic, Settings, TaskKind};
 
-/// One thing to do.
+/// One admin operation.
 #[derive(Clone, Debug)]
 enum Task {
     Create(NewTopic),
     Grow(TopicNo, i32),
     Delete(TopicNo),
-    DeleteRecords(Tp, i64),
-    /// Sets a property of a topic that no promise depends on, or (`None`) takes it back.
+    DeleteRecords(TopicPartition, i64),
+    /// Sets a topic property that no invariant depends on, or (`None`) removes it.
     Configure(TopicNo, &'static str, Option<&'static str>),
     /// Gives the offsets topic segments so small that coordinators rewrite their state during the run.
     ShrinkOffsets,
-    /// Gives a partition other replicas.
+    /// Reassigns a partition.
     Move(&'static str, TopicNo, i32, Vec<i32>),
-    /// What must be refused, and leave nothing behind.
+    /// A topic creation that must be rejected and have no effect.
     Wrong(NewTopic),
     List,
 }
 
-/// A partition of a cluster is to be on other nodes, or on the same in another order. Where all coordinators are, too.
+/// Draws a reassignment to other nodes, or to the same nodes in another order. It may move the offsets topic, and so the coordinators.
 fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task> {
     let exist = partitions.iter();
     let exist = exist.filter(|(topic, _)| {
         cx.checker.topic(**topic) == Some(TopicState::Exists)
-            && cx.checker.is_copied(Tp {
+            && cx.checker.is_replicated(TopicPartition {
                 topic: **topic,
                 index: 0,
             })
@@ -69,7 +71,7 @@ fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task
     let index = i32::try_from(cx.below(u64::from(count.unsigned_abs().max(1)), 18)).ok()?;
     let mut nodes: Vec<i32> = (1..=i32::try_from(cx.nodes).ok()?).collect();
     let mut replicas = Vec::new();
-    // One replica alone is rare: what it has must last.
+    // A single replica is rare, because nothing can replace its data.
     let size = match cx.below(6, 19) {
         0 => 1,
         1..=3 => 2,
@@ -81,8 +83,8 @@ fn move_one(cx: &mut Cx<'_>, partitions: &BTreeMap<TopicNo, i32>) -> Option<Task
     Some(Task::Move(name, topic, index, replicas))
 }
 
-/// The type of a resource, as requests about configurations have it.
-const A_TOPIC: i8 = 2;
+/// The resource type of a topic in the config APIs.
+const TOPIC_RESOURCE: i8 = 2;
 
 fn alteration(
     topic: String,
@@ -97,7 +99,7 @@ fn alteration(
     };
     IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
-            resource_type: A_TOPIC,
+            resource_type: TOPIC_RESOURCE,
             resource_name: topic.into(),
             configs: vec![config],
             ..Default::default()
@@ -106,12 +108,12 @@ fn alteration(
     }
 }
 
-/// A topic that nobody can have: without partitions, with an impossible property, or with the name of one that lasts.
-fn wrong(cx: &mut Cx<'_>, existing: TopicNo) -> Task {
+/// An invalid creation: no partitions, an invalid or unknown property, or the name of a topic that is never deleted.
+fn invalid_creation(cx: &mut Cx<'_>, existing: TopicNo) -> Task {
     let (topic, partitions, config) = match cx.below(4, 13) {
-        0 => (NOBODYS, 0, None),
-        1 => (NOBODYS, 1, Some(("retention.ms", "-2"))),
-        2 => (NOBODYS, 1, Some(("no.such.property", "1"))),
+        0 => (UNUSED_TOPIC, 0, None),
+        1 => (UNUSED_TOPIC, 1, Some(("retention.ms", "-2"))),
+        2 => (UNUSED_TOPIC, 1, Some(("no.such.property", "1"))),
         _ => (existing, 1, None),
     };
     let config = config.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -130,7 +132,7 @@ const THROTTLED_REPLICAS: [&str; 2] = [
 ];
 
 /// No topic of a run has this number.
-const NOBODYS: TopicNo = 999;
+const UNUSED_TOPIC: TopicNo = 999;
 
 /// The topics that the admin adds during a run have numbers above this.
 pub const EXTRA_TOPICS: TopicNo = 100;
@@ -151,7 +153,7 @@ impl Task {
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct SentTask {
     task: Task,
     expected: Vec<(TopicNo, bool, i32)>,
 }
@@ -163,24 +165,24 @@ pub struct Admin {
     /// The topics of the plan, which it creates first.
     topics: Vec<NewTopic>,
     /// The partitions whose records it may delete.
-    trims: Vec<Tp>,
-    /// It has yet to give the coordinators' topics small segments.
+    trims: Vec<TopicPartition>,
+    /// Whether it still has to give the coordinators' topics small segments.
     shrinks_offsets: bool,
     /// Another client sets throttle rates, so it lists throttled replicas and moves partitions more often.
     throttles: bool,
-    session: Session<Asked>,
+    session: Session<SentTask>,
     tasks: VecDeque<Task>,
-    /// How often the first task was sent: an earlier attempt may have done it already.
-    tried: u32,
-    /// Until then a deletion that nobody waits for may strike whatever has the name.
-    strays_until: u64,
+    /// How often the first task was sent. An earlier attempt may already have taken effect.
+    attempts: u32,
+    /// Until this time, an abandoned DeleteTopics may still delete a new topic of the same name.
+    late_delete_until: u64,
     partitions: BTreeMap<TopicNo, i32>,
     leaders: Leaders,
     created: u32,
     busy: bool,
     next: u64,
     stopped: bool,
-    proven: bool,
+    has_final_listing: bool,
 }
 
 impl Admin {
@@ -210,15 +212,15 @@ impl Admin {
             session: Session::new(settings.connection),
             settings,
             topics,
-            tried: 0,
-            strays_until: 0,
+            attempts: 0,
+            late_delete_until: 0,
             partitions: BTreeMap::new(),
             leaders: Leaders::default(),
             created: 0,
             busy: false,
             next: 0,
             stopped: false,
-            proven: false,
+            has_final_listing: false,
         }
     }
 
@@ -226,7 +228,7 @@ impl Admin {
         "the admin".to_owned()
     }
 
-    pub(super) fn waits_for(&self) -> String {
+    pub(super) fn describe_wait(&self) -> String {
         format!(
             "connected: {}, still to do: {:?}",
             self.session.is_up(),
@@ -237,7 +239,7 @@ impl Admin {
     pub(super) fn wind_down(&mut self, now: u64) {
         self.stopped = true;
         self.next = now;
-        // Groups must learn of partitions that come when nothing else happens.
+        // Groups must discover new partitions even when nothing else triggers a rebalance.
         let lasting = self.topics.iter().map(|new| new.id);
         let is_growing = |topic: TopicNo| {
             let mut tasks = self.tasks.iter();
@@ -255,29 +257,29 @@ impl Admin {
         self.tasks.push_back(Task::List);
     }
 
-    pub(super) fn rests(&self) -> bool {
-        self.stopped && self.tasks.is_empty() && self.proven
+    pub(super) fn is_done(&self) -> bool {
+        self.stopped && self.tasks.is_empty() && self.has_final_listing
     }
 
-    /// The answer to what it asked for will never come. A node of a cluster may go on asking the controller for it.
-    fn stray(&mut self, cx: &Cx<'_>) {
+    /// The response to the request in flight is lost. In a cluster, the broker may keep forwarding the request to the controller.
+    fn on_lost(&mut self, cx: &Cx<'_>) {
         let deletes = matches!(self.tasks.front(), Some(Task::Delete(_)));
         if cx.nodes > 1 && self.busy && deletes {
-            self.strays_until = cx.now + FORWARDED;
+            self.late_delete_until = cx.now + FORWARDED;
         }
         self.busy = false;
     }
 
-    /// A topic that was deleted, once more under its name, with other rules.
-    fn reborn(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
-        if self.strays_until > cx.now {
+    /// A deleted topic to create again under the same name, possibly with other properties.
+    fn recreation(&self, cx: &mut Cx<'_>) -> Option<NewTopic> {
+        if self.late_delete_until > cx.now {
             return None;
         }
-        let doomed = self.settings.deleted_topics.iter().find_map(|doomed| {
-            let newest = cx.checker.newest_of_name(*doomed)?;
-            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*doomed, newest))
+        let deletable = self.settings.deleted_topics.iter().find_map(|deletable| {
+            let newest = cx.checker.newest_of_name(*deletable)?;
+            (cx.checker.topic(newest) == Some(TopicState::Gone)).then_some((*deletable, newest))
         });
-        let (first, newest) = doomed?;
+        let (first, newest) = deletable?;
         let old = self.topics.iter().find(|new| new.id == first)?;
         let configs = match cx.below(2, 8) {
             0 => old.configs.clone(),
@@ -293,8 +295,8 @@ impl Admin {
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
         self.session.restart(cx);
-        self.stray(cx);
-        // What it asked for may still be on its way, and would strike a topic that has the name by then.
+        self.on_lost(cx);
+        // The last request may still be in transit, and would affect any topic that has the name when it arrives.
         self.next = self.next.max(cx.now + SECOND);
     }
 
@@ -306,27 +308,27 @@ impl Admin {
         }
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => {}
-                Happened::Answer {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
                 } => {
                     self.busy = false;
-                    self.answered(cx, &tag, version, frame);
+                    self.on_response(cx, &tag, version, frame);
                 }
-                Happened::Lost(_) => self.stray(cx),
+                SessionEvent::Lost(_) => self.on_lost(cx),
             }
         }
         if self.session.is_up() && !self.busy && self.next <= cx.now {
-            self.work(cx);
+            self.send_next(cx);
         }
     }
 
-    fn work(&mut self, cx: &mut Cx<'_>) {
+    fn send_next(&mut self, cx: &mut Cx<'_>) {
         if self.tasks.is_empty() && !self.stopped {
             let task = self.choose(cx);
             let is_enabled = task.kind().is_none_or(|kind| self.settings.does(kind));
@@ -337,16 +339,16 @@ impl Admin {
             return;
         };
         if let Task::DeleteRecords(tp, _) = task
-            && !self.leaders.are_at(cx, &self.session, tp)
+            && !self.leaders.is_at(cx, &self.session, tp)
         {
             match self.leaders.of(tp) {
                 Some(leader) => {
-                    self.session.go_to(cx, leader);
+                    self.session.connect_to(cx, leader);
                     return;
                 }
                 None => {
-                    // A partition that has rotted may never have a leader again.
-                    if cx.checker.is_rotten(tp) {
+                    // A corrupt partition may never have a leader again.
+                    if cx.checker.is_corrupt(tp) {
                         self.tasks.pop_front();
                     }
                     task = Task::List;
@@ -359,7 +361,7 @@ impl Admin {
             true => cx.now + MILLISECOND,
             false => cx.now + self.settings.interval / 2 + spread,
         };
-        self.tried += 1;
+        self.attempts += 1;
         self.send(cx, task);
     }
 
@@ -418,12 +420,12 @@ impl Admin {
                     }
                 }
             }
-            7 => self.reborn(cx).map_or(Task::List, Task::Create),
+            7 => self.recreation(cx).map_or(Task::List, Task::Create),
             5 | 6 if !self.trims.is_empty() => {
                 let nth = cx.below(self.trims.len() as u64, 6) as usize;
                 let tp = self.trims[nth];
-                let (from, to) = (cx.checker.kept_from(tp), cx.checker.promised_end(tp));
-                // Mostly a little, so that something is left to judge.
+                let (from, to) = (cx.checker.kept_from(tp), cx.checker.committed_end(tp));
+                // Delete only a little, so that records remain to be checked.
                 let span = u64::try_from((to - from) / 3).unwrap_or(0);
                 let offset = from + i64::try_from(cx.below(span + 1, 7)).unwrap_or(0);
                 Task::DeleteRecords(tp, offset.min(to))
@@ -434,7 +436,7 @@ impl Admin {
                     .topics
                     .iter()
                     .find(|topic| !self.settings.deleted_topics.contains(&topic.id));
-                kept.map_or(Task::List, |topic| wrong(cx, topic.id))
+                kept.map_or(Task::List, |topic| invalid_creation(cx, topic.id))
             }
             _ => Task::List,
         }
@@ -456,8 +458,8 @@ impl Admin {
             return Task::Configure(topic, name, list);
         }
         if cx.nodes > 1 && cx.below(2, 21) == 0 {
-            let least = ["1", "2", "3"][cx.below(3, 22) as usize];
-            return Task::Configure(topic, "min.insync.replicas", Some(least));
+            let min_isr = ["1", "2", "3"][cx.below(3, 22) as usize];
+            return Task::Configure(topic, "min.insync.replicas", Some(min_isr));
         }
         // Compaction stops and resumes. Records keep their keys, and retention applies throughout.
         let policy = self
@@ -469,12 +471,12 @@ impl Admin {
             let policy = ["delete", "compact,delete"][cx.below(2, 24) as usize];
             return Task::Configure(topic, "cleanup.policy", Some(policy));
         }
-        // One whose effect the checker sees in every partition.
+        // A property whose effect the checker sees in every partition.
         if cx.below(2, 14) == 0 {
             let bytes = (cx.below(4, 15) > 0).then_some("5000");
             return Task::Configure(topic, "internal.segment.bytes", bytes);
         }
-        // Few, so that what is taken back was set.
+        // The list is short, so that a removed property has often been set before.
         let limits = limits::of_topic();
         let limit = &limits[cx.below(limits.len() as u64, 11) as usize];
         let nth = cx.below(limit.values.len() as u64 * 2, 12) as usize;
@@ -482,14 +484,14 @@ impl Admin {
     }
 
     fn send(&mut self, cx: &mut Cx<'_>, task: Task) {
-        let asked = Asked {
+        let sent = SentTask {
             task: task.clone(),
             expected: cx.checker.expected_topics(),
         };
         self.busy = match task {
             Task::Configure(topic, name, value) => {
                 let body = alteration(topic_name(topic), name, value);
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::ShrinkOffsets => {
                 let small = |topic: &str| {
@@ -498,7 +500,7 @@ impl Admin {
                 let mut body = small(OFFSETS_TOPIC);
                 // Only the first result counts, because most runs have no transaction log.
                 body.resources.extend(small(TRANSACTIONS_TOPIC).resources);
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::Move(name, topic, index, replicas) => {
                 let name = match name.is_empty() {
@@ -519,12 +521,12 @@ impl Admin {
                     }],
                     ..Default::default()
                 };
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::Create(new) | Task::Wrong(new) => {
-                if matches!(asked.task, Task::Create(_)) {
+                if matches!(sent.task, Task::Create(_)) {
                     let rules = TopicRules {
-                        copied: new.replication_factor > 1,
+                        replicated: new.replication_factor > 1,
                         ..cx.checker.rules_with(&new.configs)
                     };
                     cx.checker.creating(new.id, new.partitions, rules);
@@ -548,7 +550,7 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::Grow(topic, count) => {
                 cx.checker.growing(topic, count);
@@ -562,7 +564,7 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::Delete(topic) => {
                 cx.checker.deleting(topic);
@@ -581,7 +583,7 @@ impl Admin {
                     }),
                     false => body.topic_names.push(topic_name(topic).into()),
                 }
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::DeleteRecords(tp, offset) => {
                 cx.checker.may_delete(tp, offset);
@@ -598,7 +600,7 @@ impl Admin {
                     timeout_ms: 10_000,
                     ..Default::default()
                 };
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
             Task::List => {
                 let body = MetadataRequest {
@@ -609,169 +611,177 @@ impl Admin {
                         .is_some_and(|version| version < 4),
                     ..Default::default()
                 };
-                self.session.request(cx, &body, asked)
+                self.session.request(cx, &body, sent)
             }
         };
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, asked: &Asked, version: i16, frame: Bytes) {
-        match &asked.task {
+    fn on_response(&mut self, cx: &mut Cx<'_>, sent: &SentTask, version: i16, frame: Bytes) {
+        match &sent.task {
             Task::Create(new) => {
-                let answer = Session::<Asked>::decode::<CreateTopicsRequest>(cx, version, frame);
-                let error = answer.and_then(|answer| Some(answer.topics.first()?.error_code));
+                let response =
+                    Session::<SentTask>::decode::<CreateTopicsRequest>(cx, version, frame);
+                let error = response.and_then(|response| Some(response.topics.first()?.error_code));
                 match error {
                     Some(ErrorCode::TOPIC_ALREADY_EXISTS) if self.may_be_done(cx) => {
                         self.created(cx, new)
                     }
                     Some(ErrorCode::NONE) => self.created(cx, new),
-                    Some(error) => self.refused(cx, &asked.task, error),
-                    None => self.left_out(cx, &asked.task),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::Wrong(_) => {
-                let answer = Session::<Asked>::decode::<CreateTopicsRequest>(cx, version, frame);
-                let error = answer.and_then(|answer| Some(answer.topics.first()?.error_code));
+                let response =
+                    Session::<SentTask>::decode::<CreateTopicsRequest>(cx, version, frame);
+                let error = response.and_then(|response| Some(response.topics.first()?.error_code));
                 match error {
                     Some(ErrorCode::NONE) => cx.checker.violate(
                         Invariant::Protocol,
-                        format!("{:?} was not rejected", asked.task),
+                        format!("{:?} was not rejected", sent.task),
                     ),
                     Some(_) => self.done(cx),
-                    None => self.left_out(cx, &asked.task),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::Configure(..) | Task::ShrinkOffsets => {
-                type Asks = IncrementalAlterConfigsRequest;
-                let answer = Session::<Asked>::decode::<Asks>(cx, version, frame);
-                let error = answer.and_then(|answer| Some(answer.responses.first()?.error_code));
+                type Request = IncrementalAlterConfigsRequest;
+                let response = Session::<SentTask>::decode::<Request>(cx, version, frame);
+                let error =
+                    response.and_then(|response| Some(response.responses.first()?.error_code));
                 match error {
                     Some(ErrorCode::NONE) => self.done(cx),
                     // No group has looked for its coordinator yet.
                     Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                        if matches!(asked.task, Task::ShrinkOffsets) =>
+                        if matches!(sent.task, Task::ShrinkOffsets) =>
                     {
                         self.shrinks_offsets = true;
                         self.done(cx);
                     }
-                    Some(error) => self.refused(cx, &asked.task, error),
-                    None => self.left_out(cx, &asked.task),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::Move(_, topic, index, _) => {
-                type Asks = AlterPartitionReassignmentsRequest;
-                let answer = Session::<Asked>::decode::<Asks>(cx, version, frame);
-                let told = answer.and_then(|answer| {
-                    let partition = answer.responses.first()?.partitions.first();
-                    Some(partition.map_or(answer.error_code, |own| own.error_code))
+                type Request = AlterPartitionReassignmentsRequest;
+                let response = Session::<SentTask>::decode::<Request>(cx, version, frame);
+                let error = response.and_then(|response| {
+                    let partition = response.responses.first()?.partitions.first();
+                    Some(partition.map_or(response.error_code, |result| result.error_code))
                 });
-                match told {
+                match error {
                     Some(ErrorCode::NONE) => self.moved(
                         cx,
-                        Tp {
+                        TopicPartition {
                             topic: *topic,
                             index: *index,
                         },
                     ),
-                    // Nodes that are down get no replicas, and the offsets topic may not be there yet.
+                    // Nodes that are down get no replicas, and the offsets topic may not exist yet.
                     Some(
                         ErrorCode::INVALID_REPLICA_ASSIGNMENT
                         | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     ) => self.done(cx),
-                    Some(error) => self.refused(cx, &asked.task, error),
-                    None => self.left_out(cx, &asked.task),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::Grow(topic, count) => {
-                let answer =
-                    Session::<Asked>::decode::<CreatePartitionsRequest>(cx, version, frame);
-                let error = answer.and_then(|answer| Some(answer.results.first()?.error_code));
+                let response =
+                    Session::<SentTask>::decode::<CreatePartitionsRequest>(cx, version, frame);
+                let error =
+                    response.and_then(|response| Some(response.results.first()?.error_code));
                 match error {
                     Some(ErrorCode::INVALID_PARTITIONS) if self.may_be_done(cx) => {
                         self.grown(cx, *topic, *count);
                     }
                     Some(ErrorCode::NONE) => self.grown(cx, *topic, *count),
-                    Some(error) => self.refused(cx, &asked.task, error),
-                    None => self.left_out(cx, &asked.task),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::Delete(topic) => {
-                let answer = Session::<Asked>::decode::<DeleteTopicsRequest>(cx, version, frame);
-                let error = answer.and_then(|answer| Some(answer.responses.first()?.error_code));
+                let response =
+                    Session::<SentTask>::decode::<DeleteTopicsRequest>(cx, version, frame);
+                let error =
+                    response.and_then(|response| Some(response.responses.first()?.error_code));
                 match error {
                     Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) if self.may_be_done(cx) => {
                         self.deleted(cx, *topic);
                     }
                     Some(ErrorCode::NONE) => self.deleted(cx, *topic),
-                    Some(error) => self.refused(cx, &asked.task, error),
-                    None => self.left_out(cx, &asked.task),
+                    Some(error) => self.on_error(cx, &sent.task, error),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::DeleteRecords(tp, offset) => {
-                let answer = Session::<Asked>::decode::<DeleteRecordsRequest>(cx, version, frame);
-                let told = answer
-                    .and_then(|answer| Some(answer.topics.first()?.partitions.first()?.clone()));
-                match told {
-                    Some(told) if told.error_code == ErrorCode::NONE => {
-                        if told.low_watermark < *offset {
+                let response =
+                    Session::<SentTask>::decode::<DeleteRecordsRequest>(cx, version, frame);
+                let result = response.and_then(|response| {
+                    Some(response.topics.first()?.partitions.first()?.clone())
+                });
+                match result {
+                    Some(result) if result.error_code == ErrorCode::NONE => {
+                        if result.low_watermark < *offset {
                             cx.checker.violate(
                                 Invariant::Protocol,
-                                format!("records of {tp} below {offset} were deleted, and the log begins at {}", told.low_watermark),
+                                format!("records of {tp} below {offset} were deleted, and the log begins at {}", result.low_watermark),
                             );
                         }
                         // The deletion in a replicated partition was recorded when the response left its leader.
-                        if !cx.checker.is_copied(*tp) {
-                            cx.checker.records_deleted(*tp, told.low_watermark);
+                        if !cx.checker.is_replicated(*tp) {
+                            cx.checker.records_deleted(*tp, result.low_watermark);
                         }
                         self.done(cx);
                     }
-                    Some(_) if cx.checker.is_rotten(*tp) || cx.checker.is_rolled_back(*tp) => {
+                    Some(_) if cx.checker.is_corrupt(*tp) || cx.checker.is_rolled_back(*tp) => {
                         self.done(cx)
                     }
                     // A deposed leader does not know what its successor has committed, as in Kafka.
-                    Some(told)
-                        if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
+                    Some(result)
+                        if result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
                             && !cx.checker.leads(*tp, self.session.node()) =>
                     {
-                        self.refused(cx, &asked.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                        self.on_error(cx, &sent.task, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     }
-                    Some(told) => self.refused(cx, &asked.task, told.error_code),
-                    None => self.left_out(cx, &asked.task),
+                    Some(result) => self.on_error(cx, &sent.task, result.error_code),
+                    None => self.on_missing_result(cx, &sent.task),
                 }
             }
             Task::List => {
-                if let Some(answer) =
-                    Session::<Asked>::decode::<MetadataRequest>(cx, version, frame)
+                if let Some(response) =
+                    Session::<SentTask>::decode::<MetadataRequest>(cx, version, frame)
                 {
-                    for topic in &answer.topics {
-                        let name = topic.name.as_deref().and_then(number_in);
+                    for topic in &response.topics {
+                        let name = topic.name.as_deref().and_then(topic_number);
                         if let Some(topic_no) =
                             name.and_then(|name| cx.checker.newest_of_name(name))
                         {
                             self.leaders.learn(topic_no, topic);
                         }
                     }
-                    let listed = answer
+                    let listed = response
                         .topics
                         .iter()
                         .filter(|topic| topic.error_code == ErrorCode::NONE)
                         .filter_map(|topic| {
-                            let name = number_in(topic.name.as_deref()?)?;
+                            let name = topic_number(topic.name.as_deref()?)?;
                             let number = cx.checker.newest_of_name(name).unwrap_or(name);
                             Some((number, i32::try_from(topic.partitions.len()).ok()?))
                         })
                         .collect();
-                    cx.checker.listed("the admin", &listed, &asked.expected);
+                    cx.checker.listed("the admin", &listed, &sent.expected);
                     self.tasks.pop_front();
-                    self.tried = 0;
-                    self.proven |= self.stopped;
+                    self.attempts = 0;
+                    self.has_final_listing |= self.stopped;
                 }
             }
         }
     }
 
-    /// May the first task have been done before the answer that came? A node asks the controller again where the first answer was lost.
+    /// Whether an earlier attempt may have completed the first task. A broker also repeats a forwarded request whose response was lost.
     fn may_be_done(&self, cx: &Cx<'_>) -> bool {
-        self.tried > 1 || cx.nodes > 1
+        self.attempts > 1 || cx.nodes > 1
     }
 
     fn created(&mut self, cx: &mut Cx<'_>, new: &NewTopic) {
@@ -785,10 +795,10 @@ impl Admin {
     }
 
     /// Repeats the last DeleteRecords right after a reassignment, while the new replicas are live but outside the ISR.
-    fn moved(&mut self, cx: &mut Cx<'_>, tp: Tp) {
+    fn moved(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
         self.done(cx);
         if self.trims.contains(&tp) {
-            let offset = cx.checker.kept_from(tp).min(cx.checker.promised_end(tp));
+            let offset = cx.checker.kept_from(tp).min(cx.checker.committed_end(tp));
             self.tasks.push_front(Task::DeleteRecords(tp, offset));
             self.next = cx.now;
         }
@@ -798,10 +808,10 @@ impl Admin {
         cx.checker.deleted(topic);
         self.partitions.remove(&topic);
         self.done(cx);
-        // Some cannot wait to have it again.
+        // Sometimes recreate a deleted topic immediately.
         if !self.stopped
             && cx.below(2, 9) == 0
-            && let Some(again) = self.reborn(cx)
+            && let Some(again) = self.recreation(cx)
         {
             self.tasks.push_back(Task::Create(again));
             self.next = cx.now;
@@ -811,22 +821,22 @@ impl Admin {
     fn done(&mut self, cx: &mut Cx<'_>) {
         cx.checker.acknowledged();
         self.tasks.pop_front();
-        self.tried = 0;
+        self.attempts = 0;
     }
 
-    fn left_out(&mut self, cx: &mut Cx<'_>, task: &Task) {
+    fn on_missing_result(&mut self, cx: &mut Cx<'_>, task: &Task) {
         cx.checker.violate(
             Invariant::Protocol,
             format!("the response to {task:?} has no result for it"),
         );
     }
 
-    fn refused(&mut self, cx: &mut Cx<'_>, task: &Task, error: ErrorCode) {
-        // Somebody else may lead it now.
+    fn on_error(&mut self, cx: &mut Cx<'_>, task: &Task, error: ErrorCode) {
+        // The leader may have changed.
         if let Task::DeleteRecords(tp, _) = task {
             self.leaders.forget(*tp);
         }
-        // The leader of a new partition may not have heard of it yet.
+        // The leader of a new partition may not have received its metadata yet.
         let lags = cx.nodes > 1 && matches!(task, Task::DeleteRecords(..));
         let is_known = error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION || lags;
         // While the first brokers start, all may be fenced. Later one may be cordoned.

@@ -1,31 +1,31 @@
-//! A client that makes one call at a time and tells the answer as a line of text: the hand of scripted scenarios.
+//! The client of scripted scenarios: it makes one call at a time, and returns the response as text.
 //!
-//! Owns the present call. It never repeats one: a story says itself what happens next.
+//! Owns the current call. It never retries: the scenario decides what happens next.
 
-mod answer;
 mod request;
+mod response;
 
 use std::collections::BTreeMap;
 
 use trialog_core::ids::Uuid;
 
 use super::records;
-use super::session::{Happened, Profile, Session};
+use super::session::{Profile, Session, SessionEvent};
 use super::{Cx, MILLISECOND, SECOND};
 use crate::net::ToClient;
 
-pub(crate) use answer::values;
+pub(crate) use response::values;
 
-/// Who an idempotent batch is from.
-pub type Writer = records::Writer;
+/// The producer id, epoch and sequence of an idempotent batch.
+pub type Writer = records::ProducerSequence;
 
-/// Where the replicas of a new topic go.
+/// The replica placement of a new topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Copies {
-    /// So many of each partition, where the controller likes.
-    Factor(i16),
-    /// Those of each partition to these nodes, the preferred leader first.
-    On(Vec<Vec<i32>>),
+pub enum Placement {
+    /// The controller places this many replicas of each partition.
+    ReplicationFactor(i16),
+    /// The nodes of each partition, preferred leader first.
+    Manual(Vec<Vec<i32>>),
 }
 
 /// One call.
@@ -35,116 +35,116 @@ pub enum Call {
     Create {
         /// Its name.
         topic: String,
-        /// How many partitions.
+        /// The partition count.
         partitions: i32,
         /// Its replicas.
-        copies: Copies,
+        placement: Placement,
         /// Its configuration.
         configs: Vec<(String, String)>,
     },
     /// Delete a topic.
     Delete(String),
-    /// Give a topic so many partitions.
+    /// Grow a topic to this partition count.
     Grow(String, i32),
     /// List all topics.
     List,
     /// Append one batch.
     Produce {
-        /// Where.
+        /// The partition.
         tp: (String, i32),
         /// The values.
         values: Vec<String>,
-        /// Their timestamps begin here …
+        /// The timestamp of the first record.
         timestamp: i64,
-        /// … and go on by so many milliseconds.
+        /// Milliseconds between the timestamps of consecutive records.
         step: i64,
         /// -1, 0 or 1.
         acks: i16,
-        /// Of an idempotent producer.
+        /// Set for an idempotent producer.
         writer: Option<Writer>,
     },
     /// Read a partition.
     Read {
-        /// Which.
+        /// The partition.
         tp: (String, i32),
-        /// From where.
+        /// The fetch offset.
         from: i64,
     },
     /// Request a fetch session with this partition, as a consumer.
     OpenSession((String, i32)),
     /// Look up an offset: -2 earliest, -1 latest, -3 greatest timestamp, else the first at or after a time.
     Offset {
-        /// Of which partition.
+        /// The partition.
         tp: (String, i32),
-        /// What for.
+        /// The timestamp, or one of the special values.
         timestamp: i64,
     },
     /// Delete the records below an offset.
     Trim {
-        /// Of which partition.
+        /// The partition.
         tp: (String, i32),
-        /// The first that stays.
+        /// The first offset to keep.
         offset: i64,
     },
     /// Get a producer id, with or without a transactional id.
     Init(Option<String>),
-    /// Where did a leader's epoch end?
+    /// Look up the end offset of a leader epoch.
     Epoch {
-        /// Of which partition.
+        /// The partition.
         tp: (String, i32),
-        /// Which epoch.
+        /// The leader epoch.
         epoch: i32,
     },
-    /// Who leads each partition of a topic, and who is in sync.
+    /// Describe the leader and ISR of each partition of a topic.
     Describe(String),
-    /// Give a topic properties, or, without a value, their defaults.
+    /// Set topic properties; `None` restores the default.
     Configure(String, Vec<(String, Option<String>)>),
     /// The same for a broker by its id, or for all brokers by an empty name.
     ConfigureBroker(String, Vec<(String, Option<String>)>),
-    /// Let the preferred leader lead, or any replica that can.
+    /// Run a preferred or an unclean leader election.
     Elect {
-        /// Which partition.
+        /// The partition.
         tp: (String, i32),
-        /// Also one that may lack records.
+        /// Whether a replica that may lack committed records can be elected.
         unclean: bool,
     },
-    /// Put the replicas of a partition on these nodes, the preferred leader first.
+    /// Reassign a partition.
     Move {
-        /// Which partition.
+        /// The partition.
         tp: (String, i32),
-        /// The nodes.
+        /// The new replicas, preferred leader first.
         replicas: Vec<i32>,
     },
     /// Move a broker's replica of a partition to the log directory with this path.
     Relocate((String, i32), String),
     /// Finalize the level of a feature.
     Feature(String, i16),
-    /// Which node is the active controller?
+    /// Find the active controller.
     Controller,
-    /// Which node coordinates a group?
+    /// Find the coordinator of a group.
     Coordinator(String),
-    /// Which node coordinates a transactional id?
+    /// Find the coordinator of a transactional id.
     TransactionCoordinator(String),
     /// Commit an offset of a group without members.
     Commit {
         /// The group.
         group: String,
-        /// Of which partition.
+        /// The partition.
         tp: (String, i32),
         /// The offset.
         offset: i64,
     },
-    /// What has a group committed?
+    /// Fetch a group's committed offset.
     Committed {
         /// The group.
         group: String,
-        /// Of which partition.
+        /// The partition.
         tp: (String, i32),
     },
 }
 
 impl Call {
-    /// The partition whose leader answers it; `None`: any node does.
+    /// The partition whose leader must receive the call; `None` if any node will do.
     #[must_use]
     pub fn partition(&self) -> Option<&(String, i32)> {
         match self {
@@ -175,15 +175,15 @@ impl Call {
     }
 }
 
-/// The caller.
+/// The client that makes a scenario's calls.
 #[derive(Clone, Debug)]
 pub struct Caller {
     session: Session<Call>,
     topics: BTreeMap<String, Uuid>,
     waiting: Option<Call>,
-    answer: Option<String>,
-    /// It makes its calls at one node, and at no other if that does not take its connection.
-    stays: bool,
+    output: Option<String>,
+    /// Whether it calls only one node, and fails a call if it cannot connect to that node.
+    is_pinned: bool,
 }
 
 impl Default for Caller {
@@ -193,7 +193,7 @@ impl Default for Caller {
 }
 
 impl Caller {
-    /// A caller that has nothing to say.
+    /// An idle caller.
     #[must_use]
     pub fn new() -> Caller {
         let profile = Profile {
@@ -205,30 +205,30 @@ impl Caller {
             session: Session::new(profile),
             topics: BTreeMap::new(),
             waiting: None,
-            answer: None,
-            stays: false,
+            output: None,
+            is_pinned: false,
         }
     }
 
     /// Makes a call as soon as there is a connection.
     pub fn call(&mut self, call: Call) {
         self.waiting = Some(call);
-        self.answer = None;
+        self.output = None;
     }
 
-    /// Makes its calls at the node of this id.
-    pub fn go_to(&mut self, cx: &mut Cx<'_>, node: i32) {
-        self.stays = true;
-        self.session.go_to(cx, node);
+    /// Pins the caller to the node with this id.
+    pub fn pin_to(&mut self, cx: &mut Cx<'_>, node: i32) {
+        self.is_pinned = true;
+        self.session.connect_to(cx, node);
     }
 
-    /// Does it wait for the answer to a call that it has sent?
-    pub fn is_owed(&self) -> bool {
+    /// Whether a call is in flight.
+    pub fn awaits_response(&self) -> bool {
         self.session.in_flight() > 0
     }
 
-    /// Is there a call that it has not sent yet?
-    pub fn waits(&self) -> bool {
+    /// Whether a call is waiting for a connection.
+    pub fn has_unsent_call(&self) -> bool {
         self.waiting.is_some()
     }
 
@@ -237,9 +237,9 @@ impl Caller {
         self.topics.clone_from(&other.topics);
     }
 
-    /// The answer to the last call, once.
-    pub fn answer(&mut self) -> Option<String> {
-        self.answer.take()
+    /// Takes the response to the last call, as text.
+    pub fn take_output(&mut self) -> Option<String> {
+        self.output.take()
     }
 
     pub(super) fn name(&self) -> String {
@@ -257,20 +257,20 @@ impl Caller {
         }
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => {}
-                Happened::Answer {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
-                } => self.answer = Some(self.told(cx, &tag, version, frame)),
-                Happened::Lost(calls) => {
+                } => self.output = Some(self.response_text(cx, &tag, version, frame)),
+                SessionEvent::Lost(calls) => {
                     if !calls.is_empty() {
-                        self.answer = Some("the connection was lost".to_owned());
-                    } else if self.stays && self.waiting.take().is_some() {
-                        self.answer = Some("no connection".to_owned());
+                        self.output = Some("the connection was lost".to_owned());
+                    } else if self.is_pinned && self.waiting.take().is_some() {
+                        self.output = Some("no connection".to_owned());
                     }
                 }
             }

@@ -1,9 +1,9 @@
-//! A consumer that assigns itself partitions: fetch sessions or none, long polls, lookups of offsets, seeks.
+//! A consumer with manually assigned partitions: fetches with or without sessions, long polls, offset lookups and seeks.
 //!
-//! Owns positions. What it reads goes to the checker record by record; it resets its position only when the broker says that
-//! it is out of range, and looks up timestamps now and then. KIP-227 (sessions), KIP-79 (lookups), KIP-734.
+//! Owns its positions, and reports every record that it reads to the checker. It resets a position only on OFFSET_OUT_OF_RANGE, and
+//! occasionally looks up timestamps. KIP-227 (sessions), KIP-79 (lookups), KIP-734.
 
-mod answers;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,15 +20,15 @@ use trialog_core::wire::{
 };
 
 use super::leaders::Leaders;
-use super::session::{Happened, Profile, Session};
+use super::session::{Profile, Session, SessionEvent};
 use super::{Cx, MILLISECOND, topic_name};
-use crate::check::{Bounds, Checker, Invariant, Target, TopicNo, Tp, name_of};
+use crate::check::{Bounds, Checker, Invariant, Target, TopicNo, TopicPartition, name_of};
 use crate::net::ToClient;
 
-/// `fetch.max.wait.ms` of a consumer that is to make progress within a time.
+/// The upper limit of `fetch.max.wait.ms` once the consumer must make progress by a deadline.
 const LONG_WAIT_MS: i32 = 500;
 
-/// What kind of consumer.
+/// The behaviour of a consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -42,20 +42,20 @@ pub struct Settings {
     pub max_bytes: i32,
     /// `max.partition.fetch.bytes`.
     pub partition_max_bytes: i32,
-    /// Does it use fetch sessions?
+    /// Whether it uses fetch sessions.
     pub sessions: bool,
     /// Typical nanoseconds between lookups by timestamp; 0 for none.
     #[serde(with = "crate::text::nanos")]
     pub lookup_interval: u64,
-    /// Typical nanoseconds between seeks to somewhere it has been; 0 for none.
+    /// Typical nanoseconds between seeks to a random committed offset; 0 for none.
     #[serde(with = "crate::text::nanos")]
     pub seek_interval: u64,
     /// Nanoseconds between a poll without records and the next.
     #[serde(with = "crate::text::nanos")]
     pub pause: u64,
-    /// What it reads.
-    pub partitions: Vec<Tp>,
-    /// Reads each partition once from its first offset to its end, for the last word.
+    /// The partitions that it reads.
+    pub partitions: Vec<TopicPartition>,
+    /// Set for the final consumer, which reads each partition once from start to end after the run.
     #[serde(skip)]
     pub verifies: bool,
     /// How it connects.
@@ -63,40 +63,40 @@ pub struct Settings {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Place {
-    /// Must be looked up: from the first offset.
+enum FetchOffset {
+    /// Must be reset to the earliest offset.
     Unknown,
     At(i64),
 }
 
 #[derive(Clone, Debug)]
 struct Position {
-    place: Place,
+    offset: FetchOffset,
     start: i64,
     high_watermark: Option<i64>,
-    /// Answered without error since the faults ended.
-    heard: bool,
+    /// Whether a fetch of the partition has succeeded since the faults ended.
+    has_response: bool,
     done: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum OffsetQuery {
     Reset,
     Earliest,
     EarliestLocal,
     Latest,
-    /// What tiered storage has, or is to get: there is none.
+    /// A special timestamp of tiered storage. Nothing is tiered, so the result must be -1.
     Tiered(i64),
     Lookup(Target),
 }
 
 #[derive(Clone, Debug)]
 enum Tag {
-    /// What was asked: partition, offset, and what was promised then.
-    Fetch(Vec<(Tp, i64, Bounds)>),
-    Offsets(Vec<(Tp, Wanted, Bounds)>),
-    /// Where a leader epoch of a partition ends, of which records up to an offset were read.
-    EpochEnd(Tp, (i32, i64)),
+    /// Each requested partition, with its fetch offset and its bounds when the request was sent.
+    Fetch(Vec<(TopicPartition, i64, Bounds)>),
+    Offsets(Vec<(TopicPartition, OffsetQuery, Bounds)>),
+    /// OffsetForLeaderEpoch, with the leader epoch and the last offset that was read in it.
+    EpochEnd(TopicPartition, (i32, i64)),
     Metadata,
 }
 
@@ -104,8 +104,8 @@ enum Tag {
 struct FetchSession {
     id: i32,
     epoch: i32,
-    /// What the broker believes to be our positions, with the promise at the time that it was told.
-    told: BTreeMap<Tp, (i64, i32)>,
+    /// The fetch offset and leader epoch of each partition, as last sent to the broker.
+    sent: BTreeMap<TopicPartition, (i64, i32)>,
 }
 
 /// A consumer.
@@ -116,29 +116,29 @@ pub struct Consumer {
     session: Session<Tag>,
     topics: BTreeMap<TopicNo, Uuid>,
     leaders: Leaders,
-    positions: BTreeMap<Tp, Position>,
-    /// Partitions of deleted topics: a topic that gets the name of one is read instead.
-    orphans: Vec<Tp>,
+    positions: BTreeMap<TopicPartition, Position>,
+    /// Partitions of deleted topics. When such a topic is recreated, the consumer reads the new one.
+    orphans: Vec<TopicPartition>,
     fetch: FetchSession,
     busy: bool,
-    /// Fetches since the last one that brought records.
+    /// Consecutive fetches without records.
     empty_polls: u64,
     not_before: u64,
-    ask_metadata_at: Option<u64>,
+    next_metadata_at: Option<u64>,
     next_lookup: u64,
     next_seek: u64,
-    turn: usize,
-    /// It has just asked where partitions begin: if they cannot tell, the others are read before it asks again.
+    rotation: usize,
+    /// Whether the last request was an offset reset. If it failed, the other partitions are fetched before the next one.
     reset_last: bool,
     stopped: bool,
-    /// It does not wait for the answer that it asked for: it closes the connection.
-    leaves: bool,
+    /// Whether it must close the connection, to abandon a long poll.
+    must_reconnect: bool,
 }
 
 impl Consumer {
     /// The consumer that reads `partitions` from start to end when a run is over.
     #[must_use]
-    pub fn final_reader(id: usize, partitions: Vec<Tp>) -> Consumer {
+    pub fn final_reader(id: usize, partitions: Vec<TopicPartition>) -> Consumer {
         Consumer::new(Settings {
             id,
             max_wait_ms: 10,
@@ -173,15 +173,15 @@ impl Consumer {
             fetch: FetchSession::default(),
             busy: false,
             not_before: 0,
-            ask_metadata_at: Some(0),
+            next_metadata_at: Some(0),
             next_lookup: never(settings.lookup_interval),
             next_seek: never(settings.seek_interval),
             settings,
-            turn: 0,
+            rotation: 0,
             empty_polls: 0,
             reset_last: false,
             stopped: false,
-            leaves: false,
+            must_reconnect: false,
         }
     }
 
@@ -192,63 +192,71 @@ impl Consumer {
         }
     }
 
-    pub(super) fn waits_for(&self) -> String {
-        let places: Vec<String> = self
+    pub(super) fn describe_wait(&self) -> String {
+        let descriptions: Vec<String> = self
             .positions
             .iter()
             .map(|(tp, position)| {
                 format!(
                     "{tp} {:?} of {:?}{}",
-                    position.place,
+                    position.offset,
                     position.high_watermark,
-                    if position.heard { "" } else { ", silent" }
+                    if position.has_response {
+                        ""
+                    } else {
+                        ", silent"
+                    }
                 )
             })
             .collect();
-        format!("connected: {}, {}", self.session.is_up(), places.join("; "))
+        format!(
+            "connected: {}, {}",
+            self.session.is_up(),
+            descriptions.join("; ")
+        )
     }
 
     pub(super) fn wind_down(&mut self, _now: u64) {
         self.stopped = true;
         self.next_seek = u64::MAX;
-        // Progress is judged by time: from now on it lags for no reason of its own.
+        // Progress has a deadline, so from now on the consumer's own settings must not slow it down.
         self.settings.max_bytes = self.settings.max_bytes.max(1 << 20);
         self.settings.partition_max_bytes = self.settings.partition_max_bytes.max(1 << 20);
         self.settings.min_bytes = 1;
-        self.leaves = self.settings.max_wait_ms > LONG_WAIT_MS;
+        self.must_reconnect = self.settings.max_wait_ms > LONG_WAIT_MS;
         self.settings.max_wait_ms = self.settings.max_wait_ms.min(LONG_WAIT_MS);
         self.settings.pause = self.settings.pause.min(20 * MILLISECOND);
         for position in self.positions.values_mut() {
-            position.heard = false;
+            position.has_response = false;
         }
-        // A session may leave out a partition that has nothing new: ask for all again.
+        // A session may omit a partition that has nothing new, so start with a full fetch.
         self.fetch = FetchSession::default();
     }
 
-    /// It has read all that was promised, and heard of every partition since the faults ended.
-    pub(super) fn rests(&self, checker: &Checker) -> bool {
+    /// Whether it has read all committed records, and has fetched every partition successfully since the faults ended.
+    pub(super) fn is_done(&self, checker: &Checker) -> bool {
         if self.settings.verifies {
             return self.positions.values().all(|position| position.done);
         }
         self.stopped
             && self.positions.iter().all(|(tp, position)| {
-                let read = match position.place {
-                    Place::Unknown => false,
-                    Place::At(at) => at >= checker.promised_end(*tp),
+                let read = match position.offset {
+                    FetchOffset::Unknown => false,
+                    FetchOffset::At(at) => at >= checker.committed_end(*tp),
                 };
-                (read && position.heard) || checker.is_rotten(*tp)
+                (read && position.has_response) || checker.is_corrupt(*tp)
             })
     }
 
-    /// The last reader has read up to the high watermark and waits for records that are known to stand behind it. At the
-    /// end of its time that is the end of the log: what was promised beyond is lost, and not late.
-    pub(super) fn settle_for_less(&mut self, checker: &mut Checker) {
+    /// The final consumer may be at the high watermark, waiting for records that are known to exist above it. At the deadline it reports its
+    /// position as the log end, so that any committed records beyond it count as lost rather than late.
+    pub(super) fn on_deadline(&mut self, checker: &mut Checker) {
         for (tp, position) in &mut self.positions {
-            if let Place::At(at) = position.place
+            if let FetchOffset::At(at) = position.offset
                 && self.settings.verifies
                 && !position.done
                 && position.high_watermark == Some(at)
-                && at < checker.standing_end(*tp)
+                && at < checker.known_end(*tp)
             {
                 position.done = true;
                 checker.read_to_end(*tp, position.start, at);
@@ -258,59 +266,59 @@ impl Consumer {
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
         self.session.restart(cx);
-        let kept: Vec<Tp> = self.positions.keys().copied().collect();
+        let kept: Vec<TopicPartition> = self.positions.keys().copied().collect();
         self.positions = positions(&kept);
         self.fetch = FetchSession::default();
         self.topics.clear();
         self.leaders.expire_preferred(u64::MAX);
         self.busy = false;
-        self.ask_metadata_at = Some(0);
+        self.next_metadata_at = Some(0);
     }
 
     pub(super) fn next_wake(&self) -> u64 {
-        if self.leaves {
+        if self.must_reconnect {
             return 0;
         }
         let mut wake = self.session.next_wake();
         if self.session.is_up() && !self.busy && !self.positions.is_empty() {
             wake = wake.min(self.not_before);
-            wake = wake.min(self.ask_metadata_at.unwrap_or(u64::MAX));
+            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
         }
         wake
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        if std::mem::take(&mut self.leaves) {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        if std::mem::take(&mut self.must_reconnect) {
             self.session.restart(cx);
             self.busy = false;
             return;
         }
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => self.ask_metadata_at = Some(cx.now),
-                Happened::Answer {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
                 } => {
                     self.busy = false;
-                    self.answered(cx, tag, version, frame);
+                    self.on_response(cx, tag, version, frame);
                 }
-                Happened::Lost(_) => {
+                SessionEvent::Lost(_) => {
                     self.busy = false;
                     self.fetch = FetchSession::default();
                     self.leaders.expire_preferred(u64::MAX);
                 }
             }
         }
-        self.adopt(cx);
+        self.adopt_recreated_topics(cx);
         if self.session.is_up() && !self.busy && !self.positions.is_empty() {
-            self.ask(cx);
+            self.send_next(cx);
         }
     }
 
-    /// Reads the topics that have the names of deleted ones now.
-    fn adopt(&mut self, cx: &Cx<'_>) {
+    /// Starts reading the topics that have replaced deleted ones of the same name.
+    fn adopt_recreated_topics(&mut self, cx: &Cx<'_>) {
         if self.stopped || self.orphans.is_empty() {
             return;
         }
@@ -319,45 +327,46 @@ impl Consumer {
             match cx.checker.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
-                    self.positions.extend(positions(&[Tp { topic, index }]));
-                    self.ask_metadata_at = Some(cx.now);
+                    self.positions
+                        .extend(positions(&[TopicPartition { topic, index }]));
+                    self.next_metadata_at = Some(cx.now);
                 }
                 None => self.orphans.push(tp),
             }
         }
     }
 
-    fn ask(&mut self, cx: &mut Cx<'_>) {
-        if self.ask_metadata_at.is_some_and(|at| at <= cx.now) {
-            self.ask_metadata(cx);
+    fn send_next(&mut self, cx: &mut Cx<'_>) {
+        if self.next_metadata_at.is_some_and(|at| at <= cx.now) {
+            self.request_metadata(cx);
             return;
         }
         if self.not_before > cx.now {
             return;
         }
         self.leaders.expire_preferred(cx.now);
-        let unread = self.positions.iter().filter(|(_, own)| !own.done);
+        let unread = self.positions.iter().filter(|(_, position)| !position.done);
         let unread = unread.map(|(tp, _)| *tp);
-        if self.leaders.go_round(cx, &mut self.session, unread) {
+        if self.leaders.rotate(cx, &mut self.session, unread) {
             self.fetch = FetchSession::default();
             return;
         }
-        let resets: Vec<(Tp, Wanted)> = self
+        let resets: Vec<(TopicPartition, OffsetQuery)> = self
             .positions
             .iter()
             .filter(|(tp, position)| {
-                matches!(position.place, Place::Unknown) && self.is_served(cx, **tp)
+                matches!(position.offset, FetchOffset::Unknown) && self.is_served(cx, **tp)
             })
-            .map(|(tp, _)| (*tp, Wanted::Reset))
+            .map(|(tp, _)| (*tp, OffsetQuery::Reset))
             .collect();
-        let placed = |(tp, position): (&Tp, &Position)| {
-            let is_placed = matches!(position.place, Place::At(_)) && !position.done;
-            is_placed && self.leaders.are_at(cx, &self.session, *tp)
+        let is_fetchable = |(tp, position): (&TopicPartition, &Position)| {
+            let has_offset = matches!(position.offset, FetchOffset::At(_)) && !position.done;
+            has_offset && self.leaders.is_at(cx, &self.session, *tp)
         };
-        let others = self.reset_last && self.positions.iter().any(placed);
+        let others = self.reset_last && self.positions.iter().any(is_fetchable);
         self.reset_last = !resets.is_empty() && !others;
         if self.reset_last {
-            self.ask_offsets(cx, resets);
+            self.request_offsets(cx, resets);
         } else if self.next_lookup <= cx.now {
             let spread = cx.below(self.settings.lookup_interval, 1);
             self.next_lookup = cx.now + self.settings.lookup_interval / 2 + spread;
@@ -368,16 +377,16 @@ impl Consumer {
                 self.next_seek = cx.now + self.settings.seek_interval / 2 + spread;
                 self.seek(cx);
             }
-            self.ask_fetch(cx);
+            self.request_fetch(cx);
         }
     }
 
-    /// Can the node at hand be asked for this partition?
-    fn is_served(&self, cx: &Cx<'_>, tp: Tp) -> bool {
-        self.topics.contains_key(&tp.topic) && self.leaders.are_at(cx, &self.session, tp)
+    /// Whether this partition can be requested from the connected node.
+    fn is_served(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
+        self.topics.contains_key(&tp.topic) && self.leaders.is_at(cx, &self.session, tp)
     }
 
-    fn ask_metadata(&mut self, cx: &mut Cx<'_>) {
+    fn request_metadata(&mut self, cx: &mut Cx<'_>) {
         let topics: BTreeSet<TopicNo> = self.positions.keys().map(|tp| tp.topic).collect();
         let body = MetadataRequest {
             topics: Some(
@@ -395,23 +404,23 @@ impl Consumer {
                 .is_some_and(|v| v < 4),
             ..Default::default()
         };
-        self.ask_metadata_at = None;
+        self.next_metadata_at = None;
         self.busy = self.session.request(cx, &body, Tag::Metadata);
     }
 
     fn seek(&mut self, cx: &mut Cx<'_>) {
-        let partitions: Vec<Tp> = self.positions.keys().copied().collect();
+        let partitions: Vec<TopicPartition> = self.positions.keys().copied().collect();
         let tp = partitions[cx.below(partitions.len() as u64, 3) as usize];
-        let (from, to) = (cx.checker.kept_from(tp), cx.checker.promised_end(tp));
+        let (from, to) = (cx.checker.kept_from(tp), cx.checker.committed_end(tp));
         let span = u64::try_from(to - from).unwrap_or(0);
         let at = from + i64::try_from(cx.below(span + 1, 4)).unwrap_or(0);
         if let Some(position) = self.positions.get_mut(&tp) {
-            position.place = Place::At(at);
+            position.offset = FetchOffset::At(at);
         }
     }
 
     fn look_up(&mut self, cx: &mut Cx<'_>) {
-        let partitions: Vec<Tp> = self
+        let partitions: Vec<TopicPartition> = self
             .positions
             .keys()
             .filter(|tp| self.is_served(cx, **tp) && !self.leaders.has_preferred(**tp))
@@ -422,35 +431,35 @@ impl Consumer {
         }
         let tp = partitions[cx.below(partitions.len() as u64, 5) as usize];
         let version = self.session.version(ApiKey::ListOffsets).unwrap_or(0);
-        let wanted = match cx.below(16, 6) {
-            0 | 1 => Wanted::Earliest,
-            2 | 3 => Wanted::Latest,
-            4 | 5 if version >= 7 => Wanted::Lookup(Target::Greatest),
-            6 if version >= 8 => Wanted::EarliestLocal,
-            7 if version >= 9 => Wanted::Tiered(-5),
-            8 if version >= 11 => Wanted::Tiered(-6),
-            9 => return self.ask_epoch_end(cx, tp),
+        let query = match cx.below(16, 6) {
+            0 | 1 => OffsetQuery::Earliest,
+            2 | 3 => OffsetQuery::Latest,
+            4 | 5 if version >= 7 => OffsetQuery::Lookup(Target::Greatest),
+            6 if version >= 8 => OffsetQuery::EarliestLocal,
+            7 if version >= 9 => OffsetQuery::Tiered(-5),
+            8 if version >= 11 => OffsetQuery::Tiered(-6),
+            9 => return self.request_epoch_end(cx, tp),
             _ => {
-                let lived = u64::try_from(cx.wall_ms - crate::clock::EPOCH_MS).unwrap_or(0);
-                let back = cx.below(lived + 10_000, 7);
+                let elapsed = u64::try_from(cx.wall_ms - crate::clock::EPOCH_MS).unwrap_or(0);
+                let back = cx.below(elapsed + 10_000, 7);
                 let at = cx.wall_ms + 2_000 - i64::try_from(back).unwrap_or(0);
-                Wanted::Lookup(Target::AtLeast(at))
+                OffsetQuery::Lookup(Target::AtLeast(at))
             }
         };
-        self.ask_offsets(cx, vec![(tp, wanted)]);
+        self.request_offsets(cx, vec![(tp, query)]);
     }
 
-    /// Asks where an epoch ends that some record was read in. KIP-101, KIP-320.
-    fn ask_epoch_end(&mut self, cx: &mut Cx<'_>, tp: Tp) {
+    /// Requests the end offset of a leader epoch in which some record was read. KIP-101, KIP-320.
+    fn request_epoch_end(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
         let epochs = cx.checker.leader_epochs(tp);
         if epochs.is_empty() {
             return;
         }
-        let asked = epochs[cx.below(epochs.len() as u64, 9) as usize];
-        // Having read that epoch, a consumer knows that the leader's is no older. So a deposed leader refuses.
+        let read_epoch = epochs[cx.below(epochs.len() as u64, 9) as usize];
+        // A consumer that has read this epoch knows that the current one is no older. So a deposed leader rejects the request.
         let current_leader_epoch = match cx.nodes {
             1 => -1,
-            _ => self.leaders.epoch_of(cx, tp).max(asked.0),
+            _ => self.leaders.epoch_of(cx, tp).max(read_epoch.0),
         };
         let body = OffsetForLeaderEpochRequest {
             replica_id: -1,
@@ -459,27 +468,29 @@ impl Consumer {
                 partitions: vec![OffsetForLeaderPartition {
                     partition: tp.index,
                     current_leader_epoch,
-                    leader_epoch: asked.0,
+                    leader_epoch: read_epoch.0,
                     ..Default::default()
                 }],
                 ..Default::default()
             }],
             ..Default::default()
         };
-        self.busy = self.session.request(cx, &body, Tag::EpochEnd(tp, asked));
+        self.busy = self
+            .session
+            .request(cx, &body, Tag::EpochEnd(tp, read_epoch));
     }
 
-    fn ask_offsets(&mut self, cx: &mut Cx<'_>, wanted: Vec<(Tp, Wanted)>) {
+    fn request_offsets(&mut self, cx: &mut Cx<'_>, queries: Vec<(TopicPartition, OffsetQuery)>) {
         let mut topics: BTreeMap<TopicNo, Vec<ListOffsetsPartition>> = BTreeMap::new();
-        let mut asked = Vec::new();
-        for (tp, wanted) in wanted {
-            let timestamp = match wanted {
-                Wanted::Reset | Wanted::Earliest => -2,
-                Wanted::Latest => -1,
-                Wanted::EarliestLocal => -4,
-                Wanted::Tiered(which) => which,
-                Wanted::Lookup(Target::Greatest) => -3,
-                Wanted::Lookup(Target::AtLeast(at)) => at,
+        let mut requested = Vec::new();
+        for (tp, query) in queries {
+            let timestamp = match query {
+                OffsetQuery::Reset | OffsetQuery::Earliest => -2,
+                OffsetQuery::Latest => -1,
+                OffsetQuery::EarliestLocal => -4,
+                OffsetQuery::Tiered(which) => which,
+                OffsetQuery::Lookup(Target::Greatest) => -3,
+                OffsetQuery::Lookup(Target::AtLeast(at)) => at,
             };
             topics
                 .entry(tp.topic)
@@ -489,7 +500,7 @@ impl Consumer {
                     timestamp,
                     ..Default::default()
                 });
-            asked.push((tp, wanted, cx.checker.bounds_at(tp, self.session.node())));
+            requested.push((tp, query, cx.checker.bounds_at(tp, self.session.node())));
         }
         let body = ListOffsetsRequest {
             replica_id: -1,
@@ -503,10 +514,10 @@ impl Consumer {
                 .collect(),
             ..Default::default()
         };
-        self.busy = self.session.request(cx, &body, Tag::Offsets(asked));
+        self.busy = self.session.request(cx, &body, Tag::Offsets(requested));
     }
 
-    fn ask_fetch(&mut self, cx: &mut Cx<'_>) {
+    fn request_fetch(&mut self, cx: &mut Cx<'_>) {
         let Some(version) = self.session.version(ApiKey::Fetch) else {
             cx.checker.violate(
                 Invariant::Protocol,
@@ -514,39 +525,39 @@ impl Consumer {
             );
             return;
         };
-        let wanted: BTreeMap<Tp, (i64, i32)> = self
+        let fetchable: BTreeMap<TopicPartition, (i64, i32)> = self
             .positions
             .iter()
             .filter(|(tp, position)| self.is_served(cx, **tp) && !position.done)
-            .filter_map(|(tp, position)| match position.place {
-                Place::At(at) => Some((*tp, (at, self.leaders.epoch_of(cx, *tp)))),
-                Place::Unknown => None,
+            .filter_map(|(tp, position)| match position.offset {
+                FetchOffset::At(at) => Some((*tp, (at, self.leaders.epoch_of(cx, *tp)))),
+                FetchOffset::Unknown => None,
             })
             .collect();
-        if wanted.is_empty() {
-            self.ask_metadata_at = Some(cx.now + 200 * MILLISECOND);
+        if fetchable.is_empty() {
+            self.next_metadata_at = Some(cx.now + 200 * MILLISECOND);
             self.not_before = cx.now + 200 * MILLISECOND;
             return;
         }
         let sessions = self.settings.sessions && version >= 7;
         let incremental = sessions && self.fetch.id != 0;
-        // A small answer holds the first partitions only: each gets its turn to be the first.
-        self.turn = self.turn.wrapping_add(1);
-        let (early, late): (Vec<_>, Vec<_>) = wanted
+        // A small response holds only the first partitions, so rotate their order.
+        self.rotation = self.rotation.wrapping_add(1);
+        let (early, late): (Vec<_>, Vec<_>) = fetchable
             .iter()
             .enumerate()
-            .partition(|(nth, _)| *nth < self.turn % wanted.len());
+            .partition(|(nth, _)| *nth < self.rotation % fetchable.len());
         let mut topics: Vec<(TopicNo, Vec<FetchPartition>)> = Vec::new();
-        for (_, (tp, place)) in late.into_iter().chain(early) {
-            if !incremental || self.fetch.told.get(tp) != Some(place) {
+        for (_, (tp, position)) in late.into_iter().chain(early) {
+            if !incremental || self.fetch.sent.get(tp) != Some(position) {
                 if topics.last().is_none_or(|(topic, _)| *topic != tp.topic) {
                     topics.push((tp.topic, Vec::new()));
                 }
                 if let Some((_, partitions)) = topics.last_mut() {
                     partitions.push(FetchPartition {
                         partition: tp.index,
-                        fetch_offset: place.0,
-                        current_leader_epoch: place.1,
+                        fetch_offset: position.0,
+                        current_leader_epoch: position.1,
                         partition_max_bytes: self.settings.partition_max_bytes,
                         ..Default::default()
                     });
@@ -555,27 +566,27 @@ impl Consumer {
         }
         let mut forgotten: BTreeMap<TopicNo, Vec<i32>> = BTreeMap::new();
         if incremental {
-            // Where topics are told by their names, the next one of a name takes the place of the one before.
-            let is_wanted = |tp: &Tp| {
-                let same = |other: &Tp| {
+            // Before version 13 a session identifies topics by name, so a recreated topic replaces the deleted one.
+            let is_kept = |tp: &TopicPartition| {
+                let same = |other: &TopicPartition| {
                     other.index == tp.index && name_of(other.topic) == name_of(tp.topic)
                 };
-                wanted.contains_key(tp) || (version < 13 && wanted.keys().any(same))
+                fetchable.contains_key(tp) || (version < 13 && fetchable.keys().any(same))
             };
-            for tp in self.fetch.told.keys().filter(|tp| !is_wanted(tp)) {
+            for tp in self.fetch.sent.keys().filter(|tp| !is_kept(tp)) {
                 forgotten.entry(tp.topic).or_default().push(tp.index);
             }
         }
         let node = self.session.node();
-        let asked = wanted
+        let requested = fetchable
             .iter()
             .map(|(tp, (at, _))| (*tp, *at, cx.checker.bounds_at(*tp, node)))
             .collect();
-        self.fetch.told = wanted;
+        self.fetch.sent = fetchable;
         let id = |topic: &TopicNo| self.topics.get(topic).copied().unwrap_or_default();
         let body = FetchRequest {
             replica_id: -1,
-            // Progress is judged by time: who has several nodes to ask waits at none.
+            // Progress has a deadline, so a consumer that must visit several nodes long-polls none.
             max_wait_ms: match self.stopped && cx.nodes > 1 {
                 true => 0,
                 false => self.settings.max_wait_ms,
@@ -610,21 +621,21 @@ impl Consumer {
             ..Default::default()
         };
         let waits = u64::try_from(self.settings.max_wait_ms).unwrap_or(0) * MILLISECOND;
-        self.busy = self
-            .session
-            .request_patiently(cx, &body, Tag::Fetch(asked), waits);
+        self.busy =
+            self.session
+                .request_with_extra_timeout(cx, &body, Tag::Fetch(requested), waits);
     }
 }
 
-fn positions(partitions: &[Tp]) -> BTreeMap<Tp, Position> {
+fn positions(partitions: &[TopicPartition]) -> BTreeMap<TopicPartition, Position> {
     partitions
         .iter()
         .map(|tp| {
             let position = Position {
-                place: Place::Unknown,
+                offset: FetchOffset::Unknown,
                 start: 0,
                 high_watermark: None,
-                heard: false,
+                has_response: false,
                 done: false,
             };
             (*tp, position)

@@ -1,7 +1,7 @@
-//! Which node leads which partition, as Metadata has told a client of several nodes, and which of them it asks next.
+//! A client's view of the partition leaders in a cluster, from Metadata, and its choice of the next node to contact.
 //!
-//! Such a client has one connection at a time. It goes round: each node that leads something it needs gets its turn, and one that is down
-//! keeps it from no other. A client of one node never moves.
+//! A client has one connection at a time. It rotates among the nodes that lead its partitions, so a node that is down does not keep it from the
+//! others. With a single node it never moves.
 
 use std::collections::BTreeMap;
 
@@ -10,39 +10,39 @@ use trialog_core::wire::metadata_response::MetadataResponseTopic;
 
 use super::session::Session;
 use super::{Cx, MILLISECOND};
-use crate::check::{TopicNo, Tp};
+use crate::check::{TopicNo, TopicPartition};
 
-/// A client stays with a node for so many nanoseconds while others wait for their turn.
-const STAY: u64 = 400 * MILLISECOND;
+/// Nanoseconds that a client stays with one node while it has work for others.
+const VISIT_DURATION: u64 = 400 * MILLISECOND;
 
-/// A consumer reads its preferred replica for so many nanoseconds, and then asks the leader again (`metadata.max.age.ms`).
-const PREFERENCE: u64 = 4000 * MILLISECOND;
+/// Nanoseconds that a consumer reads its preferred replica before it returns to the leader (`metadata.max.age.ms`).
+const PREFERENCE_DURATION: u64 = 4000 * MILLISECOND;
 
-/// What a client knows of leaders.
+/// A client's cache of partition leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
-    /// Who leads, and in which epoch.
-    known: BTreeMap<Tp, (i32, i32)>,
-    /// The newest leader epoch of each partition that it was told, and of which topic: a node that was cut off tells older ones, and may
-    /// still take itself for the leader. Empty for versions of Metadata that do not tell both.
-    newest: BTreeMap<Tp, (Uuid, i32)>,
-    /// The follower that the leader has told it to read, and until when. It takes the leader's place.
-    preferred: BTreeMap<Tp, (i32, u64)>,
-    /// The node that it went to last, whether it came there or not.
+    /// The leader and leader epoch of each partition.
+    known: BTreeMap<TopicPartition, (i32, i32)>,
+    /// The topic id and the highest leader epoch seen for each partition. An isolated node reports older epochs, and may still consider itself
+    /// the leader. Empty for Metadata versions that lack either field.
+    newest: BTreeMap<TopicPartition, (Uuid, i32)>,
+    /// The preferred read replica of each partition, and when the preference expires. It overrides the leader.
+    preferred: BTreeMap<TopicPartition, (i32, u64)>,
+    /// The last node that it tried to connect to.
     last: i32,
-    /// The next one may have its turn from then on.
+    /// The time from which it may move to the next node.
     stays_until: u64,
 }
 
 impl Leaders {
-    /// Metadata has told of a topic. What has no leader is forgotten; what is older than what the client knows is ignored, as by Java's.
-    pub fn learn(&mut self, topic: TopicNo, told: &MetadataResponseTopic) {
-        let has_ids = told.topic_id != Uuid::default();
-        for partition in &told.partitions {
+    /// Applies a topic's metadata. Leaderless partitions are forgotten, and older leader epochs are ignored, as in the Java client.
+    pub fn learn(&mut self, topic: TopicNo, metadata: &MetadataResponseTopic) {
+        let has_ids = metadata.topic_id != Uuid::default();
+        for partition in &metadata.partitions {
             let index = partition.partition_index;
-            let tp = Tp { topic, index };
+            let tp = TopicPartition { topic, index };
             if has_ids {
-                let this = (told.topic_id, partition.leader_epoch);
+                let this = (metadata.topic_id, partition.leader_epoch);
                 let newest = self.newest.entry(tp).or_insert(this);
                 if newest.0 == this.0 && newest.1 > this.1 {
                     continue;
@@ -58,32 +58,33 @@ impl Leaders {
         }
     }
 
-    /// Can no node that was cut off pass for the leader of a partition?
+    /// Whether the client tracks the partition's leader epoch, so that it cannot mistake an isolated node for the leader.
     #[must_use]
-    pub fn are_newest(&self, cx: &Cx<'_>, tp: Tp) -> bool {
+    pub fn tracks_epoch(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
         cx.nodes == 1 || self.newest.contains_key(&tp)
     }
 
     /// The node that leads a partition, or its preferred replica.
     #[must_use]
-    pub fn of(&self, tp: Tp) -> Option<i32> {
+    pub fn of(&self, tp: TopicPartition) -> Option<i32> {
         let leader = self.known.get(&tp)?.0;
         Some(self.preferred.get(&tp).map_or(leader, |(node, _)| *node))
     }
 
     /// The leader has sent the consumer to the replica on `node` (KIP-392).
-    pub fn prefer(&mut self, cx: &Cx<'_>, tp: Tp, node: i32) {
-        self.preferred.insert(tp, (node, cx.now + PREFERENCE));
+    pub fn prefer(&mut self, cx: &Cx<'_>, tp: TopicPartition, node: i32) {
+        self.preferred
+            .insert(tp, (node, cx.now + PREFERENCE_DURATION));
     }
 
-    /// Does it read a follower of the partition?
+    /// Whether the client reads the partition from a follower.
     #[must_use]
-    pub fn has_preferred(&self, tp: Tp) -> bool {
+    pub fn has_preferred(&self, tp: TopicPartition) -> bool {
         self.preferred.contains_key(&tp)
     }
 
     /// Returns to the leader of a partition. False if it was reading the leader.
-    pub fn drop_preferred(&mut self, tp: Tp) -> bool {
+    pub fn drop_preferred(&mut self, tp: TopicPartition) -> bool {
         self.preferred.remove(&tp).is_some()
     }
 
@@ -92,58 +93,63 @@ impl Leaders {
         self.preferred.retain(|_, (_, until)| *until > time);
     }
 
-    /// What a consumer says of the leader's epoch: a node that does not lead in it refuses, and one that follows in it would have fewer records.
+    /// A consumer's `current_leader_epoch`. It makes a node in another epoch reject the request, where a follower would return fewer records.
     #[must_use]
-    pub fn epoch_of(&self, cx: &Cx<'_>, tp: Tp) -> i32 {
+    pub fn epoch_of(&self, cx: &Cx<'_>, tp: TopicPartition) -> i32 {
         let known = self.known.get(&tp).filter(|_| cx.nodes > 1);
         known.map_or(-1, |(_, epoch)| *epoch)
     }
 
-    /// The node that was asked does not lead it, or cannot serve it.
-    pub fn forget(&mut self, tp: Tp) {
+    /// Forgets a partition's leader, after that node failed a request for it.
+    pub fn forget(&mut self, tp: TopicPartition) {
         self.known.remove(&tp);
     }
 
-    /// Is it known whom to ask for a partition?
+    /// Whether the partition's leader is known.
     #[must_use]
-    pub fn knows(&self, cx: &Cx<'_>, tp: Tp) -> bool {
+    pub fn knows(&self, cx: &Cx<'_>, tp: TopicPartition) -> bool {
         cx.nodes == 1 || self.known.contains_key(&tp)
     }
 
-    /// May the node at the other end of a session be asked for a partition?
+    /// Whether `session` is connected to the node that serves the partition.
     #[must_use]
-    pub fn are_at<T>(&self, cx: &Cx<'_>, session: &Session<T>, tp: Tp) -> bool {
+    pub fn is_at<T>(&self, cx: &Cx<'_>, session: &Session<T>, tp: TopicPartition) -> bool {
         cx.nodes == 1 || (session.node().is_some() && self.of(tp) == session.node())
     }
 
-    /// Is it the turn of another node?
+    /// Whether the visit to the current node is over, and one of `partitions` needs another node.
     #[must_use]
-    pub fn is_over<T>(&self, cx: &Cx<'_>, session: &Session<T>, wanted: &[Tp]) -> bool {
+    pub fn should_move<T>(
+        &self,
+        cx: &Cx<'_>,
+        session: &Session<T>,
+        partitions: &[TopicPartition],
+    ) -> bool {
         let here = session.node();
-        let mut others = wanted.iter().filter(|tp| self.of(**tp) != here);
+        let mut others = partitions.iter().filter(|tp| self.of(**tp) != here);
         cx.now >= self.stays_until && others.next().is_some()
     }
 
-    /// Nobody writes any more: it stays with a node that has `brought` something until it has read everything there, and soon leaves another one.
-    pub fn reads_to_end(&mut self, cx: &Cx<'_>, brought: bool) {
-        self.stays_until = match brought {
+    /// After the producers have stopped: stays with a node while its fetches return records, and otherwise leaves it early.
+    pub fn on_final_fetch(&mut self, cx: &Cx<'_>, has_records: bool) {
+        self.stays_until = match has_records {
             true => u64::MAX,
-            false => self.stays_until.min(cx.now + STAY / 8),
+            false => self.stays_until.min(cx.now + VISIT_DURATION / 8),
         };
     }
 
-    /// Goes to the node whose turn it is among those that lead the partitions that are `wanted`; true if it leaves the present one. It
-    /// stays for a while where it has something to do.
-    pub fn go_round<T>(
+    /// Moves to the next node among the leaders of `partitions`; true if it leaves the current one. It stays with a node that leads one of them
+    /// until the visit is over.
+    pub fn rotate<T>(
         &mut self,
         cx: &mut Cx<'_>,
         session: &mut Session<T>,
-        wanted: impl Iterator<Item = Tp>,
+        partitions: impl Iterator<Item = TopicPartition>,
     ) -> bool {
         if cx.nodes == 1 {
             return false;
         }
-        let mut nodes: Vec<i32> = wanted.filter_map(|tp| self.of(tp)).collect();
+        let mut nodes: Vec<i32> = partitions.filter_map(|tp| self.of(tp)).collect();
         nodes.sort_unstable();
         let here = session.node().filter(|node| nodes.contains(node));
         if here.is_some() && cx.now < self.stays_until {
@@ -154,7 +160,7 @@ impl Leaders {
             return false;
         };
         self.last = next;
-        self.stays_until = cx.now + STAY;
-        session.go_to(cx, next)
+        self.stays_until = cx.now + VISIT_DURATION;
+        session.connect_to(cx, next)
     }
 }

@@ -1,8 +1,8 @@
 //! Kafka clients as state machines that speak the real protocol over the simulated network.
 //!
-//! Each is as trusting as a real one and no more: it learns versions from ApiVersions and topics from Metadata, matches answers
-//! by correlation id, times out, reconnects, backs off and retries. What it was told and saw goes to the checker; how it asks
-//! for the network comes back as [`Act`]s. Nothing here knows of faults, or of the node's state.
+//! Each behaves like a real client: it learns versions from ApiVersions and topics from Metadata, matches responses by correlation id, times
+//! out, reconnects, backs off and retries. It reports its acknowledgements and reads to the checker, and returns its network operations as
+//! [`NetAction`]s. Nothing here knows about faults or the node's state.
 
 /// A message with these fields, and the defaults for all others.
 macro_rules! message {
@@ -20,6 +20,7 @@ pub mod consumer;
 pub mod group;
 pub(crate) mod guest;
 pub mod leaders;
+pub mod misbehaving;
 pub mod pipeline;
 pub mod probe;
 pub mod producer;
@@ -27,7 +28,6 @@ pub mod quota_admin;
 pub mod records;
 pub mod replication_admin;
 pub mod session;
-pub mod stranger;
 pub(crate) mod voters;
 
 use bytes::Bytes;
@@ -38,99 +38,99 @@ use crate::net::{ClientId, ToClient};
 
 pub use session::Profile;
 
-/// One of the connections that a client may have at a time.
+/// One of the connections that a client may have open at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// All that most clients have.
+    /// The only connection of most clients.
     First,
-    /// On which a member of a group reads, while its coordinator is at the other end of the first.
+    /// A group member's connection for fetching; its first one goes to the coordinator.
     Second,
 }
 
-/// What a client wants of the network, and of which connection.
+/// A client's network operation on one of its connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Act {
-    /// Open it: to the node of this id, or to any.
+pub enum NetAction {
+    /// Connect to the node with this id, or to any node.
     Connect(Line, Option<i32>),
-    /// Send bytes on it.
+    /// Send bytes.
     Send(Line, Bytes),
-    /// Close it.
+    /// Close the connection.
     Close(Line),
 }
 
-/// One nanosecond-based unit of simulated time.
+/// A millisecond of simulated time, in nanoseconds.
 pub const MILLISECOND: u64 = 1_000_000;
 /// A second of simulated time.
 pub const SECOND: u64 = 1_000_000_000;
 
-/// What a client is handed when something happens.
+/// The context of a call into a client.
 #[derive(Debug)]
 pub struct Cx<'a> {
     /// Simulated time.
     pub now: u64,
     /// The client's own wall clock, in milliseconds since 1970.
     pub wall_ms: i64,
-    /// Who it is.
+    /// The client's id.
     pub me: ClientId,
     /// How many nodes there are in its `bootstrap.servers`.
     pub nodes: usize,
-    /// Which of its connections the event is about, if there is one.
+    /// The connection that the event, if any, belongs to.
     pub line: Line,
-    /// For what it does next.
+    /// The source of random choices.
     pub choices: &'a mut Choices,
-    /// Whom it tells what it was promised and what it saw.
+    /// Receives the client's acknowledgements and reads.
     pub checker: &'a mut Checker,
-    /// What it wants of the network.
-    pub acts: &'a mut Vec<Act>,
+    /// Collects the client's network operations.
+    pub actions: &'a mut Vec<NetAction>,
 }
 
 impl Cx<'_> {
-    /// A number below `bound` for this client; `what` tells one kind of choice from another.
-    pub fn below(&mut self, bound: u64, what: u64) -> u64 {
-        let subject = (self.me as u64) << 8 | what;
+    /// A random number below `bound` for this client. Each `kind` of choice has its own stream.
+    pub fn below(&mut self, bound: u64, kind: u64) -> u64 {
+        let subject = (self.me as u64) << 8 | kind;
         self.choices.below(bound, Subsystem::Client, subject)
     }
 }
 
-/// Nanoseconds that a consumer waits after so many fetches in a row without records. More of them cost time and show nothing new.
+/// Nanoseconds that a consumer waits after `empty_polls` consecutive empty fetches. Polling faster would cost time and test nothing new.
 fn idle_pause(empty_polls: u64) -> u64 {
     empty_polls.saturating_sub(2).min(20) * 10 * MILLISECOND
 }
 
-/// Stands in topic names before the number.
+/// Precedes the number in a topic name.
 const TOPIC_PREFIX: &str = "topic-";
 
-/// The name of a topic of the run; later topics may have it again.
+/// The name of a workload topic. A recreated topic has a new number but the same name.
 #[must_use]
 pub fn topic_name(topic: TopicNo) -> String {
     format!("{TOPIC_PREFIX}{}", name_of(topic))
 }
 
-/// What the topics of this name have in common; `None` if it is no topic of the run.
+/// The number in a topic name, shared by all topics that have had the name; `None` if it is not a workload topic.
 #[must_use]
-pub fn number_in(name: &str) -> Option<TopicNo> {
+pub fn topic_number(name: &str) -> Option<TopicNo> {
     name.strip_prefix(TOPIC_PREFIX)?.parse().ok()
 }
 
-/// Stands in the names of groups before the number.
+/// Precedes the number in a group id.
 const GROUP_PREFIX: &str = "group-";
 
-/// The name of a group of the run.
+/// The group id of a workload group.
 #[must_use]
 pub fn group_name(group: GroupNo) -> String {
     format!("{GROUP_PREFIX}{group}")
 }
 
-/// The group of this name; `None` if it is no group of the run.
+/// The number in a group id; `None` if it is not a workload group.
 #[must_use]
-pub fn group_in(name: &str) -> Option<GroupNo> {
+pub fn group_number(name: &str) -> Option<GroupNo> {
     name.strip_prefix(GROUP_PREFIX)?.parse().ok()
 }
 
-/// Which of `topics` has this name; the newest, if several have.
+/// The newest of `topics` that has this name.
 #[must_use]
-pub fn named(name: &str, topics: impl Iterator<Item = TopicNo>) -> Option<TopicNo> {
-    let number = number_in(name)?;
+pub fn topic_named(name: &str, topics: impl Iterator<Item = TopicNo>) -> Option<TopicNo> {
+    let number = topic_number(name)?;
     topics.filter(|topic| name_of(*topic) == number).max()
 }
 
@@ -139,9 +139,9 @@ pub fn named(name: &str, topics: impl Iterator<Item = TopicNo>) -> Option<TopicN
 pub enum Client {
     /// Sends records.
     Producer(producer::Producer),
-    /// Reads partitions that it was assigned.
+    /// Reads manually assigned partitions.
     Consumer(consumer::Consumer),
-    /// Reads partitions that its group gives it.
+    /// Reads the partitions that its group assigns to it.
     Member(Box<group::GroupConsumer>),
     /// Misbehaves in a group, and sends every group API.
     GroupFuzzer(Box<group::fuzzer::GroupFuzzer>),
@@ -149,7 +149,7 @@ pub enum Client {
     TxnWriter(Box<pipeline::writer::Writer>),
     /// Reads committed transactions.
     TxnReader(Box<pipeline::reader::Reader>),
-    /// Creates, grows and deletes.
+    /// Creates, grows and deletes topics.
     Admin(admin::Admin),
     /// Sets quotas.
     QuotaAdmin(quota_admin::QuotaAdmin),
@@ -159,30 +159,30 @@ pub enum Client {
     Caller(caller::Caller),
     /// Tests one broker in the liveness phases.
     Probe(probe::Probe),
-    /// Sends what is no request.
-    Stranger(stranger::Stranger),
+    /// Sends malformed requests.
+    Misbehaving(misbehaving::MisbehavingClient),
 }
 
 impl Client {
-    /// Something arrived, or (`None`) the time of [`Client::next_wake`] has come.
-    pub fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    /// Handles a network event, or (`None`) the timer of [`Client::next_wake`].
+    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         match self {
-            Client::Producer(producer) => producer.happens(cx, event),
-            Client::Consumer(consumer) => consumer.happens(cx, event),
-            Client::Member(member) => member.happens(cx, event),
-            Client::TxnWriter(writer) => writer.happens(cx, event),
-            Client::TxnReader(reader) => reader.happens(cx, event),
-            Client::GroupFuzzer(fuzzer) => fuzzer.happens(cx, event),
-            Client::Admin(admin) => admin.happens(cx, event),
-            Client::QuotaAdmin(admin) => admin.happens(cx, event),
-            Client::ReplicationAdmin(admin) => admin.happens(cx, event),
-            Client::Caller(caller) => caller.happens(cx, event),
-            Client::Probe(probe) => probe.happens(cx, event),
-            Client::Stranger(stranger) => stranger.happens(cx, event),
+            Client::Producer(producer) => producer.on_event(cx, event),
+            Client::Consumer(consumer) => consumer.on_event(cx, event),
+            Client::Member(member) => member.on_event(cx, event),
+            Client::TxnWriter(writer) => writer.on_event(cx, event),
+            Client::TxnReader(reader) => reader.on_event(cx, event),
+            Client::GroupFuzzer(fuzzer) => fuzzer.on_event(cx, event),
+            Client::Admin(admin) => admin.on_event(cx, event),
+            Client::QuotaAdmin(admin) => admin.on_event(cx, event),
+            Client::ReplicationAdmin(admin) => admin.on_event(cx, event),
+            Client::Caller(caller) => caller.on_event(cx, event),
+            Client::Probe(probe) => probe.on_event(cx, event),
+            Client::Misbehaving(client) => client.on_event(cx, event),
         }
     }
 
-    /// When it wants to be called without an event.
+    /// The time at which the client must be called even without an event.
     #[must_use]
     pub fn next_wake(&self) -> u64 {
         match self {
@@ -197,11 +197,11 @@ impl Client {
             Client::ReplicationAdmin(admin) => admin.next_wake(),
             Client::Caller(caller) => caller.next_wake(),
             Client::Probe(probe) => probe.next_wake(),
-            Client::Stranger(stranger) => stranger.next_wake(),
+            Client::Misbehaving(client) => client.next_wake(),
         }
     }
 
-    /// The faults are over: it finishes what it began and then rests.
+    /// Called when the faults have ended: the client finishes its outstanding work and starts no more.
     pub fn wind_down(&mut self, now: u64) {
         match self {
             Client::Producer(producer) => producer.wind_down(now),
@@ -213,31 +213,31 @@ impl Client {
             Client::Admin(admin) => admin.wind_down(now),
             Client::QuotaAdmin(admin) => admin.wind_down(now),
             Client::ReplicationAdmin(admin) => admin.wind_down(now),
-            Client::Stranger(stranger) => stranger.wind_down(),
+            Client::Misbehaving(client) => client.wind_down(),
             Client::Caller(_) | Client::Probe(_) => {}
         }
     }
 
-    /// After [`Client::wind_down`]: has it made the progress that was asked for?
+    /// After [`Client::wind_down`]: whether the client has made the required progress.
     #[must_use]
-    pub fn rests(&self, checker: &Checker) -> bool {
+    pub fn is_done(&self, checker: &Checker) -> bool {
         match self {
-            Client::Producer(producer) => producer.rests(checker),
-            Client::Consumer(consumer) => consumer.rests(checker),
-            Client::Member(member) => member.rests(checker),
-            Client::TxnWriter(writer) => writer.rests(),
-            Client::TxnReader(reader) => reader.rests(checker),
+            Client::Producer(producer) => producer.is_done(checker),
+            Client::Consumer(consumer) => consumer.is_done(checker),
+            Client::Member(member) => member.is_done(checker),
+            Client::TxnWriter(writer) => writer.is_done(),
+            Client::TxnReader(reader) => reader.is_done(checker),
             Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => true,
-            Client::Admin(admin) => admin.rests(),
+            Client::Admin(admin) => admin.is_done(),
             Client::ReplicationAdmin(_) => true,
-            Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => true,
+            Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => true,
         }
     }
 
-    /// The time is over: a reader that waits for what ought to be there says what it found instead.
-    pub fn settle_for_less(&mut self, checker: &mut Checker) {
+    /// Called when the time for progress has run out: a final consumer that still waits for records reports the log end that it found.
+    pub fn on_deadline(&mut self, checker: &mut Checker) {
         match self {
-            Client::Consumer(consumer) => consumer.settle_for_less(checker),
+            Client::Consumer(consumer) => consumer.on_deadline(checker),
             Client::Producer(_)
             | Client::Member(_)
             | Client::TxnWriter(_)
@@ -248,11 +248,11 @@ impl Client {
             | Client::ReplicationAdmin(_)
             | Client::Caller(_)
             | Client::Probe(_)
-            | Client::Stranger(_) => {}
+            | Client::Misbehaving(_) => {}
         }
     }
 
-    /// What it is, for sentences.
+    /// The client's name in messages.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -267,11 +267,11 @@ impl Client {
             Client::ReplicationAdmin(_) => "the replication admin".to_owned(),
             Client::Caller(caller) => caller.name(),
             Client::Probe(probe) => probe.name(),
-            Client::Stranger(_) => "a misbehaving client".to_owned(),
+            Client::Misbehaving(_) => "a misbehaving client".to_owned(),
         }
     }
 
-    /// Its process ends without a word and starts anew.
+    /// Simulates a crash and restart of the client's process.
     pub fn restart(&mut self, cx: &mut Cx<'_>) {
         match self {
             Client::Producer(producer) => producer.restart(cx),
@@ -285,23 +285,23 @@ impl Client {
             Client::ReplicationAdmin(admin) => admin.restart(cx),
             Client::Caller(caller) => caller.restart(cx),
             Client::Probe(probe) => probe.restart(cx),
-            Client::Stranger(stranger) => stranger.restart(cx),
+            Client::Misbehaving(client) => client.restart(cx),
         }
     }
 
-    /// What it waits for, for a report of a stall.
+    /// Describes the client's outstanding work, for the report of a stall.
     #[must_use]
-    pub fn waits_for(&self) -> String {
+    pub fn describe_wait(&self) -> String {
         match self {
-            Client::Producer(producer) => producer.waits_for(),
-            Client::Consumer(consumer) => consumer.waits_for(),
-            Client::Member(member) => member.waits_for(),
-            Client::TxnWriter(writer) => writer.waits_for(),
-            Client::TxnReader(reader) => reader.waits_for(),
+            Client::Producer(producer) => producer.describe_wait(),
+            Client::Consumer(consumer) => consumer.describe_wait(),
+            Client::Member(member) => member.describe_wait(),
+            Client::TxnWriter(writer) => writer.describe_wait(),
+            Client::TxnReader(reader) => reader.describe_wait(),
             Client::GroupFuzzer(_) | Client::QuotaAdmin(_) => String::new(),
-            Client::Admin(admin) => admin.waits_for(),
+            Client::Admin(admin) => admin.describe_wait(),
             Client::ReplicationAdmin(_) => String::new(),
-            Client::Caller(_) | Client::Probe(_) | Client::Stranger(_) => String::new(),
+            Client::Caller(_) | Client::Probe(_) | Client::Misbehaving(_) => String::new(),
         }
     }
 }

@@ -19,9 +19,9 @@ use trialog_core::wire::{
 };
 
 use super::records::{self, Outgoing};
-use super::session::{Happened, Profile, Session};
+use super::session::{Profile, Session, SessionEvent};
 use super::{Cx, MILLISECOND, SECOND, topic_name};
-use crate::check::{RecordId, Tp};
+use crate::check::{RecordId, TopicPartition};
 use crate::net::ToClient;
 
 /// The pause between two rounds of requests, in nanoseconds.
@@ -32,12 +32,12 @@ const VALUE_BYTES: usize = 12;
 /// A partition by topic id and index.
 pub type PartitionId = (Uuid, i32);
 /// Partitions with their names in the checker's model; `None` in the offsets topic.
-pub type Targets = BTreeMap<PartitionId, Option<Tp>>;
+pub type Targets = BTreeMap<PartitionId, Option<TopicPartition>>;
 
 #[derive(Clone, Debug)]
 enum Sent {
     Metadata,
-    Produce(BTreeMap<PartitionId, (Tp, RecordId)>),
+    Produce(BTreeMap<PartitionId, (TopicPartition, RecordId)>),
     Fetch(PartitionId, i64),
     Commit(PartitionId),
 }
@@ -124,17 +124,17 @@ impl Probe {
         }
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         // On its own, the session would reconnect to any broker.
-        if event.is_none() && self.session.go_to(cx, self.broker) {
+        if event.is_none() && self.session.connect_to(cx, self.broker) {
             return;
         }
-        for happened in self.session.happens(cx, event) {
-            if let Happened::Answer {
+        for session_event in self.session.on_event(cx, event) {
+            if let SessionEvent::Response {
                 tag,
                 version,
                 frame,
-            } = happened
+            } = session_event
             {
                 self.on_response(cx, tag, version, frame);
             }
@@ -188,7 +188,7 @@ impl Probe {
                     .is_some_and(|records| !records.is_empty());
                 // A broker whose clock is ahead may expire the record at once.
                 let has_expired = result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
-                    && cx.checker.retains((*self.targets.get(&partition)?)?);
+                    && cx.checker.has_retention((*self.targets.get(&partition)?)?);
                 let is_served = has_records && result.high_watermark > offset || has_expired;
                 self.record(partition, is_served, "Fetch", result.error_code);
             }

@@ -1,11 +1,11 @@
-//! A producer, plain or idempotent, as the Java client and librdkafka are: batches a partition, requests in flight,
-//! retries in order, a delivery timeout, and (idempotent) sequences with an epoch of its own. KIP-98, KIP-360.
+//! A plain or idempotent producer, modelled on the Java client and librdkafka: batches per partition, pipelined requests, ordered retries, a
+//! delivery timeout, and (if idempotent) sequences and local epoch bumps. KIP-98, KIP-360.
 //!
-//! Owns what it has not settled yet. A batch that it retries keeps its sequence; what times out for good is given up with
-//! everything of its partition that was tried, and the epoch is bumped.
+//! Owns the batches that have no final result yet. A retried batch keeps its sequence. When a batch reaches the delivery timeout, the producer
+//! abandons it and every batch of its partition that was already sent, and bumps its epoch.
 
-mod answers;
 mod probes;
+mod responses;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,13 +19,13 @@ use trialog_core::wire::{
 };
 
 use super::leaders::Leaders;
-use super::records::{self, Outgoing, Writer};
-use super::session::{Happened, Profile, Session};
+use super::records::{self, Outgoing, ProducerSequence};
+use super::session::{Profile, Session, SessionEvent};
 use super::{Cx, MILLISECOND, SECOND, topic_name};
-use crate::check::{Checker, Invariant, RecordId, TopicNo, TopicState, Tp};
+use crate::check::{Checker, Invariant, RecordId, TopicNo, TopicPartition, TopicState};
 use crate::net::ToClient;
 
-/// What kind of producer.
+/// The behaviour of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -38,14 +38,14 @@ pub struct Settings {
     pub idempotent: bool,
     /// `max.in.flight.requests.per.connection`.
     pub max_in_flight: usize,
-    /// Most records of a batch.
+    /// The maximum number of records in a batch.
     pub records_max: u64,
-    /// Most bytes of a value.
+    /// The maximum size of a value, in bytes.
     pub value_bytes_max: u64,
     /// Typical nanoseconds between two new batches.
     #[serde(with = "crate::text::nanos")]
     pub interval: u64,
-    /// It writes one partition after the other, each for so many nanoseconds; 0: all at any time.
+    /// Nanoseconds for which it writes to one partition before it moves to the next; 0 for a random partition per batch.
     #[serde(with = "crate::text::nanos")]
     pub sticky_for: u64,
     /// `delivery.timeout.ms`, in nanoseconds.
@@ -56,14 +56,14 @@ pub struct Settings {
     pub retry_backoff: u64,
     /// How far back timestamps reach, in milliseconds.
     pub disorder_ms: u64,
-    /// What its clock is off by at times, in milliseconds.
+    /// Errors that its clock occasionally has, in milliseconds.
     pub clock_errors_ms: Vec<i64>,
     /// `compression.type`.
     #[serde(rename = "compression", with = "crate::text::codec")]
     pub codec: Compression,
-    /// Where it sends.
-    pub partitions: Vec<Tp>,
-    /// Does it begin a new epoch now and then, while the network still has a copy of what it sent in the last one?
+    /// The partitions that it writes to.
+    pub partitions: Vec<TopicPartition>,
+    /// Whether it occasionally bumps its epoch while the network still holds a duplicate of a batch of the previous one.
     pub bumps_epoch: bool,
     /// Topics in which it sometimes deletes the records that it has just written with `acks=1`.
     pub trimmed_topics: Vec<TopicNo>,
@@ -81,11 +81,11 @@ enum State {
 struct Batch {
     serial: u64,
     records: Vec<Outgoing>,
-    born: u64,
+    created_at: u64,
     attempts: u32,
     state: State,
-    writer: Option<Writer>,
-    /// Its bytes when it was last sent.
+    writer: Option<ProducerSequence>,
+    /// Its encoded size when it was last sent, in bytes.
     size: usize,
 }
 
@@ -96,22 +96,22 @@ impl Batch {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Lane {
+struct PartitionState {
     queue: VecDeque<Batch>,
     epoch: (i64, i16),
     sequence: i32,
     /// The broker has acknowledged a batch of this epoch, so it knows the producer.
     known: bool,
-    /// What was acknowledged last.
-    last: Option<(Vec<Outgoing>, Writer)>,
-    /// What was acknowledged last in the epoch before this one.
-    former: Option<(Vec<Outgoing>, Writer)>,
-    /// Nothing was acknowledged since the faults ended.
-    unproven: bool,
+    /// The last acknowledged batch.
+    last: Option<(Vec<Outgoing>, ProducerSequence)>,
+    /// The last acknowledged batch of the previous epoch.
+    last_of_previous_epoch: Option<(Vec<Outgoing>, ProducerSequence)>,
+    /// Whether no batch has been acknowledged since the faults ended.
+    needs_final_ack: bool,
 }
 
-impl Lane {
-    /// What may be sent now waits for a while.
+impl PartitionState {
+    /// Delays the first batch that is not in flight.
     fn wait(&mut self, not_before: u64) {
         let mut waiting = self.queue.iter_mut();
         let first = waiting.find(|batch| batch.state != State::InFlight);
@@ -121,14 +121,14 @@ impl Lane {
     }
 }
 
-/// A producer looks again after so many nanoseconds whether a partition has a leader.
-const NO_LEADER: u64 = 100 * MILLISECOND;
+/// Nanoseconds before a producer checks again whether a partition has a leader.
+const NO_LEADER_BACKOFF: u64 = 100 * MILLISECOND;
 
 #[derive(Clone, Debug)]
 enum Tag {
-    Produce(Vec<(Tp, u64)>),
-    /// A copy of a batch of a former epoch.
-    Late(Tp),
+    Produce(Vec<(TopicPartition, u64)>),
+    /// A late duplicate of a batch of the previous epoch.
+    Late(TopicPartition),
     /// ListOffsets or DeleteRecords. The response is checked when it leaves the node.
     Probe,
     Init,
@@ -145,22 +145,22 @@ pub struct Producer {
     id: Option<(i64, i16)>,
     topics: BTreeMap<TopicNo, Uuid>,
     leaders: Leaders,
-    /// Another node has its turn as soon as everything is answered here.
-    leaves: bool,
-    /// Every topic id that it ever heard of: answers may still name one.
+    /// Whether it moves to another node as soon as no request is in flight.
+    is_moving: bool,
+    /// Every topic id that it has seen. A response may still have the id of a deleted topic.
     ids: BTreeMap<Uuid, TopicNo>,
-    lanes: BTreeMap<Tp, Lane>,
-    /// Partitions of deleted topics: a topic that gets the name of one is written instead.
-    orphans: Vec<Tp>,
+    partitions: BTreeMap<TopicPartition, PartitionState>,
+    /// Partitions of deleted topics. When such a topic is recreated, the producer writes to the new one.
+    orphans: Vec<TopicPartition>,
     serial: u64,
-    /// The partition of the last request of a client that sends one each.
-    turn: Option<Tp>,
+    /// The partition of the last request, if it sends one partition per request.
+    last_partition: Option<TopicPartition>,
     next_batch: u64,
-    ask_metadata_at: Option<u64>,
-    ask_init_at: u64,
-    asking: bool,
+    next_metadata_at: Option<u64>,
+    next_init_at: u64,
+    is_looking_up: bool,
     stopped: bool,
-    /// The last error that it was answered by, for a report of a stall.
+    /// The last error that it received, for the report of a stall.
     error: Option<ErrorCode>,
 }
 
@@ -168,10 +168,10 @@ impl Producer {
     /// A producer that starts at once.
     #[must_use]
     pub fn new(settings: Settings) -> Producer {
-        let lanes = settings
+        let partitions = settings
             .partitions
             .iter()
-            .map(|tp| (*tp, Lane::default()))
+            .map(|tp| (*tp, PartitionState::default()))
             .collect();
         Producer {
             number: settings.id as u32,
@@ -180,16 +180,16 @@ impl Producer {
             id: None,
             topics: BTreeMap::new(),
             leaders: Leaders::default(),
-            leaves: false,
+            is_moving: false,
             ids: BTreeMap::new(),
-            lanes,
+            partitions,
             orphans: Vec::new(),
             serial: 0,
-            turn: None,
+            last_partition: None,
             next_batch: 0,
-            ask_metadata_at: Some(0),
-            ask_init_at: 0,
-            asking: false,
+            next_metadata_at: Some(0),
+            next_init_at: 0,
+            is_looking_up: false,
             stopped: false,
             error: None,
         }
@@ -199,52 +199,53 @@ impl Producer {
         format!("producer p{}", self.number)
     }
 
-    pub(super) fn waits_for(&self) -> String {
-        let lanes: Vec<String> = self
-            .lanes
+    pub(super) fn describe_wait(&self) -> String {
+        let pending: Vec<String> = self
+            .partitions
             .iter()
-            .filter(|(_, lane)| lane.unproven || !lane.queue.is_empty())
-            .map(|(tp, lane)| format!("{tp}: {} batches", lane.queue.len()))
+            .filter(|(_, partition)| partition.needs_final_ack || !partition.queue.is_empty())
+            .map(|(tp, partition)| format!("{tp}: {} batches", partition.queue.len()))
             .collect();
         format!(
             "connected: {}, producer id: {:?}, last error: {:?}, waits for {}",
             self.session.is_up(),
             self.id,
             self.error,
-            lanes.join(", ")
+            pending.join(", ")
         )
     }
 
-    pub(super) fn rests(&self, checker: &Checker) -> bool {
-        let done = |lane: &Lane| lane.queue.is_empty() && !lane.unproven;
-        let mut lanes = self.lanes.iter();
-        self.stopped && lanes.all(|(tp, lane)| done(lane) || checker.is_rotten(*tp))
+    pub(super) fn is_done(&self, checker: &Checker) -> bool {
+        let done =
+            |partition: &PartitionState| partition.queue.is_empty() && !partition.needs_final_ack;
+        let mut partitions = self.partitions.iter();
+        self.stopped && partitions.all(|(tp, partition)| done(partition) || checker.is_corrupt(*tp))
     }
 
-    /// One more batch for each partition proves that it can be written; then no new ones.
+    /// From now on it writes only one more batch to each partition, to prove that the partition is writable.
     pub(super) fn wind_down(&mut self, now: u64) {
         self.stopped = true;
         self.next_batch = now;
-        for lane in self.lanes.values_mut() {
-            lane.unproven = true;
+        for partition in self.partitions.values_mut() {
+            partition.needs_final_ack = true;
         }
     }
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
-        for lane in self.lanes.values_mut() {
-            for batch in lane.queue.drain(..) {
+        for partition in self.partitions.values_mut() {
+            for batch in partition.queue.drain(..) {
                 cx.checker.gave_up(&batch.ids());
             }
-            *lane = Lane {
-                unproven: lane.unproven,
-                ..Lane::default()
+            *partition = PartitionState {
+                needs_final_ack: partition.needs_final_ack,
+                ..PartitionState::default()
             };
         }
         self.session.restart(cx);
         self.id = None;
         self.topics.clear();
-        self.ask_metadata_at = Some(0);
-        self.asking = false;
+        self.next_metadata_at = Some(0);
+        self.is_looking_up = false;
         let ordered = self.settings.idempotent || self.settings.max_in_flight == 1;
         let codec = self.settings.codec;
         self.number = cx
@@ -254,21 +255,25 @@ impl Producer {
 
     pub(super) fn next_wake(&self) -> u64 {
         let mut wake = self.session.next_wake();
-        if self.lanes.is_empty() {
+        if self.partitions.is_empty() {
             return wake;
         }
         wake = wake.min(self.next_batch);
-        if self.session.is_up() && !self.asking {
-            wake = wake.min(self.ask_metadata_at.unwrap_or(u64::MAX));
+        if self.session.is_up() && !self.is_looking_up {
+            wake = wake.min(self.next_metadata_at.unwrap_or(u64::MAX));
             if self.settings.idempotent && self.id.is_none() {
-                wake = wake.min(self.ask_init_at);
+                wake = wake.min(self.next_init_at);
             }
         }
-        for batch in self.lanes.values().flat_map(|lane| lane.queue.front()) {
-            wake = wake.min(batch.born + self.settings.delivery_timeout);
+        for batch in self
+            .partitions
+            .values()
+            .flat_map(|partition| partition.queue.front())
+        {
+            wake = wake.min(batch.created_at + self.settings.delivery_timeout);
             if let State::Waiting { not_before } = batch.state
                 && self.session.is_up()
-                && !self.leaves
+                && !self.is_moving
                 && not_before > 0
             {
                 wake = wake.min(not_before);
@@ -277,62 +282,62 @@ impl Producer {
         wake
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => self.ask_metadata_at = Some(cx.now),
-                Happened::Answer {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => self.next_metadata_at = Some(cx.now),
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
-                } => self.answered(cx, tag, version, frame),
-                Happened::Lost(tags) => self.lost(cx, tags),
+                } => self.on_response(cx, tag, version, frame),
+                SessionEvent::Lost(tags) => self.on_lost(cx, tags),
             }
         }
-        self.adopt(cx);
+        self.adopt_recreated_topics(cx);
         self.expire(cx);
         self.make_batches(cx);
         if self.session.is_up() {
-            self.ask(cx);
-            self.go_round(cx);
+            self.request_metadata_or_id(cx);
+            self.rotate(cx);
             self.drain(cx);
         }
     }
 
-    /// Batches for the partitions of other leaders wait until their node has its turn. It leaves none before everything is answered there.
-    fn go_round(&mut self, cx: &mut Cx<'_>) {
-        self.leaves = false;
+    /// Rotates among the leaders that have batches waiting. It leaves a node only when no request is in flight.
+    fn rotate(&mut self, cx: &mut Cx<'_>) {
+        self.is_moving = false;
         if cx.nodes == 1 || (self.settings.idempotent && self.id.is_none()) {
             return;
         }
         let mut sendable_to = Vec::new();
-        for (tp, lane) in &mut self.lanes {
-            if sendable(lane, cx.now, self.settings.idempotent).is_none() {
+        for (tp, partition) in &mut self.partitions {
+            if sendable(partition, cx.now, self.settings.idempotent).is_none() {
                 continue;
             }
             match self.leaders.knows(cx, *tp) {
                 true => sendable_to.push(*tp),
-                // Metadata will tell.
-                false => lane.wait(cx.now + NO_LEADER),
+                // Wait for the next Metadata response.
+                false => partition.wait(cx.now + NO_LEADER_BACKOFF),
             }
         }
         match self.session.in_flight() {
             0 => {
-                let wanted = sendable_to.into_iter();
-                self.leaders.go_round(cx, &mut self.session, wanted);
+                let partitions = sendable_to.into_iter();
+                self.leaders.rotate(cx, &mut self.session, partitions);
             }
-            _ => self.leaves = self.leaders.is_over(cx, &self.session, &sendable_to),
+            _ => self.is_moving = self.leaders.should_move(cx, &self.session, &sendable_to),
         }
     }
 
-    fn lost(&mut self, cx: &mut Cx<'_>, tags: Vec<Tag>) {
-        self.asking = false;
-        self.ask_metadata_at = Some(cx.now);
+    fn on_lost(&mut self, cx: &mut Cx<'_>, tags: Vec<Tag>) {
+        self.is_looking_up = false;
+        self.next_metadata_at = Some(cx.now);
         for tag in tags {
             match tag {
                 Tag::Produce(batches) => {
                     for (tp, serial) in batches {
-                        self.again(cx.now, tp, serial);
+                        self.schedule_retry(cx.now, tp, serial);
                     }
                 }
                 Tag::Late(_) | Tag::Probe | Tag::Init | Tag::Metadata => {}
@@ -340,59 +345,59 @@ impl Producer {
         }
     }
 
-    fn again(&mut self, now: u64, tp: Tp, serial: u64) {
+    fn schedule_retry(&mut self, now: u64, tp: TopicPartition, serial: u64) {
         let not_before = now + self.settings.retry_backoff;
         if let Some(batch) = self.batch(tp, serial) {
             batch.state = State::Waiting { not_before };
         }
     }
 
-    fn batch(&mut self, tp: Tp, serial: u64) -> Option<&mut Batch> {
-        self.lanes
+    fn batch(&mut self, tp: TopicPartition, serial: u64) -> Option<&mut Batch> {
+        self.partitions
             .get_mut(&tp)?
             .queue
             .iter_mut()
             .find(|batch| batch.serial == serial)
     }
 
-    fn take(&mut self, tp: Tp, serial: u64) -> Option<Batch> {
-        let queue = &mut self.lanes.get_mut(&tp)?.queue;
+    fn take(&mut self, tp: TopicPartition, serial: u64) -> Option<Batch> {
+        let queue = &mut self.partitions.get_mut(&tp)?.queue;
         let at = queue.iter().position(|batch| batch.serial == serial)?;
         queue.remove(at)
     }
 
     fn expire(&mut self, cx: &mut Cx<'_>) {
-        let late: Vec<Tp> = self
-            .lanes
+        let late: Vec<TopicPartition> = self
+            .partitions
             .iter()
-            .filter(|(_, lane)| {
-                lane.queue
-                    .front()
-                    .is_some_and(|batch| batch.born + self.settings.delivery_timeout <= cx.now)
+            .filter(|(_, partition)| {
+                partition.queue.front().is_some_and(|batch| {
+                    batch.created_at + self.settings.delivery_timeout <= cx.now
+                })
             })
             .map(|(tp, _)| *tp)
             .collect();
         for tp in late {
             cx.checker
-                .write_timed_out(tp, self.lanes[&tp].queue[0].born);
+                .write_timed_out(tp, self.partitions[&tp].queue[0].created_at);
             self.give_up(cx, tp, false);
         }
     }
 
-    /// Nobody will know what became of what was tried in this partition: a new epoch begins for what was not.
+    /// Abandons the partition's sent and expired batches, whose outcome stays unknown. If any was sent, the others get a new epoch.
     ///
-    /// `refused`: a batch that is not in the queue any more has taken its sequences with it.
-    fn give_up(&mut self, cx: &mut Cx<'_>, tp: Tp, refused: bool) {
+    /// `was_rejected`: a rejected batch has already been removed from the queue, and has left a gap in the sequences.
+    fn give_up(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, was_rejected: bool) {
         let limit = cx.now.saturating_sub(self.settings.delivery_timeout);
-        let Some(lane) = self.lanes.get_mut(&tp) else {
+        let Some(partition) = self.partitions.get_mut(&tp) else {
             return;
         };
-        let (gone, kept): (VecDeque<Batch>, VecDeque<Batch>) = lane
+        let (gone, kept): (VecDeque<Batch>, VecDeque<Batch>) = partition
             .queue
             .drain(..)
-            .partition(|batch| batch.attempts > 0 || batch.born <= limit);
-        lane.queue = kept;
-        let tried = refused || gone.iter().any(|batch| batch.attempts > 0);
+            .partition(|batch| batch.attempts > 0 || batch.created_at <= limit);
+        partition.queue = kept;
+        let tried = was_rejected || gone.iter().any(|batch| batch.attempts > 0);
         for batch in gone {
             cx.checker.gave_up(&batch.ids());
         }
@@ -402,16 +407,16 @@ impl Producer {
     }
 
     fn make_batches(&mut self, cx: &mut Cx<'_>) {
-        if self.next_batch > cx.now || self.lanes.is_empty() {
+        if self.next_batch > cx.now || self.partitions.is_empty() {
             return;
         }
         if self.stopped {
-            // What was made before may be given up: each partition is written until it was proven that it can be.
+            // Earlier batches may be abandoned, so keep writing to each partition until one is acknowledged.
             self.next_batch = u64::MAX;
-            for tp in self.lanes.keys().copied().collect::<Vec<_>>() {
-                if self.lanes[&tp].unproven {
+            for tp in self.partitions.keys().copied().collect::<Vec<_>>() {
+                if self.partitions[&tp].needs_final_ack {
                     self.next_batch = cx.now + SECOND;
-                    if self.lanes[&tp].queue.is_empty() {
+                    if self.partitions[&tp].queue.is_empty() {
                         self.make_batch(cx, tp);
                     }
                 }
@@ -423,18 +428,18 @@ impl Producer {
         if self.settings.bumps_epoch && cx.below(30, 6) == 0 {
             self.bump_epoch();
         }
-        let lanes: Vec<Tp> = self.lanes.keys().copied().collect();
+        let partitions: Vec<TopicPartition> = self.partitions.keys().copied().collect();
         let nth = match cx.now.checked_div(self.settings.sticky_for) {
-            Some(periods) => periods % lanes.len() as u64,
-            None => cx.below(lanes.len() as u64, 2),
+            Some(periods) => periods % partitions.len() as u64,
+            None => cx.below(partitions.len() as u64, 2),
         } as usize;
-        if self.lanes[&lanes[nth]].queue.len() < 20 {
-            self.make_batch(cx, lanes[nth]);
+        if self.partitions[&partitions[nth]].queue.len() < 20 {
+            self.make_batch(cx, partitions[nth]);
         }
     }
 
-    fn make_batch(&mut self, cx: &mut Cx<'_>, tp: Tp) {
-        // What proves that a partition can be written is small: no limit of a topic stands in its way.
+    fn make_batch(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
+        // The final batches are small, so that no limit of a topic rejects them.
         let (records_max, value_bytes_max) = match self.stopped {
             true => (1, 1),
             false => (self.settings.records_max, self.settings.value_bytes_max),
@@ -456,24 +461,24 @@ impl Producer {
         let batch = Batch {
             serial: self.serial,
             records,
-            born: cx.now,
+            created_at: cx.now,
             attempts: 0,
             state: State::Waiting { not_before: 0 },
             writer: None,
             size: 0,
         };
-        if let Some(lane) = self.lanes.get_mut(&tp) {
-            lane.queue.push_back(batch);
+        if let Some(partition) = self.partitions.get_mut(&tp) {
+            partition.queue.push_back(batch);
         }
     }
 
-    fn ask(&mut self, cx: &mut Cx<'_>) {
-        if self.asking || self.lanes.is_empty() {
+    fn request_metadata_or_id(&mut self, cx: &mut Cx<'_>) {
+        if self.is_looking_up || self.partitions.is_empty() {
             return;
         }
-        if self.ask_metadata_at.is_some_and(|at| at <= cx.now) {
+        if self.next_metadata_at.is_some_and(|at| at <= cx.now) {
             let topics: std::collections::BTreeSet<TopicNo> =
-                self.lanes.keys().map(|tp| tp.topic).collect();
+                self.partitions.keys().map(|tp| tp.topic).collect();
             let body = MetadataRequest {
                 topics: Some(
                     topics
@@ -490,56 +495,59 @@ impl Producer {
                     .is_some_and(|v| v < 4),
                 ..Default::default()
             };
-            self.ask_metadata_at = None;
-            self.asking = self.session.request(cx, &body, Tag::Metadata);
-        } else if self.settings.idempotent && self.id.is_none() && self.ask_init_at <= cx.now {
+            self.next_metadata_at = None;
+            self.is_looking_up = self.session.request(cx, &body, Tag::Metadata);
+        } else if self.settings.idempotent && self.id.is_none() && self.next_init_at <= cx.now {
             let body = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: i32::MAX,
                 ..Default::default()
             };
-            self.asking = self.session.request(cx, &body, Tag::Init);
+            self.is_looking_up = self.session.request(cx, &body, Tag::Init);
         }
     }
 
-    /// Sends what may be sent: at most one batch a partition in a request.
+    /// Sends the batches that are ready, at most one per partition in a request.
     fn drain(&mut self, cx: &mut Cx<'_>) {
         if self.settings.idempotent && self.id.is_none() {
             return;
         }
         while self.session.in_flight() < self.settings.max_in_flight
             && self.session.is_up()
-            && !self.leaves
+            && !self.is_moving
         {
-            let mut chosen: Vec<(Tp, u64)> = Vec::new();
-            for (tp, lane) in &mut self.lanes {
-                let is_here = self.leaders.are_at(cx, &self.session, *tp);
+            let mut chosen: Vec<(TopicPartition, u64)> = Vec::new();
+            for (tp, partition) in &mut self.partitions {
+                let is_here = self.leaders.is_at(cx, &self.session, *tp);
                 if !self.topics.contains_key(&tp.topic) || !is_here {
                     continue;
                 }
-                if let Some(serial) = sendable(lane, cx.now, self.settings.idempotent) {
+                if let Some(serial) = sendable(partition, cx.now, self.settings.idempotent) {
                     chosen.push((*tp, serial));
                 }
             }
             if chosen.is_empty() {
                 return;
             }
-            // Some clients batch partitions into one request, others send one each in turn, so that one that fails starves no other.
+            // Some clients put all partitions into one request. Others send one per request in rotation, so that a failing one starves no
+            // other.
             if self.settings.id.is_multiple_of(2) {
-                let next = chosen.iter().position(|(tp, _)| Some(*tp) > self.turn);
+                let next = chosen
+                    .iter()
+                    .position(|(tp, _)| Some(*tp) > self.last_partition);
                 chosen = vec![chosen[next.unwrap_or(0)]];
-                self.turn = chosen.last().map(|(tp, _)| *tp);
+                self.last_partition = chosen.last().map(|(tp, _)| *tp);
             }
             self.send(cx, chosen);
         }
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, chosen: Vec<(Tp, u64)>) {
+    fn send(&mut self, cx: &mut Cx<'_>, chosen: Vec<(TopicPartition, u64)>) {
         let codec = self.settings.codec;
         let by_name = self.names_topics();
         let mut topics: BTreeMap<TopicNo, Vec<PartitionProduceData>> = BTreeMap::new();
         for (tp, serial) in &chosen {
-            self.stamp(*tp, *serial);
+            self.assign_sequence(*tp, *serial);
             let Some(batch) = self.batch(*tp, *serial) else {
                 continue;
             };
@@ -558,14 +566,14 @@ impl Producer {
         }
         let body = self.produce(topics);
         if self.settings.acks == 0 {
-            self.session.request_without_answer(cx, &body);
+            self.session.request_without_response(cx, &body);
             for (tp, serial) in chosen {
                 if let Some(batch) = self.take(tp, serial) {
                     cx.checker.gave_up(&batch.ids());
                     cx.checker.acknowledged();
                 }
-                if let Some(lane) = self.lanes.get_mut(&tp) {
-                    lane.unproven = false;
+                if let Some(partition) = self.partitions.get_mut(&tp) {
+                    partition.needs_final_ack = false;
                 }
             }
         } else {
@@ -573,7 +581,7 @@ impl Producer {
         }
     }
 
-    /// Does it tell topics by their names, which others may have by the time that a request arrives?
+    /// Whether its requests identify topics by name. A recreated topic may have the name by the time that a request arrives.
     fn names_topics(&self) -> bool {
         let version = self.session.version(ApiKey::Produce);
         version.is_some_and(|version| version < 13)
@@ -596,17 +604,17 @@ impl Producer {
         }
     }
 
-    /// The network delivers a copy of a batch of a former epoch, late: the broker has acknowledged the epoch after it.
-    fn deliver_late(&mut self, cx: &mut Cx<'_>, tp: Tp) {
-        // What was in flight when the epoch began may be acknowledged after that: it says nothing of the new one.
-        let begun = |lane: &&mut Lane| {
-            let epoch = |sent: &Option<(Vec<Outgoing>, Writer)>| {
+    /// Sends a late duplicate of a batch of the previous epoch, once the broker has acknowledged a batch of the new one.
+    fn deliver_late(&mut self, cx: &mut Cx<'_>, tp: TopicPartition) {
+        // A batch that was in flight at the epoch bump may be acknowledged after it. That does not show that the broker knows the new epoch.
+        let begun = |partition: &&mut PartitionState| {
+            let epoch = |sent: &Option<(Vec<Outgoing>, ProducerSequence)>| {
                 sent.as_ref().map(|(_, writer)| writer.epoch)
             };
-            epoch(&lane.last) > epoch(&lane.former)
+            epoch(&partition.last) > epoch(&partition.last_of_previous_epoch)
         };
-        let lane = self.lanes.get_mut(&tp).filter(begun);
-        let late = lane.and_then(|lane| lane.former.take());
+        let partition = self.partitions.get_mut(&tp).filter(begun);
+        let late = partition.and_then(|partition| partition.last_of_previous_epoch.take());
         let Some((records, writer)) = late.filter(|_| self.session.is_up()) else {
             return;
         };
@@ -626,12 +634,17 @@ impl Producer {
         self.session.request(cx, &body, Tag::Late(tp));
     }
 
-    /// What an old epoch sent is fenced, KIP-98: it is neither appended nor taken for a duplicate. Its records are looked at before
-    /// that, and may be too old or too many for the topic by now.
-    fn late_told(&mut self, cx: &mut Cx<'_>, tp: Tp, answer: &ProduceResponse) {
-        let told = answer.responses.first();
-        let told = told.and_then(|topic| topic.partition_responses.first());
-        let error = told.map(|told| told.error_code);
+    /// A batch of an old epoch must be fenced (KIP-98): neither appended nor treated as a duplicate. The broker validates its records first,
+    /// and they may be too old or too large for the topic by now.
+    fn on_late_response(
+        &mut self,
+        cx: &mut Cx<'_>,
+        tp: TopicPartition,
+        response: &ProduceResponse,
+    ) {
+        let first_topic = response.responses.first();
+        let result = first_topic.and_then(|topic| topic.partition_responses.first());
+        let error = result.map(|result| result.error_code);
         let fenced = error.is_some_and(|error| {
             [
                 ErrorCode::INVALID_PRODUCER_EPOCH,
@@ -655,43 +668,48 @@ impl Producer {
     }
 
     /// Gives a batch its sequence when it is sent for the first time.
-    fn stamp(&mut self, tp: Tp, serial: u64) {
+    fn assign_sequence(&mut self, tp: TopicPartition, serial: u64) {
         let Some(id) = self.id.filter(|_| self.settings.idempotent) else {
             return;
         };
-        let Some(lane) = self.lanes.get_mut(&tp) else {
+        let Some(partition) = self.partitions.get_mut(&tp) else {
             return;
         };
-        let tried = lane.queue.iter().any(|batch| batch.attempts > 0);
-        if lane.epoch != id && !tried {
-            let last = lane.last.take();
-            lane.former = last.filter(|(_, writer)| writer.producer_id == id.0);
-            lane.epoch = id;
-            lane.sequence = 0;
-            lane.known = false;
+        let tried = partition.queue.iter().any(|batch| batch.attempts > 0);
+        if partition.epoch != id && !tried {
+            let last = partition.last.take();
+            partition.last_of_previous_epoch =
+                last.filter(|(_, writer)| writer.producer_id == id.0);
+            partition.epoch = id;
+            partition.sequence = 0;
+            partition.known = false;
         }
-        let (epoch, sequence) = (lane.epoch, lane.sequence);
-        let Some(batch) = lane.queue.iter_mut().find(|batch| batch.serial == serial) else {
+        let (epoch, sequence) = (partition.epoch, partition.sequence);
+        let Some(batch) = partition
+            .queue
+            .iter_mut()
+            .find(|batch| batch.serial == serial)
+        else {
             return;
         };
         if batch.writer.is_none() {
-            batch.writer = Some(Writer {
+            batch.writer = Some(ProducerSequence {
                 producer_id: epoch.0,
                 epoch: epoch.1,
                 sequence,
             });
-            lane.sequence += i32::try_from(batch.records.len()).unwrap_or(0);
+            partition.sequence += i32::try_from(batch.records.len()).unwrap_or(0);
         }
     }
 }
 
-/// The batch of a lane that may be sent now. An idempotent producer sends nothing new while it repeats something.
-fn sendable(lane: &Lane, now: u64, idempotent: bool) -> Option<u64> {
-    let repeats = lane
+/// The partition's next batch, if it may be sent now. An idempotent producer sends no new batch while a retry is in flight.
+fn sendable(partition: &PartitionState, now: u64, idempotent: bool) -> Option<u64> {
+    let repeats = partition
         .queue
         .iter()
         .any(|batch| batch.state == State::InFlight && batch.attempts > 1);
-    let (at, batch) = lane
+    let (at, batch) = partition
         .queue
         .iter()
         .enumerate()
@@ -700,6 +718,6 @@ fn sendable(lane: &Lane, now: u64, idempotent: bool) -> Option<u64> {
         State::Waiting { not_before } => not_before <= now,
         State::InFlight => false,
     };
-    let in_turn = !idempotent || ((!repeats || batch.attempts > 0) && at < 5);
-    (due && in_turn).then_some(batch.serial)
+    let is_allowed = !idempotent || ((!repeats || batch.attempts > 0) && at < 5);
+    (due && is_allowed).then_some(batch.serial)
 }

@@ -8,7 +8,7 @@ use trialog_core::wire::{
     alter_client_quotas_request as alter,
 };
 
-use super::session::{Happened, Session};
+use super::session::{Session, SessionEvent};
 use super::{Cx, Profile, SECOND};
 use crate::check::Invariant;
 use crate::net::{ClientId, ToClient};
@@ -85,13 +85,13 @@ impl QuotaAdmin {
         self.session.restart(cx);
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            if let Happened::Answer {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            if let SessionEvent::Response {
                 tag,
                 version,
                 frame,
-            } = happened
+            } = session_event
             {
                 self.on_response(cx, tag, version, frame);
             }

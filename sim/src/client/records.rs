@@ -1,7 +1,7 @@
-//! The values of a run and the batches that carry them.
+//! The record values of a run, and the batches that carry them.
 //!
-//! A value says which record it is, then fills up to its length with bytes that follow from that; so a changed byte, a lost
-//! record and a doubled one are all told apart by reading. Owns no state.
+//! A value starts with its record id, and is padded with bytes derived from that id. So a reader can detect a changed byte, a lost record and a
+//! duplicate. Owns no state.
 
 use std::io::Read;
 
@@ -13,14 +13,14 @@ use trialog_core::wire::batch::{
 };
 use trialog_core::work::codec;
 
-use crate::check::{Checker, Polled, RecordId, Tp};
+use crate::check::{Checker, Polled, RecordId, TopicPartition};
 
 /// Begins every value of a run.
 const MARK: u32 = 0x7472_6c67;
-/// Bytes before the filling: mark, producer, number.
+/// Bytes before the padding: mark, producer, number.
 const VALUE_HEAD: usize = 12;
 
-/// The value of a record, `len` bytes long (at least the 12 that name it).
+/// The value of a record, `len` bytes long (at least the 12 that identify it).
 #[must_use]
 pub fn value(id: RecordId, len: usize) -> Bytes {
     let mut out = BytesMut::with_capacity(len.max(VALUE_HEAD));
@@ -34,10 +34,10 @@ pub fn value(id: RecordId, len: usize) -> Bytes {
     out.freeze()
 }
 
-/// The filling repeats after so many bytes.
+/// The padding repeats after this many bytes.
 const PERIOD: usize = 251;
 
-/// One period of a value's filling, from byte `at` on.
+/// One period of a value's padding, from byte `at` on.
 fn filling(id: RecordId, at: usize) -> &'static [u8] {
     static TWICE: [u8; 2 * PERIOD] = {
         let (mut bytes, mut at) = ([0; 2 * PERIOD], 0);
@@ -51,7 +51,7 @@ fn filling(id: RecordId, at: usize) -> &'static [u8] {
     &TWICE[first..first + PERIOD]
 }
 
-/// Which record a value is; `None` if it is none, or not whole.
+/// The record id in a value; `None` if the value is foreign or corrupt.
 #[must_use]
 pub fn identify(value: &[u8]) -> Option<RecordId> {
     let word = |at: usize| Some(u32::from_be_bytes(*value.get(at..at + 4)?.first_chunk()?));
@@ -100,12 +100,12 @@ fn bits_of(id: RecordId) -> u32 {
     trialog_core::rng::keyed(0, 0, [id.producer.into(), id.nth.into()]) as u32
 }
 
-/// Who writes a batch: an idempotent producer says its id, epoch and sequence.
+/// The header fields of an idempotent producer's batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Writer {
-    /// Its id.
+pub struct ProducerSequence {
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: i16,
     /// The sequence of the first record.
     pub sequence: i32,
@@ -114,7 +114,7 @@ pub struct Writer {
 /// One record to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// Which.
+    /// Its id.
     pub id: RecordId,
     /// Its timestamp in milliseconds.
     pub timestamp: i64,
@@ -124,7 +124,7 @@ pub struct Outgoing {
 
 /// One batch of these records.
 #[must_use]
-pub fn batch(records: &[Outgoing], writer: Option<Writer>, codec: Compression) -> Bytes {
+pub fn batch(records: &[Outgoing], writer: Option<ProducerSequence>, codec: Compression) -> Bytes {
     let records: Vec<RecordToWrite> = records
         .iter()
         .map(|record| RecordToWrite {
@@ -140,9 +140,9 @@ pub fn batch(records: &[Outgoing], writer: Option<Writer>, codec: Compression) -
 /// One batch of these records, with keys and tombstones if `tp` is compacted.
 #[must_use]
 pub fn batch_for(
-    (checker, tp): (&Checker, Tp),
+    (checker, tp): (&Checker, TopicPartition),
     records: &[Outgoing],
-    writer: Option<Writer>,
+    writer: Option<ProducerSequence>,
     codec: Compression,
 ) -> Bytes {
     if !checker.rules(tp.topic).compact {
@@ -160,7 +160,11 @@ pub fn batch_for(
     encode(&keyed.collect::<Vec<_>>(), writer, codec)
 }
 
-fn encode(records: &[RecordToWrite], writer: Option<Writer>, codec: Compression) -> Bytes {
+fn encode(
+    records: &[RecordToWrite],
+    writer: Option<ProducerSequence>,
+    codec: Compression,
+) -> Bytes {
     let options = match writer {
         None => BatchOptions::default(),
         Some(writer) => BatchOptions {
@@ -176,7 +180,7 @@ fn encode(records: &[RecordToWrite], writer: Option<Writer>, codec: Compression)
 /// The same batch with its records compressed.
 ///
 /// # Panics
-/// If the codec fails on bytes in memory: the simulator's mistake.
+/// If the codec fails on bytes in memory, which is a bug in the simulator.
 #[must_use]
 pub fn compressed(batch: Bytes, codec: Compression) -> Bytes {
     if codec == Compression::None {
@@ -194,10 +198,10 @@ pub fn compressed(batch: Bytes, codec: Compression) -> Bytes {
     header_and_body(&mut header, &body)
 }
 
-/// The records of a batch as they were before they were compressed.
+/// Decompresses the records of a batch.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The codec is unknown, or the bytes are malformed.
 pub fn uncompressed(header: &BatchHeader, records: &Bytes) -> Result<Bytes, String> {
     let codec = header.compression().ok_or("an unknown codec")?;
     if codec == Compression::None {
@@ -210,11 +214,10 @@ pub fn uncompressed(header: &BatchHeader, records: &Bytes) -> Result<Bytes, Stri
     Ok(Bytes::from(out))
 }
 
-/// The records of an answer to a fetch that stand at `from` or later. A last batch that is cut off is left out, as
-/// clients do.
+/// The records of a Fetch response at or after offset `from`. A truncated last batch is ignored, as in real clients.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// A batch is malformed or corrupt, or is a control batch.
 pub fn read(block: &Bytes, from: i64) -> Result<Vec<Polled>, String> {
     let mut polled = Vec::new();
     for view in batch::batches(block) {
@@ -359,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back() {
+    fn records_round_trip() {
         for codec in [
             Compression::None,
             Compression::Gzip,
@@ -369,7 +372,7 @@ mod tests {
         ] {
             let block = batch(&sample(), None, codec);
             let read_back = read(&block, 1).expect("a good batch");
-            let wanted: Vec<Polled> = sample()
+            let expected: Vec<Polled> = sample()
                 .iter()
                 .skip(1)
                 .map(|record| Polled {
@@ -381,12 +384,12 @@ mod tests {
                     leader_epoch: -1,
                 })
                 .collect();
-            assert_eq!(read_back, wanted);
+            assert_eq!(read_back, expected);
         }
     }
 
     #[test]
-    fn a_changed_byte_is_seen() {
+    fn a_changed_byte_is_detected() {
         let block = batch(&sample(), None, Compression::None);
         let mut changed = block.to_vec();
         *changed.last_mut().expect("bytes") ^= 1;
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_cut_off_is_left_out() {
+    fn a_truncated_batch_is_ignored() {
         let one = batch(&sample(), None, Compression::None);
         let block = Bytes::from([&one[..], &one[..one.len() - 1]].concat());
         assert_eq!(read(&block, 0).map(|records| records.len()), Ok(4));

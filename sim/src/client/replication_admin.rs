@@ -7,7 +7,7 @@ use trialog_core::metadata::Resource;
 use trialog_core::wire::incremental_alter_configs_request::AlterConfigsResource;
 use trialog_core::wire::{ErrorCode, IncrementalAlterConfigsRequest};
 
-use super::session::{Happened, Session};
+use super::session::{Session, SessionEvent};
 use super::{Cx, MILLISECOND, Profile};
 use crate::check::Invariant;
 use crate::net::{ClientId, ToClient};
@@ -92,13 +92,13 @@ impl ReplicationAdmin {
         self.session.restart(cx);
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            if let Happened::Answer {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            if let SessionEvent::Response {
                 tag,
                 version,
                 frame,
-            } = happened
+            } = session_event
             {
                 self.on_response(cx, tag, version, frame);
             }
@@ -111,7 +111,7 @@ impl ReplicationAdmin {
             let any = 1 + cx.below(cx.nodes as u64, 1) as i32;
             let cordoned = self.cordoned.filter(|_| cx.below(4, 2) > 0);
             let broker = *self.visiting.insert(cordoned.unwrap_or(any));
-            self.session.go_to(cx, broker);
+            self.session.connect_to(cx, broker);
             return;
         };
         let is_there = self.session.node() == Some(broker);
@@ -120,10 +120,10 @@ impl ReplicationAdmin {
             false => self.settings.interval.0,
         };
         self.next_at = cx.now + interval / 2 + cx.below(interval + 1, 3);
-        let (default, mut own) = self.draw_rates(cx);
+        let (default, mut overrides) = self.draw_rates(cx);
         let mut uncordoned = None;
         if is_there && self.cordoned == Some(broker) || self.is_stopped && self.settings.cordons {
-            own.push((CORDONED, None));
+            overrides.push((CORDONED, None));
             uncordoned = Some(broker).filter(|_| is_there);
         } else if is_there
             && self.settings.cordons
@@ -131,12 +131,14 @@ impl ReplicationAdmin {
             && cx.below(3, 4) == 0
         {
             let directories = ["*", "/data/0"][cx.below(2, 5) as usize];
-            own.push((CORDONED, Some(directories.to_owned())));
+            overrides.push((CORDONED, Some(directories.to_owned())));
             self.cordoned = Some(broker);
         }
-        let own = Some(own).filter(|own| is_there && !own.is_empty());
-        let own = own.map(|own| resource(broker.to_string(), own));
-        let resources = own.into_iter().chain([resource(String::new(), default)]);
+        let overrides = Some(overrides).filter(|overrides| is_there && !overrides.is_empty());
+        let overrides = overrides.map(|overrides| resource(broker.to_string(), overrides));
+        let resources = overrides
+            .into_iter()
+            .chain([resource(String::new(), default)]);
         let request = message!(IncrementalAlterConfigsRequest {
             resources: resources.collect()
         });
@@ -156,8 +158,8 @@ impl ReplicationAdmin {
             rate.map(|rate| (rate + serial.min(*rate)).to_string())
         };
         let default = rate(8, 2 * self.changes);
-        let own = rate(18, 2 * self.changes + 1);
-        (vec![(name, default)], vec![(name, own)])
+        let broker_rate = rate(18, 2 * self.changes + 1);
+        (vec![(name, default)], vec![(name, broker_rate)])
     }
 
     fn on_response(

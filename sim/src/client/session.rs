@@ -1,7 +1,7 @@
-//! The part that all clients share: one connection to the broker, negotiated versions, requests and their answers in order.
+//! The part that all clients share: one connection to a broker, negotiated versions, and requests with their responses in order.
 //!
-//! Owns connecting with back-off, the ApiVersions handshake, correlation ids, request timeouts and the cutting of frames. It
-//! knows no API but that one; what a request was about is the owner's tag `T`.
+//! Owns connecting with backoff, the ApiVersions handshake, correlation ids, request timeouts and framing. It knows no other API: the owner
+//! identifies each request with a tag `T`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,15 +12,15 @@ use trialog_core::wire::{
     request_frame,
 };
 
-use super::{Act, Cx, Line, MILLISECOND, SECOND};
+use super::{Cx, Line, MILLISECOND, NetAction, SECOND};
 use crate::check::Invariant;
 use crate::net::ToClient;
 
-/// How a client behaves towards any broker.
+/// A client's connection settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
-    /// How old its protocol is: it uses the newest version less up to this many. Below 0 it is newer than the broker's.
+    /// How many versions it is behind the newest one, modulo the supported range. Below 0, its ApiVersions request is newer than the broker's.
     #[serde(rename = "versions_behind")]
     pub age: i16,
     /// `request.timeout.ms`, in nanoseconds.
@@ -44,25 +44,25 @@ struct InFlight<T> {
     correlation: i32,
     version: i16,
     deadline: u64,
-    /// `None`: the handshake's.
+    /// `None` for the handshake.
     tag: Option<T>,
 }
 
-/// What came of a session's doings.
+/// An event that a session reports to its owner.
 #[derive(Clone, Debug)]
-pub enum Happened<T> {
+pub enum SessionEvent<T> {
     /// Requests may be sent now.
     Up,
-    /// A request was answered in this version.
-    Answer {
-        /// What the request was about.
+    /// A response has arrived.
+    Response {
+        /// The request's tag.
         tag: T,
-        /// Its version.
+        /// The request's version.
         version: i16,
         /// The frame, for [`Session::decode`].
         frame: Bytes,
     },
-    /// The connection is gone; nobody knows what became of these.
+    /// The connection is closed. The outcome of these requests is unknown.
     Lost(Vec<T>),
 }
 
@@ -77,11 +77,11 @@ pub struct Session<T> {
     correlation: i32,
     in_flight: VecDeque<InFlight<T>>,
     failures: u32,
-    /// The node that it was told to go to; `None` at whichever it found.
+    /// The node chosen with `connect_to`; `None` if it connects to any node.
     node: Option<i32>,
 }
 
-/// From which version on an API speaks of topics by id.
+/// The first version of an API that identifies topics by id.
 fn topic_ids_from(api: ApiKey) -> Option<i16> {
     match api {
         ApiKey::Produce | ApiKey::Fetch => Some(13),
@@ -89,12 +89,12 @@ fn topic_ids_from(api: ApiKey) -> Option<i16> {
         _ => None,
     }
 }
-/// Where a request has its version: behind its length and its API.
+/// The position of the version in a request frame, after the length and the API key.
 const VERSION_AT: usize = 6;
 /// `socket.connection.setup.timeout.ms` of a client that knows other nodes, in nanoseconds.
 const SETUP_TIMEOUT: u64 = 2 * SECOND;
-/// No answer is longer.
-const ANSWER_LIMIT: u32 = 100 << 20;
+/// The maximum size of a response.
+const RESPONSE_BYTES_MAX: u32 = 100 << 20;
 
 impl<T> Session<T> {
     /// A session that will connect at its first wake.
@@ -110,7 +110,7 @@ impl<T> Session<T> {
             profile,
             line,
             phase: Phase::Down { retry_at: 0 },
-            decoder: FrameDecoder::new(ANSWER_LIMIT),
+            decoder: FrameDecoder::new(RESPONSE_BYTES_MAX),
             versions: BTreeMap::new(),
             correlation: 0,
             in_flight: VecDeque::new(),
@@ -119,20 +119,20 @@ impl<T> Session<T> {
         }
     }
 
-    /// The id of the node that it is connected to, if it went there for that.
+    /// The node chosen with [`Session::connect_to`], unless that connection has been lost.
     #[must_use]
     pub fn node(&self) -> Option<i32> {
         self.node
     }
 
-    /// Leaves its node for another one; false if it is there. What it has asked is lost, so it ought to have asked nothing.
-    pub fn go_to(&mut self, cx: &mut Cx<'_>, node: i32) -> bool {
+    /// Reconnects to `node`; false if it is already there. Requests in flight are dropped silently, so there should be none.
+    pub fn connect_to(&mut self, cx: &mut Cx<'_>, node: i32) -> bool {
         if self.node == Some(node) {
             return false;
         }
-        cx.acts.push(Act::Close(self.line));
-        cx.acts.push(Act::Connect(self.line, Some(node)));
-        self.decoder = FrameDecoder::new(ANSWER_LIMIT);
+        cx.actions.push(NetAction::Close(self.line));
+        cx.actions.push(NetAction::Connect(self.line, Some(node)));
+        self.decoder = FrameDecoder::new(RESPONSE_BYTES_MAX);
         self.in_flight.clear();
         self.node = Some(node);
         self.phase = Phase::Connecting {
@@ -147,13 +147,13 @@ impl<T> Session<T> {
         self.phase == Phase::Up
     }
 
-    /// Requests that wait for their answers.
+    /// The number of requests in flight.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// The least time at which [`Session::happens`] must be called.
+    /// The time at which [`Session::on_event`] must be called even without an event.
     #[must_use]
     pub fn next_wake(&self) -> u64 {
         match self.phase {
@@ -166,25 +166,27 @@ impl<T> Session<T> {
         }
     }
 
-    /// The version in which this client asks `api`; `None` if both sides share none.
+    /// The version that this client uses for `api`; `None` if it shares none with the broker.
     #[must_use]
     pub fn version(&self, api: ApiKey) -> Option<i16> {
-        let version = self.aged(api)?;
-        // Topic ids come with Metadata v10: a client that is older there names topics here. KIP-516.
+        let version = self.negotiated_version(api)?;
+        // Topic ids come with Metadata v10, so a client with an older Metadata version must use names. KIP-516.
         match topic_ids_from(api) {
-            Some(from) if self.aged(ApiKey::Metadata)? < 10 => Some(version.min(from - 1)),
+            Some(from) if self.negotiated_version(ApiKey::Metadata)? < 10 => {
+                Some(version.min(from - 1))
+            }
             Some(_) | None => Some(version),
         }
     }
 
-    fn aged(&self, api: ApiKey) -> Option<i16> {
+    fn negotiated_version(&self, api: ApiKey) -> Option<i16> {
         let (min, max) = *self.versions.get(&api.code())?;
         let min = min.max(*api.versions().start());
         let max = max.min(api.latest_stable_version());
         (min <= max).then(|| max - self.profile.age.max(0).rem_euclid(max - min + 1))
     }
 
-    /// Sends a request; `tag` comes back with its answer.
+    /// Sends a request; `tag` is returned with its response.
     pub fn request<R: Request>(&mut self, cx: &mut Cx<'_>, body: &R, tag: T) -> bool {
         let Some(version) = self.version(R::API) else {
             cx.checker.violate(
@@ -207,23 +209,23 @@ impl<T> Session<T> {
         self.send(cx, version, body, Some(Some(tag)))
     }
 
-    /// Sends a request whose answer may take `longer` than others.
-    pub fn request_patiently<R: Request>(
+    /// Sends a request whose timeout is `extra_timeout` nanoseconds longer than usual.
+    pub fn request_with_extra_timeout<R: Request>(
         &mut self,
         cx: &mut Cx<'_>,
         body: &R,
         tag: T,
-        longer: u64,
+        extra_timeout: u64,
     ) -> bool {
         let sent = self.request(cx, body, tag);
         if let Some(last) = self.in_flight.back_mut().filter(|_| sent) {
-            last.deadline += longer;
+            last.deadline += extra_timeout;
         }
         sent
     }
 
-    /// Sends a request that is not answered.
-    pub fn request_without_answer<R: Request>(&mut self, cx: &mut Cx<'_>, body: &R) -> bool {
+    /// Sends a request that has no response.
+    pub fn request_without_response<R: Request>(&mut self, cx: &mut Cx<'_>, body: &R) -> bool {
         match self.version(R::API) {
             Some(version) => self.send(cx, version, body, None),
             None => false,
@@ -242,11 +244,12 @@ impl<T> Session<T> {
         let frame = match request_frame(version, self.correlation, Some(client_id), body) {
             Ok(frame) => frame,
             Err(error) => panic!(
-                "a client wrote what {:?} v{version} cannot say: {error:?}",
+                "a client built a request that {:?} v{version} cannot encode: {error:?}",
                 R::API
             ),
         };
-        cx.acts.push(Act::Send(self.line, frame.to_bytes()));
+        cx.actions
+            .push(NetAction::Send(self.line, frame.to_bytes()));
         if let Some(tag) = expect {
             self.in_flight.push_back(InFlight {
                 correlation: self.correlation,
@@ -258,7 +261,7 @@ impl<T> Session<T> {
         true
     }
 
-    /// Reads an answer to `R`. Bytes that cannot be read break the protocol.
+    /// Decodes a response to `R`. A malformed one is a protocol violation.
     pub fn decode<R: Request>(cx: &mut Cx<'_>, version: i16, frame: Bytes) -> Option<R::Response> {
         match decode_response::<R>(frame, version) {
             Ok((_, body)) => Some(body),
@@ -275,10 +278,10 @@ impl<T> Session<T> {
         }
     }
 
-    /// The client's process ends: nothing of the session is left.
+    /// Resets the session, as when the client's process restarts.
     pub fn restart(&mut self, cx: &mut Cx<'_>) {
         if !matches!(self.phase, Phase::Down { .. }) {
-            cx.acts.push(Act::Close(self.line));
+            cx.actions.push(NetAction::Close(self.line));
         }
         *self = Session::on(self.line, self.profile);
         self.phase = Phase::Down {
@@ -286,58 +289,58 @@ impl<T> Session<T> {
         };
     }
 
-    /// Something arrived, or time has passed.
-    pub fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) -> Vec<Happened<T>> {
-        let mut happened = Vec::new();
+    /// Handles a network event, if any, and the timers that are due.
+    pub fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) -> Vec<SessionEvent<T>> {
+        let mut events = Vec::new();
         match event.filter(|_| cx.line == self.line) {
             None => {}
-            Some(ToClient::Connected) => self.connected(cx),
-            Some(ToClient::Failed | ToClient::Closed) => self.down(cx, &mut happened),
-            Some(ToClient::Bytes(bytes)) => self.arrived(cx, &bytes, &mut happened),
+            Some(ToClient::Connected) => self.on_connected(cx),
+            Some(ToClient::Failed | ToClient::Closed) => self.on_disconnected(cx, &mut events),
+            Some(ToClient::Bytes(bytes)) => self.on_bytes(cx, &bytes, &mut events),
         }
         match self.phase {
             Phase::Down { retry_at } if retry_at <= cx.now => {
-                cx.acts.push(Act::Connect(self.line, None));
+                cx.actions.push(NetAction::Connect(self.line, None));
                 self.phase = Phase::Connecting {
                     deadline: cx.now + self.profile.request_timeout,
                 };
             }
             Phase::Connecting { deadline } if deadline <= cx.now => {
-                cx.acts.push(Act::Close(self.line));
-                self.down(cx, &mut happened);
+                cx.actions.push(NetAction::Close(self.line));
+                self.on_disconnected(cx, &mut events);
             }
             Phase::Handshake | Phase::Up if self.next_wake() <= cx.now => {
-                cx.acts.push(Act::Close(self.line));
-                self.down(cx, &mut happened);
+                cx.actions.push(NetAction::Close(self.line));
+                self.on_disconnected(cx, &mut events);
             }
             Phase::Down { .. } | Phase::Connecting { .. } | Phase::Handshake | Phase::Up => {}
         }
-        happened
+        events
     }
 
-    fn connected(&mut self, cx: &mut Cx<'_>) {
+    fn on_connected(&mut self, cx: &mut Cx<'_>) {
         self.phase = Phase::Handshake;
         let newest = ApiKey::ApiVersions.latest_stable_version();
         let version = (newest - self.profile.age.max(0).rem_euclid(newest + 1)).max(0);
-        self.ask_versions(cx, version);
+        self.request_versions(cx, version);
         if self.profile.age < 0 {
-            self.ask_newer(cx, newest - self.profile.age);
+            self.set_unsupported_version(cx, newest - self.profile.age);
         }
     }
 
-    /// Makes what was asked last a question in a version that the broker does not have. KIP-511: it answers in version 0.
-    fn ask_newer(&mut self, cx: &mut Cx<'_>, version: i16) {
-        if let (Some(Act::Send(_, bytes)), Some(asked)) =
-            (cx.acts.last_mut(), self.in_flight.back_mut())
+    /// Patches the request just sent to a version that the broker does not support. KIP-511: the broker responds in version 0.
+    fn set_unsupported_version(&mut self, cx: &mut Cx<'_>, version: i16) {
+        if let (Some(NetAction::Send(_, bytes)), Some(sent)) =
+            (cx.actions.last_mut(), self.in_flight.back_mut())
         {
             let mut newer = bytes.to_vec();
             newer[VERSION_AT..VERSION_AT + 2].copy_from_slice(&version.to_be_bytes());
             *bytes = Bytes::from(newer);
-            asked.version = 0;
+            sent.version = 0;
         }
     }
 
-    fn ask_versions(&mut self, cx: &mut Cx<'_>, version: i16) {
+    fn request_versions(&mut self, cx: &mut Cx<'_>, version: i16) {
         let body = ApiVersionsRequest {
             client_software_name: "trialog-sim".into(),
             client_software_version: "1".into(),
@@ -346,7 +349,7 @@ impl<T> Session<T> {
         self.send(cx, version, &body, Some(None));
     }
 
-    fn down(&mut self, cx: &mut Cx<'_>, happened: &mut Vec<Happened<T>>) {
+    fn on_disconnected(&mut self, cx: &mut Cx<'_>, events: &mut Vec<SessionEvent<T>>) {
         let backoff = self.profile.backoff << self.failures.min(4);
         self.failures += 1;
         self.node = None;
@@ -354,19 +357,19 @@ impl<T> Session<T> {
         self.phase = Phase::Down {
             retry_at: cx.now + backoff.max(MILLISECOND) + jitter,
         };
-        self.decoder = FrameDecoder::new(ANSWER_LIMIT);
+        self.decoder = FrameDecoder::new(RESPONSE_BYTES_MAX);
         let lost = self.in_flight.drain(..).filter_map(|one| one.tag).collect();
-        happened.push(Happened::Lost(lost));
+        events.push(SessionEvent::Lost(lost));
     }
 
-    fn arrived(&mut self, cx: &mut Cx<'_>, bytes: &[u8], happened: &mut Vec<Happened<T>>) {
+    fn on_bytes(&mut self, cx: &mut Cx<'_>, bytes: &[u8], events: &mut Vec<SessionEvent<T>>) {
         if !matches!(self.phase, Phase::Handshake | Phase::Up) {
             return;
         }
         self.decoder.push(bytes);
         loop {
             match self.decoder.next_frame() {
-                Ok(Some(frame)) => self.answered(cx, frame, happened),
+                Ok(Some(frame)) => self.on_frame(cx, frame, events),
                 Ok(None) => return,
                 Err(error) => {
                     cx.checker.violate(
@@ -379,7 +382,7 @@ impl<T> Session<T> {
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: Bytes, happened: &mut Vec<Happened<T>>) {
+    fn on_frame(&mut self, cx: &mut Cx<'_>, frame: Bytes, events: &mut Vec<SessionEvent<T>>) {
         let correlation = wire::response_correlation_id(&frame).ok();
         let Some(first) = self.in_flight.pop_front() else {
             cx.checker.violate(
@@ -402,47 +405,47 @@ impl<T> Session<T> {
             return;
         }
         match first.tag {
-            Some(tag) => happened.push(Happened::Answer {
+            Some(tag) => events.push(SessionEvent::Response {
                 tag,
                 version: first.version,
                 frame,
             }),
-            None => self.versions_told(cx, first.version, frame, happened),
+            None => self.on_versions(cx, first.version, frame, events),
         }
     }
 
-    fn versions_told(
+    fn on_versions(
         &mut self,
         cx: &mut Cx<'_>,
         version: i16,
         frame: Bytes,
-        happened: &mut Vec<Happened<T>>,
+        events: &mut Vec<SessionEvent<T>>,
     ) {
-        let Some(told) = Session::<T>::decode::<ApiVersionsRequest>(cx, version, frame) else {
+        let Some(response) = Session::<T>::decode::<ApiVersionsRequest>(cx, version, frame) else {
             return;
         };
-        if told.error_code == ErrorCode::UNSUPPORTED_VERSION {
+        if response.error_code == ErrorCode::UNSUPPORTED_VERSION {
             let api = ApiKey::ApiVersions.code();
-            let offered = told.api_keys.iter().find(|told| told.api_key == api);
+            let offered = response.api_keys.iter().find(|entry| entry.api_key == api);
             if let Some(offered) = offered {
-                self.ask_versions(cx, offered.max_version);
+                self.request_versions(cx, offered.max_version);
                 return;
             }
         }
-        if told.error_code != ErrorCode::NONE {
+        if response.error_code != ErrorCode::NONE {
             cx.checker.violate(
                 Invariant::Protocol,
-                format!("ApiVersions v{version} returned {}", told.error_code),
+                format!("ApiVersions v{version} returned {}", response.error_code),
             );
             return;
         }
-        self.versions = told
+        self.versions = response
             .api_keys
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
         self.failures = 0;
         self.phase = Phase::Up;
-        happened.push(Happened::Up);
+        events.push(SessionEvent::Up);
     }
 }

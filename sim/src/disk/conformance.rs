@@ -1,8 +1,7 @@
-//! One suite of I/O semantics for every disk: the simulated one, the real files of the driver and its files in memory.
+//! One suite of I/O semantics for every disk: the simulated one, the driver's real files, and its in-memory files.
 //!
-//! Owns the cases; each is a story about one empty log directory and panics with what was wrong. What they say is what
-//! [`trialog_core::io`] documents, so a driver that passes them keeps the boundary's contract as far as one process can
-//! see, [`POWER_CASES`] say what it must keep through a power cut, and [`ROOM_CASES`] what it does when it is full.
+//! Each case starts with one empty log directory, and panics if the disk breaks the contract in [`trialog_core::io`]. [`CASES`] cover the
+//! behaviour that one process can observe, [`POWER_CASES`] a power loss, and [`FULL_DISK_CASES`] a full disk.
 
 use bytes::Bytes;
 use trialog_core::ids::{DirId, FileId};
@@ -10,20 +9,20 @@ use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
 
 /// A disk under test: runs one operation to its end.
 pub trait Device {
-    /// Issues `op` and waits for its answer.
+    /// Issues `op` and waits for its result.
     fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError>;
 }
 
 /// A disk whose machine can lose power.
 pub trait PoweredDevice: Device {
-    /// Cuts the power, starts a new process, and names the log directory anew.
+    /// Simulates a power loss, starts a new process, and returns the new id of the log directory.
     fn power_cut(&mut self) -> DirId;
 }
 
 /// A disk that can be full.
 pub trait BoundedDevice: Device {
-    /// From now on so many bytes are left; `None`: more than enough.
-    fn set_room(&mut self, bytes: Option<u64>);
+    /// Sets the free space; `None` is unlimited.
+    fn set_free_bytes(&mut self, bytes: Option<u64>);
 }
 
 /// A case over one empty directory.
@@ -31,20 +30,20 @@ pub type Case = fn(&mut dyn Device, DirId);
 /// A case with a power cut in it.
 pub type PowerCase = fn(&mut dyn PoweredDevice, DirId);
 /// A case in which the disk is full.
-pub type RoomCase = fn(&mut dyn BoundedDevice, DirId);
+pub type FullDiskCase = fn(&mut dyn BoundedDevice, DirId);
 
-/// What one process sees.
+/// The behaviour that one process can observe.
 pub const CASES: &[(&str, Case)] = &[
     ("a created file is empty and listed", created_is_listed),
-    ("creating twice is refused", creating_twice),
+    ("creating twice is rejected", creating_twice),
     ("what is missing is not found", missing),
     ("bytes come back as written", bytes_come_back),
     ("a write of many slices is one range", many_slices),
-    ("megabytes come back whole", large_is_whole),
+    ("megabytes come back intact", large_write_is_intact),
     ("an empty write changes nothing", empty_write),
     ("a write beyond the end leaves zeros", hole_is_zero),
     ("a read at the end is short", short_read),
-    ("truncate cuts and grows with zeros", truncate),
+    ("truncate shrinks and grows with zeros", truncate),
     ("allocate keeps the length", allocate),
     ("rename replaces and ids follow", rename),
     ("rename moves a directory and ids follow", rename_dir),
@@ -54,11 +53,11 @@ pub const CASES: &[(&str, Case)] = &[
         directories,
     ),
     ("pages are in byte order", paging),
-    ("syncs answer synced", syncs),
+    ("syncs return Synced", syncs),
     ("an id can be closed and the file opened again", reopen),
 ];
 
-/// What survives.
+/// The state that survives a power loss.
 pub const POWER_CASES: &[(&str, PowerCase)] = &[
     ("synced bytes and entries survive", synced_survives),
     ("a renamed file is old or new", rename_is_old_or_new),
@@ -69,16 +68,19 @@ pub const POWER_CASES: &[(&str, PowerCase)] = &[
     ("a synced truncate survives", truncate_survives),
 ];
 
-/// What a full disk does.
-pub const ROOM_CASES: &[(&str, RoomCase)] = &[
+/// The behaviour of a full disk.
+pub const FULL_DISK_CASES: &[(&str, FullDiskCase)] = &[
     (
-        "a full disk takes what does not grow",
-        full_takes_what_stays,
+        "a full disk accepts operations that need no space",
+        full_allows_overwrites,
     ),
-    ("a full disk makes and reserves nothing", full_makes_nothing),
     (
-        "a write leaves what has room, and finds the rest later",
-        write_leaves_what_has_room,
+        "a full disk creates and reserves nothing",
+        full_creates_nothing,
+    ),
+    (
+        "a write to a full disk is partial, and can be repeated",
+        full_write_is_partial,
     ),
 ];
 
@@ -244,10 +246,10 @@ fn bytes_come_back(disk: &mut dyn Device, root: DirId) {
 fn many_slices(disk: &mut dyn Device, root: DirId) {
     create(disk, root, "a", 1);
     let mut parts = Parts::new();
-    let mut whole = Vec::new();
+    let mut expected = Vec::new();
     for n in 0..3000_u32 {
         let slice = n.to_be_bytes().to_vec();
-        whole.extend_from_slice(&slice);
+        expected.extend_from_slice(&slice);
         parts.push(Bytes::from(slice));
     }
     let op = DiskOp::Write {
@@ -256,10 +258,10 @@ fn many_slices(disk: &mut dyn Device, root: DirId) {
         data: parts,
     };
     assert_eq!(disk.run(op), Ok(DiskDone::Written));
-    assert_eq!(read(disk, 1, 3, 12_000), whole);
+    assert_eq!(read(disk, 1, 3, 12_000), expected);
 }
 
-fn large_is_whole(disk: &mut dyn Device, root: DirId) {
+fn large_write_is_intact(disk: &mut dyn Device, root: DirId) {
     create(disk, root, "a", 1);
     let block: Vec<u8> = (0..3_000_000_u32).map(|n| (n % 251) as u8).collect();
     let mut parts = Parts::new();
@@ -303,13 +305,13 @@ fn short_read(disk: &mut dyn Device, root: DirId) {
 fn truncate(disk: &mut dyn Device, root: DirId) {
     create(disk, root, "a", 1);
     write(disk, 1, 0, b"abcdef");
-    let cut = |len| DiskOp::Truncate {
+    let truncate = |len| DiskOp::Truncate {
         file: FileId(1),
         len,
     };
-    assert_eq!(disk.run(cut(2)), Ok(DiskDone::Done));
+    assert_eq!(disk.run(truncate(2)), Ok(DiskDone::Done));
     assert_eq!(&read(disk, 1, 0, 10)[..], b"ab");
-    assert_eq!(disk.run(cut(4)), Ok(DiskDone::Done));
+    assert_eq!(disk.run(truncate(4)), Ok(DiskDone::Done));
     assert_eq!(&read(disk, 1, 0, 10)[..], b"ab\0\0");
 }
 
@@ -501,11 +503,11 @@ fn sectors_old_or_new(disk: &mut dyn PoweredDevice, root: DirId) {
 fn truncate_survives(disk: &mut dyn PoweredDevice, root: DirId) {
     create(disk, root, "a", 1);
     write(disk, 1, 0, &[1; 1000]);
-    let cut = DiskOp::Truncate {
+    let truncate = DiskOp::Truncate {
         file: FileId(1),
         len: 10,
     };
-    assert_eq!(disk.run(cut), Ok(DiskDone::Done));
+    assert_eq!(disk.run(truncate), Ok(DiskDone::Done));
     sync(disk, root, 1);
     assert_eq!(
         disk.run(DiskOp::SyncDir { dir: root }),
@@ -523,11 +525,11 @@ fn try_write(disk: &mut dyn Device, at: u64, bytes: &[u8]) -> Result<DiskDone, D
     })
 }
 
-fn full_takes_what_stays(disk: &mut dyn BoundedDevice, root: DirId) {
+fn full_allows_overwrites(disk: &mut dyn BoundedDevice, root: DirId) {
     create(disk, root, "a", 1);
     write(disk, 1, 0, &[1; 5000]);
     create(disk, root, "b", 2);
-    disk.set_room(Some(0));
+    disk.set_free_bytes(Some(0));
     assert_eq!(try_write(disk, 5000, &[2; 100]), Err(DiskError::Full));
     write(disk, 1, 4990, &[3; 10]);
     sync(disk, root, 1);
@@ -535,11 +537,11 @@ fn full_takes_what_stays(disk: &mut dyn BoundedDevice, root: DirId) {
         &read(disk, 1, 4985, 100)[..],
         [[1; 5], [3; 5], [3; 5]].concat()
     );
-    let cut = DiskOp::Truncate {
+    let truncate = DiskOp::Truncate {
         file: FileId(1),
         len: 4000,
     };
-    assert_eq!(disk.run(cut), Ok(DiskDone::Done));
+    assert_eq!(disk.run(truncate), Ok(DiskDone::Done));
     let rename = renamed(root, "a", "c");
     assert_eq!(disk.run(rename), Ok(DiskDone::Done));
     let gone = unlink(root, "b");
@@ -549,10 +551,10 @@ fn full_takes_what_stays(disk: &mut dyn BoundedDevice, root: DirId) {
     assert_eq!(names(disk, root), ["c"]);
 }
 
-fn full_makes_nothing(disk: &mut dyn BoundedDevice, root: DirId) {
+fn full_creates_nothing(disk: &mut dyn BoundedDevice, root: DirId) {
     create(disk, root, "a", 1);
     write(disk, 1, 0, b"abc");
-    disk.set_room(Some(0));
+    disk.set_free_bytes(Some(0));
     let reserve = DiskOp::Allocate {
         file: FileId(1),
         len: 1 << 20,
@@ -568,25 +570,21 @@ fn full_makes_nothing(disk: &mut dyn BoundedDevice, root: DirId) {
     let directory = make_dir(root, "d", 100);
     assert_eq!(disk.run(directory), Err(DiskError::Full));
     assert_eq!(names(disk, root), ["a"]);
-    disk.set_room(None);
+    disk.set_free_bytes(None);
     assert_eq!(disk.run(made), Ok(DiskDone::Done));
 }
 
-fn write_leaves_what_has_room(disk: &mut dyn BoundedDevice, root: DirId) {
+fn full_write_is_partial(disk: &mut dyn BoundedDevice, root: DirId) {
     create(disk, root, "a", 1);
     write(disk, 1, 0, &[1; 5000]);
-    disk.set_room(Some(4096));
-    let wanted: Vec<u8> = (0..20_000_u32).map(|n| (n % 251) as u8).collect();
-    assert_eq!(try_write(disk, 5000, &wanted), Err(DiskError::Full));
+    disk.set_free_bytes(Some(4096));
+    let payload: Vec<u8> = (0..20_000_u32).map(|n| (n % 251) as u8).collect();
+    assert_eq!(try_write(disk, 5000, &payload), Err(DiskError::Full));
     let left = read(disk, 1, 0, 100_000);
     assert_eq!(left[..5000], [1; 5000]);
-    assert_eq!(
-        left[5000..],
-        wanted[..4096],
-        "as much as there was room for"
-    );
-    // Nothing of it counts: who wrote it cuts it off, or writes it again.
-    disk.set_room(None);
-    write(disk, 1, 5000, &wanted);
-    assert_eq!(read(disk, 1, 5000, 100_000), wanted);
+    assert_eq!(left[5000..], payload[..4096], "the bytes that fit");
+    // The partial write counts for nothing: the caller truncates or repeats it.
+    disk.set_free_bytes(None);
+    write(disk, 1, 5000, &payload);
+    assert_eq!(read(disk, 1, 5000, 100_000), payload);
 }

@@ -1,7 +1,5 @@
-//! What a process may ask of its disk: ids that are open, a sync that names a file once, and no change of a log directory that it said
-//! has failed.
-//!
-//! Owns the judgement; carries nothing out.
+//! Checks the node's side of the disk contract: it uses only open ids, lists a file once per sync, and never changes a log directory that it
+//! has reported as failed. Executes no operation.
 
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::DiskOp;
@@ -9,27 +7,27 @@ use trialog_core::io::DiskOp;
 use super::{Breach, Disk, InodeId, OpId};
 
 impl Disk {
-    /// The process said that a root has failed: in this life it leaves it as it is.
-    pub fn give_up(&mut self, root: usize) {
-        self.given_up.insert(root);
+    /// The node has reported this log directory as failed, and must not change it in this incarnation.
+    pub fn mark_failed(&mut self, root: usize) {
+        self.failed_roots.insert(root);
     }
 
-    /// Has the process said so?
+    /// Whether the node has reported this log directory as failed.
     #[must_use]
-    pub fn is_given_up(&self, root: usize) -> bool {
-        self.given_up.contains(&root)
+    pub fn is_marked_failed(&self, root: usize) -> bool {
+        self.failed_roots.contains(&root)
     }
 
-    /// Is an operation in flight one of this root?
+    /// Whether an operation in flight belongs to this log directory.
     #[must_use]
     pub fn is_in(&self, id: OpId, root: usize) -> bool {
         let flight = self.flight.get(&id);
         flight.is_some_and(|flight| self.root_of(&flight.op) == Some(root))
     }
 
-    /// The root that an inode was made in.
-    pub(super) fn home(&self, inode: InodeId) -> usize {
-        self.homes.get(&inode).copied().unwrap_or(0)
+    /// The log directory in which an inode was created.
+    pub(super) fn root_of_inode(&self, inode: InodeId) -> usize {
+        self.inode_roots.get(&inode).copied().unwrap_or(0)
     }
 
     fn root_of(&self, op: &DiskOp) -> Option<usize> {
@@ -52,15 +50,15 @@ impl Disk {
             | DiskOp::SetModified { file, .. }
             | DiskOp::Allocate { file, .. } => self.files.get(file),
         };
-        inode.map(|inode| self.home(*inode))
+        inode.map(|inode| self.root_of_inode(*inode))
     }
 
     /// # Errors
-    /// A sentence about the operation if the process may not ask for it.
+    /// Describes how the operation breaks the contract.
     pub(super) fn admit(&self, op: &DiskOp) -> Result<(), Breach> {
         self.names_open_ids(op)?;
         let root = self.root_of(op).filter(|_| changes(op));
-        match root.is_some_and(|root| self.given_up.contains(&root)) {
+        match root.is_some_and(|root| self.failed_roots.contains(&root)) {
             true => Err(format!(
                 "the node writes to a log directory that it reported as failed: {}",
                 Disk::brief(op)
@@ -120,7 +118,7 @@ impl Disk {
     }
 }
 
-/// Does an operation change what is on the disk, or promise something of it?
+/// Whether an operation changes the disk or makes a change durable.
 fn changes(op: &DiskOp) -> bool {
     match op {
         DiskOp::MakeDir { .. }

@@ -1,11 +1,11 @@
-//! Damage to what was synced: flipped bits and unreadable sectors, for good or until an operator mends them.
+//! Corruption of synced data: flipped bits and unreadable sectors, either permanent or until an operator repairs them.
 
 use trialog_core::io::Name;
 
 use super::{Disk, Inode, SECTOR};
 
 impl Disk {
-    /// Is all of a file durable, and is there anything in it?
+    /// Whether a file is fully synced and not empty.
     #[must_use]
     pub fn is_settled(&self, root: usize, path: &[&str], name: &str) -> bool {
         let Some(inode) = self.inode(root, path, name) else {
@@ -30,8 +30,8 @@ impl Disk {
         }
     }
 
-    /// A bit of the byte at `at` of a settled file turns over: whoever reads it from now on reads something else.
-    pub fn rot(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
+    /// Permanently flips one bit of the byte at `at` in a fully synced file.
+    pub fn corrupt(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
         self.flip(root, path, name, at, 0x10);
     }
 
@@ -48,31 +48,37 @@ impl Disk {
     }
 
     /// The sector with the byte at `at` cannot be read from now on.
-    pub fn spoil(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
+    pub fn make_unreadable(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             file.unreadable.insert(at as u64 / SECTOR);
         }
     }
 
-    /// As [`spoil`](Disk::spoil), until [`mend`](Disk::mend).
-    pub fn spoil_for_a_while(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
-        self.spoil(root, path, name, at);
-        self.to_mend.extend(self.inode(root, path, name));
+    /// As [`make_unreadable`](Disk::make_unreadable), until [`repair`](Disk::repair).
+    pub fn make_unreadable_until_repair(
+        &mut self,
+        root: usize,
+        path: &[&str],
+        name: &str,
+        at: usize,
+    ) {
+        self.make_unreadable(root, path, name, at);
+        self.to_repair.extend(self.inode(root, path, name));
     }
 
-    /// As [`rot`](Disk::rot), until [`mend`](Disk::mend).
-    pub fn rot_for_a_while(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
+    /// As [`corrupt`](Disk::corrupt), until [`repair`](Disk::repair).
+    pub fn corrupt_until_repair(&mut self, root: usize, path: &[&str], name: &str, at: usize) {
         let inode = self.inode(root, path, name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             file.flipped = Some(at as u64);
         }
-        self.to_mend.extend(inode);
+        self.to_repair.extend(inode);
     }
 
     /// How many bytes of a file were durable before its last two syncs.
     #[must_use]
-    pub fn synced_long_ago(&self, root: usize, path: &[&str], name: &str) -> usize {
+    pub fn len_before_last_syncs(&self, root: usize, path: &[&str], name: &str) -> usize {
         let file = self
             .inode(root, path, name)
             .and_then(|inode| self.file(inode));
@@ -83,9 +89,9 @@ impl Disk {
         })
     }
 
-    /// What was damaged for a while is there again, as from a copy.
-    pub fn mend(&mut self) {
-        for inode in std::mem::take(&mut self.to_mend) {
+    /// Undoes the temporary damage, as a restore from a backup would.
+    pub fn repair(&mut self) {
+        for inode in std::mem::take(&mut self.to_repair) {
             if let Some(Inode::File(file)) = self.inodes.get_mut(&inode) {
                 file.unreadable.clear();
                 file.flipped = None;
@@ -93,9 +99,9 @@ impl Disk {
         }
     }
 
-    /// Is there something to [`mend`](Disk::mend)?
+    /// Whether there is temporary damage to [`repair`](Disk::repair).
     #[must_use]
-    pub fn is_spoiled(&self) -> bool {
-        !self.to_mend.is_empty()
+    pub fn needs_repair(&self) -> bool {
+        !self.to_repair.is_empty()
     }
 }

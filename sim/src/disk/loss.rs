@@ -1,11 +1,11 @@
-//! What a killed process and a power cut leave on the disk.
+//! The state of the disk after a process crash or a power loss.
 //!
-//! A killed process leaves the page cache; each of its operations in flight happened, did not, or (a write) happened in
-//! part. A power cut leaves the durable image plus any part of what was not synced: by 512-byte sector or 4 KiB page, in
-//! any order; a file's length is that of some moment since its last sync; each directory entry is its last durable or
-//! some later state. What a failed sync should have written stays in the page cache and never reaches the medium, whatever is synced
-//! later, as with Linux. One thing no file system does is kept out: a rename never loses or doubles an entry that was
-//! durable. Owns these rules only.
+//! A process crash keeps the page cache. Each operation in flight takes effect or does not, and a write may be partial.
+//!
+//! A power loss keeps the durable image plus any subset of the unsynced writes, by 512-byte sector or 4 KiB page. A file gets one of the
+//! lengths that it has had since its last sync, and each directory entry gets its durable state or a later one. As on Linux, the data of a
+//! failed sync stays in the page cache, and no later sync writes it. A rename never loses or duplicates a durable entry, because no file system
+//! does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,14 +16,14 @@ use super::{Change, Directory, Disk, File, Inode, InodeId, OpId, SECTOR, index};
 use crate::choice::{Choices, Subsystem};
 use crate::hash::subject;
 
-/// What a crash took away, counted.
+/// Counts the changes that a power loss undid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Completed writes and truncates of which nothing is left.
+    /// Completed writes and truncations that were lost entirely.
     pub lost: u64,
-    /// Writes of which a part is left.
+    /// Writes that survived in part.
     pub torn: u64,
-    /// Writes that are left although an earlier one of the file is not whole.
+    /// Writes that survived although an earlier write to the file is incomplete.
     pub reordered: u64,
     /// Directory entries that are not as the process last saw them.
     pub entries: u64,
@@ -39,10 +39,10 @@ impl fmt::Display for Loss {
     }
 }
 
-/// How much of the unsynced a power cut takes.
+/// How much unsynced data a power loss removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
-    /// As the choices draw it, file by file.
+pub enum PowerLoss {
+    /// Drawn at random for each file.
     Drawn,
     /// All of it.
     Lose,
@@ -53,39 +53,42 @@ pub enum Cut {
 /// Bytes of a page of the page cache.
 const PAGE: u64 = 4096;
 
-/// How one file's unsynced changes fare.
+/// The effect of a power loss on one file's unsynced changes.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum WriteOutcome {
     Lose,
     Keep,
-    /// The first so many changes stay, as if written back in order.
+    /// This many changes survive, as if written back in order.
     InOrder(usize),
-    /// Each unit of so many bytes stays or goes for itself.
+    /// Each unit of this many bytes survives or is lost independently.
     Scatter(u64),
 }
 
 impl Disk {
-    /// The process is killed: what it had in flight happened, or not, or in part.
+    /// Kills the process. Each operation in flight takes effect fully, in part, or not at all.
     pub fn crash(&mut self, choices: &mut Choices) {
         self.end_flight(choices, Subsystem::CrashLoss);
         self.forget_process();
         self.sweep();
     }
 
-    /// The power fails: what was not synced is lost, kept, torn or reordered.
-    pub fn power_cut(&mut self, choices: &mut Choices, cut: Cut) -> Loss {
+    /// Simulates a power loss. Unsynced changes are lost, kept, torn or reordered.
+    pub fn power_cut(&mut self, choices: &mut Choices, severity: PowerLoss) -> Loss {
         self.end_flight(choices, Subsystem::PowerLoss);
         self.forget_process();
         let mut loss = Loss::default();
-        let cut = match (cut, choices.below(8, Subsystem::PowerLoss, subject("cut"))) {
-            (Cut::Drawn, 0) => Cut::Lose,
-            (Cut::Drawn, 1) => Cut::Keep,
-            (cut, _) => cut,
+        let severity = match (
+            severity,
+            choices.below(8, Subsystem::PowerLoss, subject("cut")),
+        ) {
+            (PowerLoss::Drawn, 0) => PowerLoss::Lose,
+            (PowerLoss::Drawn, 1) => PowerLoss::Keep,
+            (severity, _) => severity,
         };
         for (id, inode) in &mut self.inodes {
             match inode {
-                Inode::File(file) => file.lose_power(choices, *id, cut, &mut loss),
-                Inode::Dir(dir) => dir.lose_power(choices, *id, cut, &mut loss),
+                Inode::File(file) => file.lose_power(choices, *id, severity, &mut loss),
+                Inode::Dir(dir) => dir.lose_power(choices, *id, severity, &mut loss),
             }
         }
         self.sweep();
@@ -95,14 +98,14 @@ impl Disk {
     fn end_flight(&mut self, choices: &mut Choices, subsystem: Subsystem) {
         let flight: Vec<OpId> = self.flight.keys().copied().collect();
         for id in flight {
-            let about = self.subject(id);
-            let key = subject(&about.role) ^ subject(about.kind);
+            let info = self.subject(id);
+            let key = subject(&info.role) ^ subject(info.kind);
             let Some(flight) = self.flight.get(&id) else {
                 continue;
             };
             let sync = matches!(flight.op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
             match choices.below(3, subsystem, key) {
-                // A sync that nobody heard of promises nothing; its writes fare as unsynced ones.
+                // A sync whose completion was not reported guarantees nothing: its writes count as unsynced.
                 0 if !sync => {
                     let _ = self.complete(id);
                 }
@@ -142,13 +145,19 @@ impl Disk {
             }
         }
         self.inodes.retain(|inode, _| reached.contains(inode));
-        self.homes.retain(|inode, _| reached.contains(inode));
+        self.inode_roots.retain(|inode, _| reached.contains(inode));
     }
 }
 
 impl File {
-    fn lose_power(&mut self, choices: &mut Choices, id: InodeId, cut: Cut, loss: &mut Loss) {
-        if std::mem::take(&mut self.hollow) && self.dirty.is_empty() {
+    fn lose_power(
+        &mut self,
+        choices: &mut Choices,
+        id: InodeId,
+        severity: PowerLoss,
+        loss: &mut Loss,
+    ) {
+        if std::mem::take(&mut self.has_dropped_writes) && self.dirty.is_empty() {
             self.cache.clone_from(&self.durable);
             loss.lost += 1;
         }
@@ -157,24 +166,24 @@ impl File {
         }
         let key = subject(&self.role) ^ id.rotate_left(32);
         let mut below = |bound: u64| choices.below(bound, Subsystem::PowerLoss, key);
-        let fate = match (cut, below(8)) {
-            (Cut::Lose, _) => Fate::Lose,
-            (Cut::Keep, _) => Fate::Keep,
-            (_, 0 | 1) => Fate::Lose,
-            (_, 2) => Fate::Keep,
-            (_, 3) => Fate::InOrder(index(below(self.dirty.len() as u64 + 1))),
-            (_, 4..=6) => Fate::Scatter(SECTOR),
-            (_, _) => Fate::Scatter(PAGE),
+        let outcome = match (severity, below(8)) {
+            (PowerLoss::Lose, _) => WriteOutcome::Lose,
+            (PowerLoss::Keep, _) => WriteOutcome::Keep,
+            (_, 0 | 1) => WriteOutcome::Lose,
+            (_, 2) => WriteOutcome::Keep,
+            (_, 3) => WriteOutcome::InOrder(index(below(self.dirty.len() as u64 + 1))),
+            (_, 4..=6) => WriteOutcome::Scatter(SECTOR),
+            (_, _) => WriteOutcome::Scatter(PAGE),
         };
-        let sized = match fate {
-            Fate::Lose => 0,
-            Fate::Keep => self.dirty.len(),
-            Fate::InOrder(first) => first,
-            Fate::Scatter(_) => index(below(self.dirty.len() as u64 + 1)),
+        let sized = match outcome {
+            WriteOutcome::Lose => 0,
+            WriteOutcome::Keep => self.dirty.len(),
+            WriteOutcome::InOrder(first) => first,
+            WriteOutcome::Scatter(_) => index(below(self.dirty.len() as u64 + 1)),
         };
         let mut image = std::mem::take(&mut self.durable);
         let mut len = image.len() as u64;
-        let mut whole_so_far = true;
+        let mut intact_so_far = true;
         for (nth, change) in self.dirty.iter().enumerate() {
             match change {
                 Change::Truncate { len: to } => {
@@ -190,7 +199,7 @@ impl File {
                         len = len.max(at + dropped);
                     }
                     loss.lost += 1;
-                    whole_so_far = false;
+                    intact_so_far = false;
                 }
                 Change::Write { at, data } => {
                     let end = at + data.len() as u64;
@@ -199,35 +208,37 @@ impl File {
                     }
                     let bytes = data.to_bytes();
                     let (mut kept, mut units) = (0_u64, 0_u64);
-                    let step = match fate {
-                        Fate::Scatter(unit) => unit,
-                        Fate::Lose | Fate::Keep | Fate::InOrder(_) => u64::MAX,
+                    let step = match outcome {
+                        WriteOutcome::Scatter(unit) => unit,
+                        WriteOutcome::Lose | WriteOutcome::Keep | WriteOutcome::InOrder(_) => {
+                            u64::MAX
+                        }
                     };
                     let mut from = *at;
                     while from < end {
                         let to = (from / step + 1).saturating_mul(step).min(end);
-                        let keep = match fate {
-                            Fate::Lose => false,
-                            Fate::Keep => true,
-                            Fate::InOrder(first) => nth < first,
-                            Fate::Scatter(_) => below(2) == 0,
+                        let keep = match outcome {
+                            WriteOutcome::Lose => false,
+                            WriteOutcome::Keep => true,
+                            WriteOutcome::InOrder(first) => nth < first,
+                            WriteOutcome::Scatter(_) => below(2) == 0,
                         };
                         units += 1;
                         if keep {
                             kept += 1;
-                            let piece = &bytes[index(from - at)..index(to - at)];
-                            super::overwrite(&mut image, from, piece);
+                            let chunk = &bytes[index(from - at)..index(to - at)];
+                            super::overwrite(&mut image, from, chunk);
                         }
                         from = to;
                     }
-                    // Beyond the surviving length nothing is left, whatever reached the medium.
+                    // Bytes beyond the surviving length are lost, even if they reached the medium.
                     if nth >= sized && end > len {
                         kept = kept.min(units.saturating_sub(1));
                     }
                     loss.lost += u64::from(kept == 0);
                     loss.torn += u64::from(kept > 0 && kept < units);
-                    loss.reordered += u64::from(kept > 0 && !whole_so_far);
-                    whole_so_far &= kept == units;
+                    loss.reordered += u64::from(kept > 0 && !intact_so_far);
+                    intact_so_far &= kept == units;
                 }
             }
         }
@@ -240,16 +251,22 @@ impl File {
 }
 
 impl Directory {
-    fn lose_power(&mut self, choices: &mut Choices, id: InodeId, cut: Cut, loss: &mut Loss) {
+    fn lose_power(
+        &mut self,
+        choices: &mut Choices,
+        id: InodeId,
+        severity: PowerLoss,
+        loss: &mut Loss,
+    ) {
         if self.changes.is_empty() {
             return;
         }
         let key = subject("entries") ^ id.rotate_left(32);
         let mut below = |bound: u64| choices.below(bound, Subsystem::PowerLoss, key);
-        let mode = match cut {
-            Cut::Lose => 0,
-            Cut::Keep => 1,
-            Cut::Drawn => below(4),
+        let mode = match severity {
+            PowerLoss::Lose => 0,
+            PowerLoss::Keep => 1,
+            PowerLoss::Drawn => below(4),
         };
         let mut histories: BTreeMap<Name, Vec<Option<InodeId>>> = BTreeMap::new();
         for (name, inode) in &self.changes {
@@ -285,7 +302,7 @@ impl Directory {
         self.durable = after;
     }
 
-    /// Renames are atomic: nothing durable has two names after them, or none.
+    /// Renames are atomic: a durable inode that was renamed ends up with exactly one name.
     fn one_name_each(
         &self,
         after: &mut BTreeMap<Name, InodeId>,

@@ -1,25 +1,27 @@
-//! Writes that went to the wrong place.
+//! Misdirected writes: sectors that were written to the wrong position.
 //!
-//! A batch does not tell whose log it is in: where a whole one comes to lie where another began, nobody could see it. What is not to be
-//! seen is not done.
+//! A batch does not identify its log, so a node cannot detect a complete batch that lands exactly where another began. Such undetectable faults
+//! are not injected.
 
 use std::ops::Range;
 
 use trialog_core::wire::batch::{BatchHeader, checksum};
 
-use super::{Disk, Inode, Place, SECTOR};
+use super::{Disk, FilePosition, Inode, SECTOR};
 
 impl Disk {
-    /// What once was written to the sector of `from` had gone to that of `to`: the one holds zeros, the other what it never was
-    /// to hold. False if that would not show, and nothing is done.
-    pub fn misdirect(&mut self, from: &Place<'_>, to: &Place<'_>) -> bool {
-        let content = |place: &Place<'_>| self.content(place.root, &[place.dir], place.name);
+    /// Simulates that the write of sector `from` went to sector `to`: `from` holds zeros, and `to` holds the data of `from`. Returns false and
+    /// changes nothing if the fault would be undetectable.
+    pub fn misdirect(&mut self, from: &FilePosition<'_>, to: &FilePosition<'_>) -> bool {
+        let content = |position: &FilePosition<'_>| {
+            self.content(position.root, &[position.dir], position.name)
+        };
         let (Some(source), Some(target)) = (content(from), content(to)) else {
             return false;
         };
         let (source_at, target_at) = (sector(from.at, source.len()), sector(to.at, target.len()));
         let moved = source[source_at.clone()].to_vec();
-        if is_unseen(&moved, target, &target_at) {
+        if is_undetectable(&moved, target, &target_at) {
             return false;
         }
         self.overwrite(from, source_at, &vec![0; moved.len()]);
@@ -27,9 +29,9 @@ impl Disk {
         true
     }
 
-    /// Puts `bytes` into a range of a file, as far as it goes.
-    fn overwrite(&mut self, place: &Place<'_>, range: Range<usize>, bytes: &[u8]) {
-        let inode = self.inode(place.root, &[place.dir], place.name);
+    /// Overwrites a range of a file with as much of `bytes` as fits.
+    fn overwrite(&mut self, position: &FilePosition<'_>, range: Range<usize>, bytes: &[u8]) {
+        let inode = self.inode(position.root, &[position.dir], position.name);
         if let Some(Inode::File(file)) = inode.and_then(|inode| self.inodes.get_mut(&inode)) {
             for content in [&mut file.cache, &mut file.durable] {
                 for (old, new) in content[range.clone()].iter_mut().zip(bytes) {
@@ -45,8 +47,8 @@ fn sector(at: usize, len: usize) -> Range<usize> {
     begin..(begin + SECTOR as usize).min(len)
 }
 
-/// Would one of the batches that begin in the sector `at` of `target` give way to a whole other one?
-fn is_unseen(moved: &[u8], target: &[u8], at: &Range<usize>) -> bool {
+/// Whether a batch that begins in sector `at` of `target` would be replaced by another complete batch.
+fn is_undetectable(moved: &[u8], target: &[u8], at: &Range<usize>) -> bool {
     let mut begin = 0;
     while begin < at.end {
         let Ok(batch) = BatchHeader::decode(&target[begin..]) else {
@@ -74,17 +76,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_batch_where_another_begins_is_not_seen() {
+    fn a_complete_batch_where_another_begins_is_undetectable() {
         let batch = encode_batch(BatchOptions::default(), &[RecordToWrite::default()]);
         let log = [&batch[..], &batch[..]].concat();
-        let whole = sector(0, log.len());
-        assert!(is_unseen(&log, &log, &whole));
-        assert!(is_unseen(&batch, &log, &whole));
-        assert!(!is_unseen(&log[1..], &log, &whole), "at another place");
+        let first_sector = sector(0, log.len());
+        assert!(is_undetectable(&log, &log, &first_sector));
+        assert!(is_undetectable(&batch, &log, &first_sector));
+        assert!(
+            !is_undetectable(&log[1..], &log, &first_sector),
+            "at another position"
+        );
         let half = &batch[..batch.len() - 1];
-        assert!(!is_unseen(half, &log, &whole), "not whole");
+        assert!(!is_undetectable(half, &log, &first_sector), "incomplete");
         let second = batch.len()..log.len();
-        assert!(is_unseen(&batch, &log, &second));
-        assert!(!is_unseen(&[0; 100], &log, &whole));
+        assert!(is_undetectable(&batch, &log, &second));
+        assert!(!is_undetectable(&[0; 100], &log, &first_sector));
     }
 }

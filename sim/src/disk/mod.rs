@@ -1,9 +1,9 @@
 //! The disk of one machine: a page cache over a durable image, as [`trialog_core::io`] documents disks.
 //!
-//! Owns inodes, open ids, operations in flight, and what is volatile. It has no time: the world decides when an
-//! operation completes and whether it fails; it takes effect at its completion (entries of one directory in the order of
-//! issue), and what is in flight when the process dies may or may not have happened. It never promises more than the
-//! contract: a sync covers what had completed when it was issued, and nothing else.
+//! Owns inodes, open ids, operations in flight and unsynced changes. It has no clock: the world decides when an operation completes and whether
+//! it fails. An operation takes effect at its completion, except that operations on the entries of one directory keep their order of issue.
+//! Operations in flight at a crash may or may not take effect. It guarantees no more than the contract: a sync covers only the changes that had
+//! completed when it was issued.
 
 pub mod conformance;
 mod contract;
@@ -18,15 +18,15 @@ use bytes::Bytes;
 use trialog_core::ids::{DirId, FileId};
 use trialog_core::io::{DiskDone, DiskError, DiskOp, Entry, Name, Parts};
 
-pub use loss::{Cut, Loss};
+pub use loss::{Loss, PowerLoss};
 
 /// Identifies one operation in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpId(u64);
 
-/// What an operation is about, for keyed choices: the file's role and the kind of operation.
+/// The kind of an operation and the role of its file. They key the operation's random choices.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct OpSubject {
     /// `write`, `sync`, …
     pub kind: &'static str,
     /// The last part of a file name (`log`, `timeindex`), or the name of an entry without a number in it.
@@ -35,10 +35,10 @@ pub struct Subject {
     pub bytes: u64,
 }
 
-/// The kinds of operation that may be told to fail.
+/// The kinds of operation into which a failure can be injected.
 pub const KINDS: [&str; 6] = ["sync", "write", "sync-dir", "create", "read", "rename"];
 
-/// Does an operation of this kind change what a power cut may take away again, or make it last?
+/// Whether an operation of this kind makes a change that a power loss can undo, or makes one durable.
 #[must_use]
 pub fn is_change(kind: &str) -> bool {
     !matches!(
@@ -60,20 +60,20 @@ type InodeId = u64;
 /// Bytes of a sector of the medium.
 const SECTOR: u64 = 512;
 
-/// A byte of a file in a directory of a root.
+/// The position of a byte on the disk.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
-    /// Which root.
+pub struct FilePosition<'a> {
+    /// The index of the log directory.
     pub root: usize,
     /// The directory's name.
     pub dir: &'a str,
     /// The file's name.
     pub name: &'a str,
-    /// Which byte of it.
+    /// The byte's offset in the file.
     pub at: usize,
 }
 
-/// What an entry of a directory takes of a disk that is full.
+/// The disk space that a directory entry takes.
 const ENTRY_BYTES: u64 = 256;
 
 #[derive(Clone, Debug)]
@@ -125,16 +125,16 @@ impl Directory {
 struct File {
     cache: Vec<u8>,
     durable: Vec<u8>,
-    /// What changed since `durable`, in the order of completion.
+    /// The changes since `durable`, in the order of completion.
     dirty: VecDeque<Change>,
     /// How many changes are in `durable` already.
     settled: u64,
     /// Bytes that are reserved for it.
     allocated: u64,
-    /// What it is for: the subject of choices about it.
+    /// The file's [`role`], which keys its random choices.
     role: String,
-    /// The cache has what the medium never took, whatever is synced.
-    hollow: bool,
+    /// A sync failed, so the cache holds data that no later sync writes to the medium.
+    has_dropped_writes: bool,
     /// Sectors that the medium cannot read any more.
     unreadable: BTreeSet<u64>,
     /// The process reads this byte with a flipped bit. The checker sees the copy that an operator will put back.
@@ -152,7 +152,7 @@ enum Change {
     Truncate {
         len: u64,
     },
-    /// A write of which the medium took nothing when a sync failed: its pages are in the cache, and no later sync writes them again.
+    /// A write that a failed sync dropped. Its pages stay in the cache, and no later sync writes them.
     Dropped {
         at: u64,
         len: u64,
@@ -213,13 +213,13 @@ impl File {
         self.settled + self.dirty.len() as u64
     }
 
-    /// A sync of the changes up to this version failed: the system takes their pages for written.
+    /// A sync of the changes up to this version failed. The kernel marks their pages as clean.
     fn drop_dirty(&mut self, upto: u64) {
         let many = index(upto.saturating_sub(self.settled));
         for change in self.dirty.iter_mut().take(many) {
             if let Change::Write { at, data } = change {
                 let (at, len) = (*at, data.len() as u64);
-                self.hollow = true;
+                self.has_dropped_writes = true;
                 *change = Change::Dropped { at, len };
             }
         }
@@ -240,14 +240,14 @@ impl File {
     }
 }
 
-/// What a sync covers: an inode, up to this version of it.
+/// The inodes that a sync covers, each up to a version.
 type Coverage = Vec<(InodeId, u64)>;
 
 #[derive(Clone, Debug)]
 struct Flight {
     op: DiskOp,
     coverage: Coverage,
-    /// The directory whose order it keeps.
+    /// The directory in whose queue it is ordered, if it uses directory entries.
     ordered_in: Option<InodeId>,
     /// Set when it took effect before its completion, because a later one of its directory completed first.
     done: Option<Result<DiskDone, DiskError>>,
@@ -263,19 +263,19 @@ pub struct Disk {
     dirs: BTreeMap<DirId, InodeId>,
     files: BTreeMap<FileId, InodeId>,
     flight: BTreeMap<OpId, Flight>,
-    /// Bytes that are left; `None`: more than enough.
-    room: Option<u64>,
-    /// Others on the device take what is given back while it is full.
+    /// The free space; `None` is unlimited.
+    free_bytes: Option<u64>,
+    /// Another process takes any space that is freed while the disk is full.
     contended: bool,
-    /// The root that each inode was made in.
-    homes: BTreeMap<InodeId, usize>,
-    /// The roots that the process said have failed.
-    given_up: BTreeSet<usize>,
-    /// Files with sectors that cannot be read until somebody mends them.
-    to_mend: Vec<InodeId>,
+    /// The log directory in which each inode was created.
+    inode_roots: BTreeMap<InodeId, usize>,
+    /// The log directories that the node has reported as failed.
+    failed_roots: BTreeSet<usize>,
+    /// Files with temporary damage, which [`Disk::repair`] undoes.
+    to_repair: Vec<InodeId>,
 }
 
-/// The core broke the contract of the boundary: a sentence about how.
+/// Describes how the core broke the disk contract.
 pub type Breach = String;
 
 impl Disk {
@@ -292,19 +292,19 @@ impl Disk {
             dirs: BTreeMap::new(),
             files: BTreeMap::new(),
             flight: BTreeMap::new(),
-            room: None,
+            free_bytes: None,
             contended: false,
-            homes: (0..roots).zip(0..).collect(),
-            given_up: BTreeSet::new(),
-            to_mend: Vec::new(),
+            inode_roots: (0..roots).zip(0..).collect(),
+            failed_roots: BTreeSet::new(),
+            to_repair: Vec::new(),
         }
     }
 
-    /// A process starts: forgets the ids of the former one and names the roots anew, from 0.
+    /// Starts a process: forgets the previous one's ids, and numbers the log directories from 0.
     pub fn open_roots(&mut self) -> Vec<DirId> {
         self.flight.clear();
         self.files.clear();
-        self.given_up.clear();
+        self.failed_roots.clear();
         self.dirs = (0_u64..)
             .map(DirId)
             .zip(self.roots.iter().copied())
@@ -339,35 +339,33 @@ impl Disk {
         }
     }
 
-    /// While the disk is full things grow and are created only in the room that others gave back.
+    /// While the disk is full, files can be created or grow only in space that was freed since.
     pub fn set_full(&mut self, full: bool) {
-        self.room = full.then_some(0);
+        self.free_bytes = full.then_some(0);
         self.contended = false;
     }
 
-    /// So many bytes are left; `None`: more than enough.
-    pub fn set_room(&mut self, bytes: Option<u64>) {
-        self.room = bytes;
+    /// Sets the free space; `None` is unlimited.
+    pub fn set_free_bytes(&mut self, bytes: Option<u64>) {
+        self.free_bytes = bytes;
     }
 
-    /// The disk is full, and others take what is given back.
+    /// Fills the disk, and lets another process take any space that is freed.
     pub fn set_contended(&mut self) {
         self.set_full(true);
         self.contended = true;
     }
 
-    /// Takes room.
-    fn take_room(&mut self, bytes: u64) -> Result<(), DiskError> {
-        if let Some(room) = &mut self.room {
-            *room = room.checked_sub(bytes).ok_or(DiskError::Full)?;
+    fn take_space(&mut self, bytes: u64) -> Result<(), DiskError> {
+        if let Some(free) = &mut self.free_bytes {
+            *free = free.checked_sub(bytes).ok_or(DiskError::Full)?;
         }
         Ok(())
     }
 
-    /// Gives back room.
-    fn give_room(&mut self, bytes: u64) {
-        if let Some(room) = self.room.as_mut().filter(|_| !self.contended) {
-            *room += bytes;
+    fn release_space(&mut self, bytes: u64) {
+        if let Some(free) = self.free_bytes.as_mut().filter(|_| !self.contended) {
+            *free += bytes;
         }
     }
 
@@ -383,7 +381,7 @@ impl Disk {
         self.roots.len()
     }
 
-    /// The names of a directory and the files of it, as a process sees them now; `None` if there is no such directory.
+    /// The entries of a directory as the process sees them now; `None` if there is no such directory.
     #[must_use]
     pub fn list(&self, root: usize, path: &[&str]) -> Option<Vec<String>> {
         let dir = self.walk(root, path)?;
@@ -405,9 +403,9 @@ impl Disk {
         }
     }
 
-    /// What the medium has of the files of a directory, by name: no power cut takes it.
+    /// The durable content of a directory's files, by name. It survives any power loss.
     #[must_use]
-    pub fn lasting(&self, root: usize, dir: &str) -> BTreeMap<&str, &[u8]> {
+    pub fn durable_files(&self, root: usize, dir: &str) -> BTreeMap<&str, &[u8]> {
         let top = self.roots.get(root).and_then(|root| self.dir(*root));
         let inode = Name::new(dir).and_then(|dir| top?.durable.get(&dir));
         let entries = inode.and_then(|inode| self.dir(*inode));
@@ -419,18 +417,18 @@ impl Disk {
         files.collect()
     }
 
-    /// What the medium has of one file of a directory.
+    /// The durable content of one file in a directory.
     #[must_use]
-    pub fn lasting_in(&self, root: usize, dir: &str, name: &str) -> Option<&[u8]> {
+    pub fn durable_content(&self, root: usize, dir: &str, name: &str) -> Option<&[u8]> {
         let top = self.dir(*self.roots.get(root)?)?;
         let dir = self.dir(*top.durable.get(&Name::new(dir)?)?)?;
         let file = self.file(*dir.durable.get(&Name::new(name)?)?);
         file.map(|file| file.durable.as_slice())
     }
 
-    /// What the medium has of a file that stands beside the directories.
+    /// The durable content of a file at the top of a log directory.
     #[must_use]
-    pub fn lasting_file(&self, root: usize, name: &str) -> Option<&[u8]> {
+    pub fn durable_root_file(&self, root: usize, name: &str) -> Option<&[u8]> {
         let top = self.dir(*self.roots.get(root)?)?;
         let inode = top.durable.get(&Name::new(name)?)?;
         self.file(*inode).map(|file| file.durable.as_slice())
@@ -529,11 +527,11 @@ impl Disk {
         }
     }
 
-    /// What an operation in flight is about.
+    /// The kind, file role and size of an operation in flight.
     #[must_use]
-    pub fn subject(&self, id: OpId) -> Subject {
+    pub fn subject(&self, id: OpId) -> OpSubject {
         let Some(flight) = self.flight.get(&id) else {
-            return Subject {
+            return OpSubject {
                 kind: "none",
                 role: String::new(),
                 bytes: 0,
@@ -568,12 +566,12 @@ impl Disk {
                 files.len() as u64,
             ),
         };
-        Subject { kind, role, bytes }
+        OpSubject { kind, role, bytes }
     }
 
-    /// Does an operation in flight make this file (a directory of a root, `/`, a name), or one that is to replace it?
+    /// Whether an operation in flight creates `path` (`<directory>/<name>`), or the temporary file that will replace it.
     #[must_use]
-    pub fn makes(&self, id: OpId, path: &str) -> bool {
+    pub fn creates(&self, id: OpId, path: &str) -> bool {
         let Some((within, name)) = path.split_once('/') else {
             return false;
         };
@@ -589,10 +587,10 @@ impl Disk {
             && roots.any(|root| self.inode(root, &[], within) == self.dirs.get(dir).copied())
     }
 
-    /// Lets an operation take effect (after those issued before it on the entries of its directory) and takes its answer.
+    /// Applies an operation and returns its result. Earlier operations on the entries of the same directory take effect first.
     ///
     /// # Panics
-    /// If `id` completed before: the world's mistake.
+    /// If `id` has already completed.
     pub fn complete(&mut self, id: OpId) -> Result<DiskDone, DiskError> {
         self.take_effect_through(id);
         let flight = self.flight.remove(&id).expect("each completes once");
@@ -602,10 +600,10 @@ impl Disk {
         }
     }
 
-    /// Ends an operation with an error and without effect, a write perhaps with a part of it.
+    /// Fails an operation with `error`. It has no effect, except that a write keeps its first `written` bytes.
     ///
     /// # Panics
-    /// If `id` completed before: the world's mistake.
+    /// If `id` has already completed.
     pub fn fail(
         &mut self,
         id: OpId,
@@ -661,7 +659,7 @@ impl Disk {
     fn new_inode(&mut self, root: usize, inode: Inode) -> InodeId {
         let id = self.next_inode;
         self.next_inode += 1;
-        self.homes.insert(id, root);
+        self.inode_roots.insert(id, root);
         self.inodes.insert(id, inode);
         id
     }
@@ -757,7 +755,7 @@ impl Disk {
                 if self.is_dir(inode) {
                     return Err(DiskError::Failed);
                 }
-                self.give_room(self.taken_by(inode));
+                self.release_space(self.taken_by(inode));
                 self.open_dir(*dir)?.set(name, None);
                 Ok(DiskDone::Done)
             }
@@ -774,10 +772,10 @@ impl Disk {
             DiskOp::Write { file, at, data } => {
                 let len = self.open_file(*file)?.cache.len() as u64;
                 let grows = (*at + data.len() as u64).saturating_sub(len);
-                if let Err(full) = self.take_room(grows) {
-                    // What has room is written.
-                    let room = self.room.as_mut().map_or(0, std::mem::take);
-                    let fits = (len + room).saturating_sub(*at);
+                if let Err(full) = self.take_space(grows) {
+                    // Write the bytes that fit.
+                    let free = self.free_bytes.as_mut().map_or(0, std::mem::take);
+                    let fits = (len + free).saturating_sub(*at);
                     self.write_prefix(*file, *at, data, fits);
                     return Err(full);
                 }
@@ -794,8 +792,8 @@ impl Disk {
             }
             DiskOp::Truncate { file, len } => {
                 let old = self.open_file(*file)?.cache.len() as u64;
-                self.take_room(len.saturating_sub(old))?;
-                self.give_room(old.saturating_sub(*len));
+                self.take_space(len.saturating_sub(old))?;
+                self.release_space(old.saturating_sub(*len));
                 let target = self.open_file(*file)?;
                 target.change(Change::Truncate { len: *len });
                 Ok(DiskDone::Done)
@@ -804,7 +802,7 @@ impl Disk {
             DiskOp::Allocate { file, len } => {
                 let target = self.open_file(*file)?;
                 let has = target.allocated.max(target.cache.len() as u64);
-                self.take_room(len.saturating_sub(has))?;
+                self.take_space(len.saturating_sub(has))?;
                 self.open_file(*file)?.allocated = has.max(*len);
                 Ok(DiskDone::Done)
             }
@@ -815,8 +813,8 @@ impl Disk {
         if self.open_dir(dir)?.now.contains_key(name) {
             return Err(DiskError::Exists);
         }
-        self.take_room(ENTRY_BYTES)?;
-        let inode = self.new_inode(self.home(self.dirs[&dir]), inode);
+        self.take_space(ENTRY_BYTES)?;
+        let inode = self.new_inode(self.root_of_inode(self.dirs[&dir]), inode);
         self.open_dir(dir)?.set(name, Some(inode));
         Ok(inode)
     }
@@ -844,7 +842,7 @@ impl Disk {
                 (true, Some(_)) | (false, None) => {}
                 (true, None) | (false, Some(_)) => return Err(DiskError::Failed),
             }
-            self.give_room(self.taken_by(replaced));
+            self.release_space(self.taken_by(replaced));
         }
         let new_role = role(to);
         if let Some(Inode::File(file)) = self.inodes.get_mut(&inode) {
@@ -864,11 +862,11 @@ impl Disk {
     ) -> Result<DiskDone, DiskError> {
         let inode = *self.dirs.get(&dir).ok_or(DiskError::Failed)?;
         let directory = self.dir(inode).ok_or(DiskError::Failed)?;
-        let mut rest = directory
+        let mut remaining = directory
             .now
             .iter()
             .filter(|(name, _)| after.is_none_or(|after| *name > after));
-        let entries: Vec<Entry> = rest
+        let entries: Vec<Entry> = remaining
             .by_ref()
             .take(limit as usize)
             .map(|(name, inode)| {
@@ -881,7 +879,7 @@ impl Disk {
                 }
             })
             .collect();
-        let more = rest.next().is_some();
+        let more = remaining.next().is_some();
         Ok(DiskDone::Listed { entries, more })
     }
 
@@ -897,7 +895,7 @@ impl Disk {
     }
 }
 
-/// What an entry is for, judged by its name: the extension, or the name without digits.
+/// The role of a directory entry: its extension, or else its name without digits.
 fn role(name: &Name) -> String {
     let name = name.as_str();
     match name.rsplit_once('.') {

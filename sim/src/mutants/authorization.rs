@@ -19,7 +19,7 @@ bank! {
     /// A long poll returns records that were written after its permission was revoked.
     KeepReadInLongPoll: on 1 [Authorization],
 
-    /// Metadata reports an unknown topic as such to a client without Describe, which can thus tell which topics exist.
+    /// Metadata reports an unknown topic as such to a client without Describe, which can thus learn which topics exist.
     RevealMissingTopic: on 1 [Authorization],
 
     /// A starting node authorizes with the ACLs that it has replayed so far. Without any, it may allow everyone.

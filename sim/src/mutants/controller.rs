@@ -4,50 +4,49 @@ bank! {
     /// Replay of the metadata log skips a record.
     DropMetadataRecordAtReplay: on 1 [Replay],
 
-    /// An answer of the controller does not wait until the records that it rests on are committed. A topic that was said to be there
-    /// is not, or the other way round; a producer id is given out twice.
+    /// The controller responds before the records that the response depends on are committed. A topic that was reported as created is missing,
+    /// a deleted one returns, or a producer id is allocated twice.
     AnswerUncommittedMetadata: on 1 [Replay],
 
-    /// A start ends the metadata transaction that an earlier life left open, instead of aborting it. (KIP-868.) A topic has a part of
-    /// its partitions, and whoever asks for the others waits for ever.
+    /// Startup commits the metadata transaction that the previous incarnation left open, instead of aborting it. (KIP-868.) A topic has only
+    /// some of its partitions, and requests for the others never succeed.
     EndOpenTransaction: on 1 [Replay, Progress],
 
-    /// Replay of the metadata log passes over records that give a property its default. The broker goes on by the value that an
-    /// operator has taken back.
+    /// Replay of the metadata log skips records that reset a property to its default. The broker keeps the value that an operator has deleted.
     KeepResetProperty: on 1 [Replay],
 
-    /// New properties of a topic reach its first partition alone. The others keep records longer, or delete them earlier, than the
-    /// topic says.
+    /// A topic's new properties reach only its first partition. The others retain records for too long or delete them too early.
     ConfigureFirstPartitionAlone: on 1 [Configured],
 
-    /// Topics whose logs are made or configured together all get the properties of the first. Records of one are deleted by the
-    /// retention of another.
+    /// Topics whose logs are created or configured together all get the properties of the first. One topic's retention deletes another's
+    /// records.
     KeepPropertiesOfNeighbour: on 1 [Configured, Duplicate],
 
-    /// Groups are not told of partitions that a topic gets later. (KIP-848.) No member is given them before a restart, and their
-    /// records are read by nobody.
+    /// The group coordinator is not notified of partitions that are added to a topic. (KIP-848.) They are not assigned or consumed until a
+    /// restart.
     HideNewPartitions: on 1 [Progress],
 
-    /// A controller that leads no more keeps what it decided and nobody committed. When it leads again, it rests on it.
+    /// A controller keeps its uncommitted state when it loses the leadership, and decides from that state when it leads again.
     KeepUncommittedDecisions: on 3 [Replay, NodeInvariant, Protocol],
 
-    /// A replica joins the ISR although its broker has begun another life since the leader heard of it. (KIP-903, KAFKA-14139.) It comes
-    /// back empty from a wiped disk, counts as in sync, and is elected without the records.
+    /// A replica joins the ISR although its broker has restarted since its last fetch. (KIP-903, KAFKA-14139.) It returns empty from a wiped
+    /// disk, counts as in sync, and is elected without the records.
     AdmitFormerLife: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
-    /// A replica joins the ISR although its broker is fenced, or shuts down. (KIP-841, KAFKA-13916.) Writes wait for it until the leader
-    /// takes it out again.
+    /// A replica joins the ISR although its broker is fenced or shutting down. (KIP-841, KAFKA-13916.) Writes wait for it until the leader
+    /// removes it again.
     AdmitFenced: on 3 [Progress, Fencing],
 
-    /// The controller takes an ISR from a leader that has not seen the last change of the partition. (KIP-497.) Who has left the ISR
-    /// meanwhile is back in it, and may be elected without what was acknowledged since.
+    /// The controller accepts an AlterPartition with a stale partition epoch. (KIP-497.) A replica that has left the ISR meanwhile is added
+    /// back, and may be elected without the records acknowledged since.
     AlterOlderState: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
-    /// Where nobody of the ISR can lead, any replica does, though unclean.leader.election.enable is false. What it lacks is lost.
+    /// If no ISR member can lead, the controller elects another replica although `unclean.leader.election.enable` is false. The records that it
+    /// lacks are lost.
     ElectOutsideIsr: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
-    /// Replicas stay eligible to lead when `min.insync.replicas` changes. (KIP-966.) With a lower one the leader goes on alone, and they are
-    /// elected without what it has acknowledged.
+    /// Replicas stay in the ELR when `min.insync.replicas` changes. (KIP-966.) With a lower minimum the leader commits alone, and they are
+    /// elected without those records.
     KeepElrAtNewMinimum: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
     /// The controller accepts the heartbeats of an unfenced broker without renewing its session, and fences it again and again.
@@ -59,7 +58,7 @@ bank! {
     /// The controller unfences a broker and leaves the partitions leaderless that only this broker can lead.
     SkipElectionAfterUnfence: on 3 [Election],
 
-    /// The automatic leader rebalance elects nobody, so leaders pile up on the brokers that restarted first.
+    /// The automatic leader rebalance holds no elections, so leaders pile up on the brokers that restarted first.
     SkipAutoRebalance: on 3 [Election],
 
     /// The controller accepts an AlterPartition from an earlier leader epoch. (KIP-497.)

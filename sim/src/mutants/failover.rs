@@ -1,12 +1,11 @@
 //! Known bugs of failover.
 
 bank! {
-    /// An active controller goes on though a majority has not asked it for long. (KAFKA-15489.) Who is cut off with it waits for answers
-    /// that never come.
+    /// The active controller stays leader although a majority has stopped fetching from it. (KAFKA-15489.) Brokers that are isolated with it
+    /// wait for responses that never come.
     LeadWithoutMajority: on 3 [Progress],
 
-    /// A broker without the controller role keeps fetching the metadata from a leader that has died, and asks no other voter. The new
-    /// controller fences it.
+    /// A broker without the controller role keeps fetching metadata from a dead leader, and tries no other voter. The new controller fences it.
     ObserveDeadLeader: on 5 [Progress],
 
     /// A broker with a full disk keeps leading, and rejects every write.

@@ -1,19 +1,19 @@
 //! Known bugs of the group coordinator.
 
 bank! {
-    /// A coordinator answers when its records are appended, not when they are committed. What it said is gone after a power cut.
+    /// A coordinator responds when its records are appended, before they are committed. A power loss undoes an acknowledged change.
     AnswerBeforeCommit: on 1 [GroupModel, CommittedOffset, GroupOwner, GroupFenced, GroupSkip, Replay, Protocol],
 
-    /// A coordinator serves while it loads: it does not know yet what it is asked for. (Redpanda 6c6f9524d8.)
+    /// A coordinator serves requests from incomplete state while it loads. (Redpanda 6c6f9524d8.)
     ServeWhileLoading: on 1 [GroupModel, CommittedOffset, GroupOwner, Replay],
 
-    /// A coordinator keeps the state whose records a full or failed disk refused.
+    /// A coordinator keeps the state of records that a full or failed disk rejected.
     KeepRefusedState: on 1 [GroupModel, Late, Replay, CommittedOffset, GroupOwner, GroupFenced],
 
-    /// The state of groups forgets what the log still has: no tombstone is written.
+    /// A coordinator deletes group state without writing a tombstone, so the log still has it.
     ForgetTombstone: on 1 [GroupModel, Replay],
 
-    /// Whoever was a member may go on committing offsets.
+    /// A former member can still commit offsets.
     AcceptCommitOfFormerMember: on 1 [GroupModel, CommittedOffset],
 
     /// Offsets expire while the group that needs them rebalances. (KAFKA-13636.)
@@ -22,32 +22,31 @@ bank! {
     /// A heartbeat does not keep a member in its group.
     IgnoreHeartbeat: on 1 [GroupModel, Late, GroupOwner, Progress],
 
-    /// Members that are silent stay in their group for ever, and what is theirs is read by nobody.
+    /// A member that stops heartbeating stays in its group for ever, and its partitions are not consumed.
     KeepSilentMember: on 1 [GroupModel, Progress],
 
-    /// The members that the log tells of are not awaited when a coordinator begins to serve.
+    /// A coordinator does not start the session timeouts of the members that it loads from the log.
     ForgetMembersAtLoad: on 1 [GroupModel, Late, Progress],
 
-    /// A generation begins without those who have not joined yet, and who still read what was theirs.
+    /// A generation starts without the members that have not rejoined yet, which still consume their old partitions.
     BeginWithoutOthers: on 1 [GroupModel, GroupOwner],
 
-    /// To whom the leader gives nothing, what it had before is told again.
+    /// A member to which the group leader assigns nothing receives its previous assignment again.
     KeepFormerShare: on 1 [GroupModel, GroupOwner],
 
-    /// Generations are counted from the beginning when a coordinator loads a group.
+    /// The generation id is reset when a coordinator loads a group.
     CountGenerationsAnew: on 1 [GroupModel, GroupOwner, CommittedOffset],
 
-    /// That a static member has another id now is not written: the next coordinator fences it. (KAFKA-10284.)
+    /// The new member id of a static member is not written, so the next coordinator fences the member. (KAFKA-10284.)
     ForgetReplacement: on 1 [GroupModel, GroupFenced, Replay],
 
-    /// What a member is yet to give up counts as free, and is another one's at once. (KAFKA-16147.)
+    /// A partition is assigned to another member before its owner has revoked it. (KAFKA-16147.)
     GiveBeforeRevoked: on 1 [GroupModel, GroupOwner],
 
-    /// What a member had who has gone is given to nobody.
+    /// The partitions of a member that has left are not reassigned.
     LeaveShareOfGone: on 1 [GroupModel, Progress],
 
-    /// Of the answers of a coordinator that one commit lets go, only the first leaves. Whoever waits for another, waits until
-    /// somebody else changes something, or for ever.
+    /// A commit releases only the first of the responses that wait for it. The others wait for a later commit, which may never come.
     AnswerOneAtATime: on 1 [GroupModel, Late, Progress],
 
     /// A coordinator forgets which topics were deleted while it was loading. The offsets of a group outlive the topic, and its
@@ -55,8 +54,8 @@ bank! {
     ForgetDeletionWhileLoading: on 3 [GroupModel]
         missed "a topic with committed offsets is rarely deleted during a load",
 
-    /// The retention of the offsets of a group without members runs from their commit, and not from when the last member left.
-    /// (KIP-211.) Who comes back after a short while finds no offset.
+    /// The offsets of an empty group expire by their commit time, not by the time at which the last member left. (KIP-211.) A member that
+    /// returns after a short while finds no offset.
     ExpireFromLastCommit: on 1 [GroupModel, CommittedOffset],
 
     /// A response waits for replication without a timeout. OffsetCommit hangs while a follower is unreachable.

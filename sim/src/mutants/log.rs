@@ -1,24 +1,23 @@
 //! Known bugs of the log: durability, recovery and retention.
 
 bank! {
-    /// acks=all is answered when the append is written, not when it is synced. (KAFKA-10533, etcd #14370: acknowledge beyond the
-    /// flushed offset.) After a power cut the record is missing, its offset holds another one, a reader's high watermark is back
-    /// below it, or its producer is told of a hole.
+    /// `acks=all` is acknowledged when the append is written, before it is synced. (KAFKA-10533, etcd #14370.) After a power loss the record is
+    /// missing, another record has its offset, the high watermark moves back, or its producer gets a sequence error.
     AckBeforeSync: on 1 [Unsynced, Lost, InconsistentOffset, HighWatermarkRegressed, Order],
 
-    /// Recovery keeps a tail without checking its checksums. Torn bytes are served as records, or stand for ever between readers
-    /// and what was acknowledged behind them.
+    /// Recovery keeps the log's tail without checking its CRCs. Torn bytes are served as records, or block consumers from the acknowledged
+    /// records after them.
     SkipTornTailCheck: on 1 [Altered, Damaged],
 
-    /// A created or renamed file's directory is not synced before something relies on the file. The file is gone after a power cut:
-    /// records, topics, or what the node needs to start.
+    /// A directory is not synced after a file in it is created or renamed. A power loss removes the file, and with it records, topics, or state
+    /// that the node needs to start.
     ForgetDirectorySync: on 1 [Unsynced, Lost, InconsistentOffset, HighWatermarkRegressed, Replay, NodeInvariant],
 
-    /// A completion is applied although what waited for it is gone and its slot belongs to another. A record stands where it was not
-    /// sent to, or where another's sender was told, or uses up its producer's sequence; what the completion was for may wait for ever.
+    /// A stale completion is applied to the new owner of its token's slot. A record lands in the wrong log or at an offset that was
+    /// acknowledged to another producer, or uses up its sequence number. The slot's real operation may never complete.
     AcceptStaleToken: on 1 [Altered, InconsistentOffset, Duplicate, Order, Progress],
 
-    /// Producer state starts empty after a restart. A retry is appended again, or what follows is out of sequence.
+    /// Producer state starts empty after a restart. A retry is appended twice, or the next batch is out of sequence.
     ForgetProducerState: on 1 [Derived, Duplicate, Order],
 
     /// Recovery skips the batches that a recovery snapshot covers, but does not load their producer state.
@@ -28,34 +27,35 @@ bank! {
     /// batches before the snapshot's last one.
     TrustRecoverySnapshotBeyondSynced: on 3 [Damaged, Derived, Lost],
 
-    /// The time index names an offset that is too late.
+    /// A time index entry has an offset that is too high.
     TimeIndexLies: on 1 [Derived, TimestampLookup],
 
-    /// The producer state keeps the sequences of an append that was taken back because the disk was full. A retry of what was refused
-    /// is acknowledged as a duplicate of something that is not there.
+    /// Producer state keeps the sequence numbers of an append that a full disk rolled back. Its retry is acknowledged as a duplicate of a batch
+    /// that does not exist.
     KeepRefusedSequence: on 1 [Lost, InconsistentOffset, Order],
 
-    /// The recovery point falls back to the base of a segment that is being sealed. Rot is cut as a torn tail, or taken for the end.
+    /// The recovery point falls back to the base offset of a segment that is being sealed. Recovery takes corruption for a torn tail or for the
+    /// log end.
     LowerRecoveryPoint: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "corruption must hit the one segment that was being sealed at the last checkpoint before a crash",
 
-    /// `partition.metadata` has its name before its content is durable, and the next life believes it. The log of a partition is
-    /// nobody's after a power cut.
+    /// `partition.metadata` gets its name before its content is durable, and the next incarnation trusts it. After a power loss the log belongs
+    /// to no topic.
     TrustUnsyncedPartitionMetadata: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Progress]
         missed "a crash must fall between two operations of a log's creation, and a later power cut lose that file",
 
-    /// A flipped bit in `partition.metadata` makes a log nobody's: it is set aside, and the partition begins again with nothing.
+    /// A flipped bit in `partition.metadata` changes the topic id. The log is set aside as a stray, and the partition restarts empty.
     TrustPartitionMetadata: on 1 [Lost, InconsistentOffset],
 
-    /// A stop gives up where the metadata log finds no room, instead of ending without what was never committed.
+    /// A shutdown fails if the metadata log is out of disk space, instead of dropping the uncommitted records.
     StopFailsWithoutRoom: on 1 [NodeInvariant]
         missed "the metadata log must use up its reserve on a full disk during a stop",
 
-    /// The marker of a clean stop stands over a `leader-epoch-checkpoint`, or over indexes, that found no room.
+    /// The clean shutdown marker is written although `leader-epoch-checkpoint` or an index could not be written to a full disk.
     MarkCleanWithoutEpochs: on 1 []
         missed "the disk must be full for exactly these files during a stop",
 
-    /// Recovery believes the indexes of the segment that the recovery point is the end of.
+    /// Recovery trusts the indexes of the segment that ends at the recovery point.
     TrustIndexesAtRecoveryPoint: on 1 [TimestampLookup]
         missed "the power must fail after a checkpoint at a segment's exact end, and before its indexes are synced",
 
@@ -63,32 +63,32 @@ bank! {
     KeepLookupBound: on 1 [TimestampLookup]
         missed "batches must be committed and leave memory while one lookup waits for the disk",
 
-    /// A log of a failed directory takes appends until its turn to go out of service comes.
+    /// A log in a failed directory accepts appends until it is itself taken offline.
     AppendToFailedDirectory: on 1 [Boundary],
 
-    /// A stop waits for the logs of a failed directory that are not out of service yet, and never ends.
+    /// A shutdown waits for ever for the logs of a failed directory that are not offline yet.
     StopWaitsForFailedDirectory: on 1 [Progress]
         missed "a stop must arrive within the few steps in which a failed directory's logs go offline",
 
-    /// A deletion under way goes on in a directory that failed.
+    /// A deletion in progress continues in a directory that has failed.
     DeleteInFailedDirectory: on 1 [Boundary]
         missed "a directory must fail between two operations of a deletion",
 
-    /// What found no room in a directory that then failed waits for it for ever, and a stop with it.
+    /// An operation keeps waiting for disk space after its directory has failed, and blocks the shutdown for ever.
     WaitForRoomInFailedDirectory: on 1 [Progress]
         missed "a directory must be full, then fail, and the node be stopped before an operator restarts it",
 
-    /// Of a log that goes offline a checkpoint keeps what the one before had, while the files that prove more are retired. Damage is
-    /// cut as a torn tail, without a word.
+    /// A checkpoint repeats the old recovery point of an offline log, while the frontier files that prove a later one are retired. Recovery
+    /// silently truncates corruption as a torn tail.
     ForgetSyncedWhenOffline: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a log must go offline, a checkpoint follow, and the damage lie above the checkpoint before",
 
-    /// What was under way for a roll that a full disk took back goes on, and meets the next roll of the segment. The node gives up on a
-    /// disk that is only full.
+    /// The operations of a segment roll continue after a full disk has undone the roll, and collide with the next roll. The node treats a full
+    /// disk as failed.
     SealTwiceAtOnce: on 1 [NodeInvariant]
         missed "a full disk must undo a roll, and have space for the next one before the first one's operations end",
 
-    /// Recovery without a snapshot forgets the producers of batches below the start of the log.
+    /// Recovery without a snapshot forgets the producers of batches below the log start offset.
     ForgetProducersBelowStart: on 1 [Duplicate, Order]
         missed "a producer must retry a batch that was deleted meanwhile, across a crash without a snapshot",
 
@@ -96,158 +96,157 @@ bank! {
     ForgetProducersOfLostSnapshot: on 1 [Duplicate, Order]
         missed "corruption must hit the snapshot of a clean shutdown, and a producer retry across that shutdown",
 
-    /// A clean start takes a log for whole that ends below its recovery point.
+    /// A start after a clean shutdown treats a log as intact although it ends below its recovery point.
     TrustMarkerOfShorterLog: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "no fault removes segments while a node is stopped",
 
-    /// A log that no topic of the metadata has is deleted, whatever became of the metadata.
+    /// A log whose topic is not in the metadata is deleted instead of set aside, even if the metadata was replaced.
     DeleteStray: on 1 []
         missed "no fault replaces the metadata log by that of another cluster",
 
-    /// A deletion of records is told when any checkpoint, or the removal of any segment, is over. Deleted records are back after a
-    /// power cut, although the client was told.
+    /// DeleteRecords is acknowledged when any checkpoint or segment removal completes, not only its own. The deleted records return after a
+    /// power loss.
     TellStartBeforeCheckpoint: on 1 [Undeleted, Unsynced],
 
-    /// A checkpoint leaves out the start of a log that a segment's name tells, while the one before it may still come back.
+    /// A checkpoint omits a log start offset that equals a segment's base offset, although the removal of the previous segment is not durable
+    /// yet.
     ForgetStartWhileRemoving: on 1 [Undeleted]
         missed "a checkpoint and then a power cut must both fall before the sync of one segment's removal",
 
-    /// A log is made while a checkpoint still speaks of an earlier log of its name. After a crash it is held to what the other had, and
-    /// is out of reach.
+    /// A log is created while a checkpoint still has the offsets of an earlier log with its name. After a crash, recovery checks it against
+    /// those offsets and takes it offline.
     MakeBeforeNamesakeIsForgotten: on 1 [Progress, Lost],
 
-    /// A segment that a full disk took back may come back in a power cut, in front of what was acknowledged.
+    /// The removal of a segment that a full disk rolled back is not synced. After a power loss the segment returns, in front of acknowledged
+    /// records.
     KeepRolledBackSegment: on 1 [Lost, Damaged, PollSkip, Progress]
         missed "a full disk must undo a roll, and the power fail before anything else syncs that directory",
 
-    /// A frontier file goes with a checkpoint that was put together before it was retired. Damage is cut as a torn tail, without a word.
+    /// A frontier file is deleted after a checkpoint that was built before the file was retired. Recovery silently truncates corruption as a
+    /// torn tail.
     RetireFrontierTooSoon: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "corruption must hit the few records between one checkpoint and the end of a frontier file, before the next checkpoint",
 
-    /// A log takes appends while its file names leader epochs that were cut off.
+    /// A log accepts appends while its `leader-epoch-checkpoint` still lists epochs that recovery has truncated.
     OpenOverLostEpochs: on 1 []
         missed "a power cut must take a whole leader epoch of a loosely flushed log, and a second one the checkpoint that the next start writes",
 
-    /// Recovery cuts messages of versions 0 and 1 as a torn tail.
+    /// Recovery truncates messages of versions 0 and 1 as a torn tail.
     CutOldMessages: on 1 []
         missed "no simulated log has messages of versions 0 and 1",
 
-    /// Recovery takes what it reads for something that a sync will write, although a sync failed before. It is gone after a power cut.
+    /// Recovery assumes that a sync will persist the data that it reads, although an earlier sync failed and left it only in the page cache. A
+    /// power loss removes it.
     TrustPageCache: on 1 [Lost, InconsistentOffset, HighWatermarkRegressed, Replay, Order, NodeInvariant, Unsynced],
 
-    /// The name of a new segment is taken for durable when its file is made. After a power cut the segment is gone, with what was
-    /// acknowledged in it.
+    /// A new segment's directory entry counts as durable as soon as the file is created. A power loss removes the segment with its acknowledged
+    /// records.
     TrustNameOfNewSegment: on 1 [Unsynced],
 
-    /// The name of a new partition's directory is taken for durable when it is made. After a power cut the partition is empty,
-    /// although records in it were acknowledged.
+    /// A new partition directory counts as durable as soon as it is created. After a power loss the partition is empty, although it had
+    /// acknowledged records.
     TrustNameOfNewLog: on 1 [Unsynced],
 
-    /// `quorum-state` and the snapshots of the metadata get their names before their content is durable. After a power cut one is
-    /// empty or torn, and the node does not start any more.
+    /// `quorum-state` and metadata snapshots are renamed before their content is durable. After a power loss one is empty or torn, and the node
+    /// cannot start.
     RenameMetadataFileBeforeSync: on 1 [NodeInvariant],
 
-    /// `leader-epoch-checkpoint` gets its name before its content is durable. After a power cut the leader epochs of old records are
-    /// not known, and a consumer that asks where one ended is told nothing.
+    /// `leader-epoch-checkpoint` is renamed before its content is durable. A power loss erases the leader epochs of old records, and
+    /// OffsetForLeaderEpoch finds no end offset.
     RenameEpochsBeforeSync: on 1 [Derived],
 
-    /// The checkpoints of a log directory get their names before their content is durable. After a power cut one is empty, and with
-    /// it the starts of logs are gone: records are back whose deletion was answered.
+    /// A log directory's checkpoints are renamed before their content is durable. After a power loss one is empty, the log start offsets are
+    /// lost, and deleted records return.
     RenameCheckpointBeforeSync: on 1 [Unsynced],
 
-    /// The frontier says of a sync that it is over while it is under way. After a power cut a torn tail passes for damage, and a
-    /// partition is offline that has lost nothing.
+    /// A frontier record marks a sync round as complete while it is in flight. After a power loss, recovery takes a torn tail for corruption,
+    /// and a partition that has lost nothing goes offline.
     ClaimRoundUnderWay: on 1 [Progress],
 
-    /// A start leaves the marker of the clean stop before it. After a crash the next start believes it and recovers nothing: a torn
-    /// tail passes for damage, and a partition is offline.
+    /// Startup does not remove the clean shutdown marker. After a crash the next start skips recovery, a torn tail looks like corruption, and a
+    /// partition goes offline.
     KeepCleanMarker: on 1 [Unsynced, Progress],
 
-    /// A clean stop does not wait until the names of the files that it writes are durable. After a power cut at rest a log has no
-    /// producer snapshot, which says that it knew no producer: a retry is appended again.
+    /// A clean shutdown does not sync the directory entries of the files that it writes. After a later power loss a log has no producer
+    /// snapshot, which means that it had no producers: a retry is appended twice.
     TrustNamesAtStop: on 1 [Derived],
 
-    /// A clean stop sets its marker while checkpoints are still on their way. The next start believes those before them: deleted
-    /// records are back.
+    /// A clean shutdown writes its marker while checkpoints are still being written. The next start trusts the older checkpoints, and deleted
+    /// records return.
     MarkBeforeCheckpoints: on 1 [Derived],
 
-    /// A sync that covers the records of several segments of a log syncs the newest alone. What was acknowledged at the end of an
-    /// older one is gone after a power cut.
+    /// A sync that covers several segments of a log syncs only the newest. A power loss removes acknowledged records from the end of an older
+    /// one.
     SyncNewestSegmentAlone: on 1 [Unsynced],
 
-    /// Of a topic with `flush.ms` only the first flush comes in time: nobody notes that it is over. After a power cut records are
-    /// gone that are much older than that.
+    /// With `flush.ms`, only the first flush is on time, because its completion is not recorded. A power loss removes records that are much
+    /// older than the interval.
     ForgetFlushTimer: on 1 [Unsynced],
 
-    /// After a full disk has refused records, the next ones are written where those would have ended. Between them is a hole, which
-    /// passes for damage: the partition goes offline, or is cut there.
+    /// The write position is not reset after a full disk has rejected records. The hole before the next records looks like corruption: the
+    /// partition goes offline, or is truncated there.
     KeepPositionOfRefused: on 1 [Unsynced],
 
-    /// A segment that is rolled does not get its last entry of the time index. After a restart a lookup by time passes over its last
-    /// records, and they are deleted as if they were older.
+    /// A rolled segment lacks its last time index entry. After a restart, timestamp lookups skip its last records, and retention deletes them
+    /// early.
     LeaveLastTimeOut: on 1 [Derived],
 
-    /// The entries of the offset index point behind their batches. Who begins to read at such a batch finds the partition offline, as
-    /// if it were damaged.
+    /// Offset index entries point past their batches. A fetch that starts at such a batch takes the partition offline as corrupt.
     PointIndexBehindBatch: on 1 [Derived],
 
-    /// That a segment was removed is taken for durable when its files have their new names. After a power cut it is back, alone among
-    /// those that were removed: deleted records are served, and there is a hole behind them.
+    /// A segment's removal counts as durable as soon as its files are renamed. After a power loss that one segment returns: deleted records are
+    /// served, and a gap follows them.
     TrustRemovalOfSegment: on 1 [Unsynced],
 
-    /// A start goes by the name of the first segment and not by the checkpoint of log starts. Deleted records are back after a
-    /// restart.
+    /// Startup takes the log start offset from the first segment's name, not from the checkpoint. Deleted records return after a restart.
     RestoreDeletedRecords: on 1 [Undeleted],
 
-    /// Recovery does not bring the first record behind a producer snapshot, or of a log without one, into the state of its producer.
-    /// A retry of that record is appended again, or what follows it is out of sequence.
+    /// Recovery does not apply the first batch after a producer snapshot, or the first of a log without one, to the producer state. Its retry
+    /// is appended twice, or the next batch is out of sequence.
     SkipBatchAtProducerSnapshot: on 1 [Derived],
 
-    /// A producer expires by the oldest of its last batches. One that writes seldom is forgotten while it is at work: a retry is
-    /// appended again. It is known again with its next batch: only a retry or a snapshot in between shows it.
+    /// A producer expires by the oldest of its recent batches, so an active producer that writes rarely is forgotten, and a retry is appended
+    /// twice. Its next batch restores it, so only a retry or snapshot in between shows the bug.
     ExpireBusyProducer: on 1 [Derived, Duplicate],
 
-    /// Recovery that cuts a log leaves the files of the segments behind the cut. The log runs into them: the directory fails where a
-    /// new segment has the name of one, or the next start finds records in a place that is taken.
+    /// Recovery truncates a log but leaves the later segment files. The directory fails when a new segment has the name of one, or the next
+    /// start finds overlapping offsets.
     LeaveSegmentsBehindCut: on 1 [PollSkip],
 
-    /// Retention by size deletes until a log is smaller than `retention.bytes`, and not as long as that much is left. Records are
-    /// gone that should be there.
+    /// Retention by size deletes until the log is smaller than `retention.bytes`, instead of keeping at least that much.
     DeleteOneSegmentTooMany: on 1 [Lost],
 
-    /// Retention by time goes by the first record of a segment and not by the newest. Records are gone before their time.
+    /// Retention by time uses a segment's first timestamp instead of its maximum, and deletes records early.
     ExpireByFirstTimestamp: on 1 [Lost],
 
-    /// Retention ends its round at a log that was deleted. Partitions behind it keep records that should be gone, for as long as
-    /// nobody writes to them.
+    /// The retention check stops at a deleted log. The logs after it keep expired records for as long as they get no writes.
     StopRetentionAtDeletedLog: on 1 [Retained]
         missed "a topic with retention must be opened after one that is deleted, and then get no writes",
 
-    /// A fetch below the start of a log is served as long as the segment is there. Deleted records can be read.
+    /// A fetch below the log start offset is served as long as the segment exists, so deleted records can be read.
     ServeDeletedRecords: on 1 [Undeleted],
 
-    /// A lookup by time among recent records finds deleted ones, too. A consumer is sent to an offset that is out of range.
+    /// A timestamp lookup among recent records also finds deleted ones. The consumer gets an offset that is out of range.
     FindDeletedRecord: on 1 [TimestampLookup],
 
-    /// A truncation cuts the files of a log before it is noted that it does. After a power cut less is there than was promised, and
-    /// the partition is offline.
+    /// A truncation shortens the files before its intent is durable. After a power loss the log ends below its synced offset, and the partition
+    /// goes offline.
     CutBeforeNoted: on 3 [Progress],
 
-    /// What the durable frontier proved of a log before it was truncated still counts. After a crash the log seems to have lost what
-    /// was taken back, and is offline.
+    /// Frontier records from before a truncation still count. After a crash the truncated records seem lost, and the log goes offline.
     BelieveProofOfCut: on 3 [Progress],
 
-    /// A sync that began before a log was truncated vouches for what was appended since. That is gone after a power cut.
+    /// A sync that began before a truncation marks the records appended since as durable. A power loss removes them.
     VouchForLaterAppends: on 3 []
         missed "one sync must outlast a whole truncation, which has several syncs of its own",
 
-    /// A truncation leaves the producers as they are. What was taken back is refused as a duplicate when it comes again.
+    /// A truncation does not roll back the producer state. The retry of a truncated batch is taken for a duplicate.
     KeepProducersOfCut: on 3 [Derived],
 
     /// A start ignores the checksum of `log-start-offset-checkpoint`. A wrong digit deletes records, or takes the partition offline.
     TrustCheckpointDigits: on 1 [Lost, Progress],
 
-    /// Retention believes a time index that makes a fresh segment look old, and deletes the segment.
+    /// Retention trusts a time index that makes a fresh segment look old, and deletes the segment.
     TrustTimeIndex: on 1 [Lost],
 
     /// Retention runs whenever a segment rolls. Backdated records are deleted before a consumer can read them.

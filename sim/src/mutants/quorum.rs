@@ -1,69 +1,69 @@
 //! Known bugs of the metadata quorum and its snapshots.
 
 bank! {
-    /// A snapshot of the metadata says that it holds what was written to the log by then, and not what was committed. After a restart
-    /// topics are missing whose creation was answered; or the node finds a snapshot beyond the end of its log, and does not start.
+    /// A metadata snapshot is named after the log's written offset instead of the committed one. After a restart, acknowledged topics are
+    /// missing, or the snapshot is beyond the log end and the node cannot start.
     NameSnapshotTooFar: on 1 [Replay, NodeInvariant],
 
-    /// A snapshot of the metadata is made in the middle of a metadata transaction. (KIP-868.) It lacks what the transaction had
-    /// brought: the node cannot replay the rest, and does not start any more.
+    /// A metadata snapshot is taken in the middle of a metadata transaction. (KIP-868.) It lacks the transaction's first records, so the node
+    /// cannot replay the others and cannot start.
     SnapshotInTransaction: on 1 [Replay, NodeInvariant],
 
-    /// Snapshots of the metadata do not say which producer ids were given. After a restart a new producer gets the id of another, and
-    /// what it writes is acknowledged as a duplicate, or refused.
+    /// Metadata snapshots omit the allocated producer ids. After a restart two producers share an id, and the new one's batches are
+    /// acknowledged as duplicates or rejected.
     LeaveProducerIdsOut: on 1 [Replay],
 
-    /// Of the snapshots of the metadata the oldest stay, and the newest go. The metadata log is never trimmed again.
+    /// The oldest metadata snapshots are kept and the newest deleted. The metadata log is never trimmed again.
     KeepOldestSnapshots: on 1 [NodeInvariant]
         missed "no invariant bounds the size of the metadata log",
 
-    /// When a snapshot of the metadata is there, the log is deleted up to what is committed by then, and not up to the end of the
-    /// snapshot. Topics that came in between are gone after a restart, or the node does not start.
+    /// After a snapshot, the metadata log is deleted up to the high watermark instead of the snapshot's end. After a restart the topics created
+    /// in between are missing, or the node cannot start.
     DeleteBehindSnapshot: on 1 [NodeInvariant, Replay],
 
-    /// Replay of the metadata log begins one record behind the end of the snapshot. If a batch of one record is there, it is not
-    /// applied: a deleted topic is back, or a property has its former value.
+    /// Replay of the metadata log starts one offset after the snapshot's end, and skips a batch of one record there. A deleted topic returns,
+    /// or a property has its old value.
     SkipRecordBehindSnapshot: on 1 [Replay],
 
-    /// A controller votes for every candidate whose log is long enough, also for a second one in the same epoch. (Redpanda 9ff1818afd.)
-    /// Two controllers are active, and each writes its own history: if both hear of their votes before they hear of each other.
+    /// A controller votes for every candidate whose log is long enough, even for a second one in the same epoch. (Redpanda 9ff1818afd.) If both
+    /// get their votes before they learn of each other, two controllers are active and their logs diverge.
     VoteTwice: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Fencing],
 
-    /// A controller votes for candidates that lack what it has. What was committed is gone with the next leader.
+    /// A controller votes for a candidate whose log is behind its own. The next leader lacks committed records.
     VoteForShorterLog: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
 
-    /// A controller that stands for election takes the epoch that it is in. (KAFKA-10527.) Two lead in one epoch.
+    /// A candidate does not increment its epoch. (KAFKA-10527.) One epoch has two leaders.
     StandInSameEpoch: on 3 [LeaderEpoch, InconsistentOffset, Lost, Replay, Progress, Fencing],
 
-    /// A controller that copies the metadata log fetches on before it has synced, and so counts for what a power cut takes back.
+    /// A follower of the metadata log fetches again before it has synced, so the leader counts records that a power loss can remove.
     /// (KAFKA-10533.)
     FetchBeforeSync: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
 
-    /// The active controller counts what it has written itself, not what it has synced. A record is lost if a power cut takes it there,
-    /// and the two others elect a leader without the one that has it.
+    /// The quorum leader counts its own written offset instead of its synced one. A committed record is lost if the leader loses power and the
+    /// next leader is elected without the one follower that has it.
     CountOwnUnsynced: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant],
 
-    /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader may still
-    /// replace them, if it is elected before the first record of the new epoch is with a majority, too.
+    /// Records of an earlier epoch are committed as soon as a majority has them. (Raft, figure 8; KAFKA-12619.) Another leader can still
+    /// replace them, until a majority also has the first record of the new epoch.
     CommitEarlierEpoch: on 3 [InconsistentOffset, Lost, Replay, NodeInvariant, LeaderEpoch],
 
-    /// A controller decides as soon as it is elected, before it has replayed what others wrote. (KAFKA-17333.) It creates a topic that is
-    /// there, or does not know one.
+    /// A controller handles requests as soon as it is elected, before it has replayed its predecessors' records. (KAFKA-17333.) It creates a
+    /// topic that exists, or does not find one.
     DecideBeforeReplay: on 3 [Replay, NodeInvariant, Protocol],
 
-    /// A controller refuses without asking whether it is still the active one. One that was cut off does not know of a topic that is there,
-    /// or knows one that is not. Apache Kafka's does so, too.
+    /// A controller rejects a request without confirming that it is still the active one, as Apache Kafka's does. An isolated controller then
+    /// reports an existing topic as unknown, or a deleted one as existing.
     AnswerUnconfirmed: on 3 [Replay, Protocol]
         missed "the admin must ask both controllers in the second between the new one's election and the old one's resignation",
 
-    /// A controller that copies the metadata log takes for committed whatever it has copied. Another leader may replace it, if no other
-    /// controller had copied it when the old one died.
+    /// A follower of the metadata log treats every fetched record as committed. The next leader may replace such a record, if no other voter
+    /// had it when the old leader died.
     ReplayUncommitted: on 3 [InconsistentOffset, Replay, NodeInvariant],
 
-    /// A controller whose log differs from the leader's does not cut it, and asks again. It never has another record.
+    /// A controller whose log diverges from the leader's fetches again without truncating, and never catches up.
     KeepDivergingTail: on 3 [Progress],
 
-    /// A controller whose log ends before the leader's begins does not fetch the leader's snapshot. It never has another record.
+    /// A controller whose log ends below the leader's log start offset does not fetch the leader's snapshot, and never catches up.
     PassOverSnapshot: on 3 [Progress],
 
     /// A controller sends its vote before `quorum-state` is synced. (TigerBeetle 8df8ffe7a.) After a power cut it can vote again in that epoch.

@@ -1,16 +1,16 @@
 //! Known bugs of broker registration.
 
 bank! {
-    /// A replica whose broker may have lost records in a crash stays eligible to lead. (KIP-966, KAFKA-15586.) It is elected without what
-    /// was acknowledged.
+    /// A replica stays eligible to lead although its broker may have lost records in a crash. (KIP-966, KAFKA-15586.) It is elected without
+    /// acknowledged records.
     TrustUncleanStart: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed, Fencing],
 
-    /// A broker registers with the epoch of its former life though a log was damaged, or lost what was flushed loosely. (KIP-966.) It stays
-    /// eligible, and is elected without what was acknowledged.
+    /// A broker registers with its previous broker epoch although a log is corrupt or has lost unflushed records. (KIP-966.) It stays eligible,
+    /// and is elected without acknowledged records.
     ClaimFormerEpoch: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed],
 
-    /// A broker whose logs are whole says that it has lost nothing, without asking its list of incarnations: an earlier start may have
-    /// lost something, and died before it registered. (KIP-966.)
+    /// A broker with intact logs claims to have lost nothing, without checking its list of incarnations. An earlier incarnation may have lost
+    /// records and died before it registered. (KIP-966.)
     TrustWholeLogs: on 3 [Lost, InconsistentOffset, HighWatermarkRegressed]
         missed "a broker must lose loosely flushed records, die again before it registers, and still be eligible: one seed of some hundreds",
 

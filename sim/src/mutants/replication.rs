@@ -1,52 +1,55 @@
 //! Known bugs of partition replication.
 
 bank! {
-    /// A follower asks for more before what came is synced. Its leader counts it, and a power cut takes what was acknowledged.
+    /// A follower fetches again before it has synced. The leader counts the unsynced records, and a power loss removes acknowledged ones.
     CopyBeforeSync: on 3 [Lost, Damaged, InconsistentOffset],
 
-    /// A follower keeps what its leader does not have. (KIP-101, KAFKA-7164.) Its copy never goes on, or differs.
+    /// A follower keeps records that its leader does not have. (KIP-101, KAFKA-7164.) The replica stalls or diverges.
     KeepDivergingCopy: on 3 [Progress, Lost, InconsistentOffset],
 
-    /// A leader counts a follower whose log has parted from its own. (KAFKA-13141.)
+    /// A leader counts the fetch offset of a follower whose log has diverged. (KAFKA-13141.)
     CountDivergedCopy: on 3 [Lost, InconsistentOffset, Damaged],
 
-    /// A leader asks for a follower in sync that lacks committed records. (KAFKA-7128.)
+    /// A leader adds a follower to the ISR that lacks committed records. (KAFKA-7128.)
     JoinTooEarly: on 3 [Lost, InconsistentOffset, Damaged],
 
-    /// A leader commits what its followers have not synced. (KIP-101.)
+    /// A leader commits records that its followers have not synced. (KIP-101.)
     CommitWithoutFollowers: on 3 [Lost, InconsistentOffset, Damaged],
 
-    /// A follower cuts its copy back to its own high watermark when the leader changes. (KIP-101.) It may lead next, without what lies between.
+    /// A follower truncates to its own high watermark when the leader changes. (KIP-101.) If it leads next, it lacks the committed records
+    /// above that offset.
     CutToHighWatermark: on 3 [Lost, InconsistentOffset, Damaged],
 
-    /// A follower takes the end that a new leader tells for where the logs part, whatever epoch that is of. (KIP-279.)
+    /// A follower takes the end offset in the leader's response for the point of divergence, and ignores its epoch. (KIP-279.)
     CutWithoutEpoch: on 3 [Lost, InconsistentOffset, Progress],
 
-    /// A follower does not tell the leader's epoch that it knows: one that was deposed answers it. (KIP-320, KAFKA-9338.)
+    /// A follower omits the current leader epoch from its fetches, so a deposed leader serves them. (KIP-320, KAFKA-9338.)
     FetchWithoutEpoch: on 3 [Lost, InconsistentOffset, Damaged, Fencing],
 
-    /// A new leader writes down its epoch with the first record only. (KAFKA-7415.) Who asks where an epoch without records ended is misled.
+    /// A new leader records its epoch only with the first append. (KAFKA-7415.) It then reports a wrong end offset for an epoch without
+    /// records.
     ForgetEmptyEpochs: on 3 [Lost, InconsistentOffset, Progress, LeaderEpoch],
 
-    /// A leader does not wait for a replica that may be in sync by now. (KIP-497.) It may lead next, without what was acknowledged.
+    /// The high watermark does not wait for a replica whose addition to the ISR is in flight. (KIP-497.) That replica may lead next, without
+    /// acknowledged records.
     CommitWithoutJoining: on 3 [Lost, InconsistentOffset, Damaged, Isr, Progress],
 
-    /// A follower takes over the leader's high watermark before it has cut what the leader does not have. (KAFKA-14704.)
+    /// A follower adopts the leader's high watermark before it has truncated its diverging records. (KAFKA-14704.)
     BelieveBeforeCut: on 3 [Lost, InconsistentOffset, AboveHighWatermark, HighWatermarkRegressed],
 
-    /// A follower does not tell the epoch of its last record: the leader cannot see that the logs have parted. (KAFKA-15510.)
+    /// A follower omits the last fetched epoch, so the leader cannot detect divergence. (KAFKA-15510.)
     ForgetLastEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
-    /// A follower takes records of a later epoch than the one that it asked in. (KAFKA-18723.)
+    /// A follower appends batches of a later leader epoch than that of its fetch. (KAFKA-18723.)
     TakeLaterEpoch: on 3 [InconsistentOffset, Lost, Progress],
 
-    /// A broker keeps a replica that was moved to others, and goes on leading it.
+    /// A broker keeps leading a partition that was reassigned to other brokers.
     LeadWhatHasMoved: on 3 [Late, Lost, InconsistentOffset, Damaged, Unsynced, Replay],
 
-    /// A leader takes any refusal of an in-sync set for a definite one, also that of a request whose first copy was taken.
+    /// A leader treats every AlterPartition error as final, even that of a retry whose first attempt succeeded.
     SettleAtAnyRefusal: on 3 [Lost, InconsistentOffset, Damaged],
 
-    /// A former leader asks the new one from behind records that it has not synced: they pass for safe.
+    /// A former leader fetches from its log end before it has synced, so the new leader counts unsynced records as durable.
     FollowBeforeSync: on 3 [Lost, InconsistentOffset, Damaged]
         missed "a deposed leader's sync must outlast the election and its first fetch: one seed of some hundreds",
 

@@ -7,32 +7,31 @@ bank! {
     /// Consumers read up to the log end, not to the high watermark.
     ServeAboveHighWatermark: on 1 [AboveHighWatermark],
 
-    /// Of a client that has gone, nothing more is appended, not even the request in work.
+    /// When a client disconnects, even the Produce request that is in progress is dropped.
     DropRequestInWork: on 1 []
         missed "no client can know what became of a batch without a response",
 
-    /// Of a client that has gone, what stands behind the first answer that cannot be sent is appended, too.
+    /// When a client disconnects, the requests after the first undeliverable response are still appended.
     AppendBehindLostAnswer: on 1 []
         missed "no client can know what became of a batch without a response",
 
-    /// A fetch tells the end of the log as high watermark. A consumer sees a lag that it cannot make up for, and after a power cut
-    /// the high watermark is lower than it was.
+    /// A fetch reports the log end offset as the high watermark. A consumer sees a lag that it cannot close, and after a power loss the high
+    /// watermark moves back.
     TellLogEnd: on 1 [Unsynced],
 
-    /// ListOffsets tells consumers the end of the log, not the high watermark. One that begins there has skipped what takes the place
-    /// of records that a power cut took.
+    /// ListOffsets returns the log end offset to consumers instead of the high watermark. A consumer that starts there skips the records that
+    /// replace those lost in a power loss.
     ListLogEnd: on 1 [Unsynced],
 
-    /// What the partitions of a fetch bring does not count towards its limit. Each brings as much as if it were alone: the answer is
-    /// larger than was asked for.
+    /// The bytes of each partition do not count towards the fetch's `max_bytes`, so the response exceeds that limit.
     ForgetSpentBytes: on 1 [Oversized],
 
-    /// A partition for which an answer had no room is not looked at again in its fetch session before something is written to it. Its
-    /// consumer waits for records that are there.
+    /// A fetch session does not revisit a partition that did not fit into a response, until its next append. The consumer waits for records
+    /// that are available.
     ForgetUnserved: on 1 [Late],
 
-    /// A fetch that waits in a session does not wake up for a partition that had nothing to tell when it came, and later ones do not
-    /// look there either. The consumer misses the record until the next is written.
+    /// A delayed fetch in a session does not wake for a partition that had no data when it arrived, and later fetches skip it too. The consumer
+    /// misses a record until the next one is written.
     SleepThroughQuietPartition: on 1 [Late],
 
     /// A throttled fetch marks the changed partitions of its session as reported, although its response is empty. The consumer misses
@@ -43,16 +42,15 @@ bank! {
     NoFollowerPrecedence: on 3 []
         missed "a follower without a session is only slower, which violates no invariant; a scenario shows it",
 
-    /// When several clients wait for the deletion of records of a partition, one is answered. The others are told after their time
-    /// that it has failed.
+    /// Of several DeleteRecords requests that wait on one partition, only one is completed. The others time out.
     WakeOneDeletion: on 1 []
         missed "the one simulated admin waits for each response before it asks again",
 
-    /// Whoever waits for a single record that a full disk refused is not told. It is acknowledged when another record has taken the
-    /// place.
+    /// A producer that waits for a single record is not notified when a full disk rejects it. It gets an acknowledgement when another record
+    /// takes that offset.
     KeepWaiterOfLostAppend: on 1 [Late],
 
-    /// A retry of a batch is acknowledged at once, although the batch is not durable yet. It is gone after a power cut.
+    /// The retry of a batch is acknowledged at once, although the original is not durable yet. A power loss removes it.
     AcknowledgeDuplicateAtOnce: on 1 [Unsynced],
 
     /// ListOffsets does not wait for the sync in flight. A sole replica returns an end offset below a write that it has acknowledged with `acks=1`.

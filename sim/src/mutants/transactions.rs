@@ -4,14 +4,15 @@ bank! {
     /// EndTxn of transaction version 2 keeps the producer epoch, so a late request acts on the next transaction. (KIP-890, part 2.)
     KeepEpochAcrossTransactions: on 1 [Atomicity, ExactlyOnce, Protocol],
 
-    /// A leader appends the first write of a transaction without asking the coordinator. A write that arrives after the abort opens a
-    /// transaction that hangs, or joins the next one. (KIP-890, part 1.)
+    /// A leader appends the first write of a transaction without verifying it with the coordinator. A write that arrives after the abort opens
+    /// a transaction that hangs, or joins the next one. (KIP-890, part 1.)
     SkipVerification: on 1 [Atomicity, ExactlyOnce, Progress],
 
     /// A leader appends a verified write although a marker has arrived since the verification began. (KAFKA-14884.)
     TrustStaleVerification: on 3 [Atomicity, ExactlyOnce, Progress],
 
-    /// The coordinator aborts a transaction without fencing its producer, which goes on and commits the rest. (KAFKA-5231, KAFKA-6119.)
+    /// The coordinator aborts a transaction without fencing its producer, which continues and commits the remaining writes. (KAFKA-5231,
+    /// KAFKA-6119.)
     AbortWithoutEpochBump: on 1 [Atomicity, ExactlyOnce, Protocol],
 
     /// A producer expires by the time of its last data batch, although a marker came later. (KAFKA-9144.)

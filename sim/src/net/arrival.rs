@@ -1,22 +1,22 @@
-//! What happens when a connect, bytes or a close arrive at the other end.
+//! Handles the arrival of connects, bytes and closes.
 
 use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::{CloseReason, ConnectError};
 
 use super::connection::Item;
 use super::{
-    CONNECT_TIMEOUT, ClientId, Host, MachineId, Net, NetEvent, Outcome, PORTS, Party, Side,
+    CONNECT_TIMEOUT, ClientId, Endpoint, Host, MachineId, Net, NetEvent, Outcome, PORTS, Side,
     ToClient, ToNode,
 };
 use crate::choice::Choices;
 
 impl Net {
-    /// Something is due.
-    pub fn happens(&mut self, now: u64, event: NetEvent, choices: &mut Choices, out: &mut Outcome) {
+    /// Handles an event that is due.
+    pub fn handle(&mut self, now: u64, event: NetEvent, choices: &mut Choices, out: &mut Outcome) {
         match event {
             NetEvent::Syn(conn) => self.syn(now, conn, choices, out),
-            NetEvent::Answered(conn) => self.answered(conn, out),
-            NetEvent::Unanswered(conn) => self.unanswered(now, conn, choices, out),
+            NetEvent::ConnectResult(conn) => self.connect_result(conn, out),
+            NetEvent::ConnectTimeout(conn) => self.connect_timeout(now, conn, choices, out),
             NetEvent::Deliver(conn, side) => self.deliver(now, conn, side, out),
             NetEvent::Sent(conn, side) => self.sent(conn, side, out),
             NetEvent::Lingered(conn, side) => self.lingered(conn, side, out),
@@ -25,87 +25,93 @@ impl Net {
 
     fn syn(&mut self, now: u64, conn: ConnId, choices: &mut Choices, out: &mut Outcome) {
         if let Some(at) = self.next_syn(now, conn) {
-            let target = self.conns[&conn].listener.party;
+            let target = self.conns[&conn].listener.endpoint;
             return out.later.push((at, target, NetEvent::Syn(conn)));
         }
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
-        let Party::Node(machine) = connection.listener.party else {
+        let Endpoint::Node(machine) = connection.listener.endpoint else {
             return;
         };
-        let back = connection.way(Side::Opener);
+        let back = connection.direction(Side::Opener);
         let listener = PORTS.iter().position(|port| *port == connection.port);
         match (self.hosts[machine].1, listener) {
-            _ if connection.refused.is_some() => {}
+            _ if connection.connect_error.is_some() => {}
             (Host::Listening, Some(listener)) => {
                 connection.listener.open = true;
                 let port = 30_000 + conn.0 % 30_000;
                 let peer = match back.to {
-                    Party::Client(client) => format!("10.0.0.{}:{port}", client + 1),
-                    Party::Node(machine) => format!("10.0.1.{}:{port}", machine + 1),
+                    Endpoint::Client(client) => format!("10.0.0.{}:{port}", client + 1),
+                    Endpoint::Node(machine) => format!("10.0.1.{}:{port}", machine + 1),
                 };
                 let listener = ListenerId(u16::try_from(listener).unwrap_or(0));
                 out.nodes
                     .push((machine, ToNode::Opened(conn, listener, peer)));
             }
             (Host::Listening | Host::Closed, _) => {
-                connection.refused = Some(ConnectError::Refused);
+                connection.connect_error = Some(ConnectError::ConnectionRefused);
             }
             (Host::Off, _) => {
-                connection.refused = Some(ConnectError::TimedOut);
+                connection.connect_error = Some(ConnectError::TimedOut);
                 let at = now + CONNECT_TIMEOUT;
-                out.later.push((at, back.to, NetEvent::Answered(conn)));
+                out.later.push((at, back.to, NetEvent::ConnectResult(conn)));
                 return;
             }
         }
         let clogged = self.clogged_until(back);
-        let there = self.clogged_until(back.turned());
+        let there = self.clogged_until(back.reversed());
         let at = (now + self.delay(now, back, choices)).max(clogged);
         if let Some(connection) = self.conns.get_mut(&conn) {
-            connection.listener.coming.clogged_until = there;
-            connection.opener.coming.clogged_until = clogged;
-            // What the node sends at once travels behind the answer.
-            connection.opener.coming.last = at;
+            connection.listener.incoming.clogged_until = there;
+            connection.opener.incoming.clogged_until = clogged;
+            // Bytes that the listener sends at once must arrive after the connect's result.
+            connection.opener.incoming.last = at;
         }
-        out.later.push((at, back.to, NetEvent::Answered(conn)));
+        out.later.push((at, back.to, NetEvent::ConnectResult(conn)));
     }
 
-    fn answered(&mut self, conn: ConnId, out: &mut Outcome) {
+    fn connect_result(&mut self, conn: ConnId, out: &mut Outcome) {
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
-        let (refused, waits) = (connection.refused, connection.opener.open);
-        match connection.opener.party {
-            Party::Client(client) if waits => {
-                let event = match refused {
+        let (error, waits) = (connection.connect_error, connection.opener.open);
+        match connection.opener.endpoint {
+            Endpoint::Client(client) if waits => {
+                let event = match error {
                     Some(_) => ToClient::Failed,
                     None => ToClient::Connected,
                 };
                 out.clients.push((client, conn, event));
             }
-            Party::Node(machine) => {
-                if let Some(token) = connection.asked.take().filter(|_| waits) {
-                    let event = match refused {
+            Endpoint::Node(machine) => {
+                if let Some(token) = connection.connect_token.take().filter(|_| waits) {
+                    let event = match error {
                         Some(why) => ToNode::ConnectFailed(token, why),
                         None => ToNode::Connected(token, connection.opener.conn),
                     };
                     out.nodes.push((machine, event));
                 }
             }
-            Party::Client(_) => {}
+            Endpoint::Client(_) => {}
         }
-        if refused.is_some() {
+        if error.is_some() {
             self.conns.remove(&conn);
         }
     }
 
-    fn unanswered(&mut self, now: u64, conn: ConnId, choices: &mut Choices, out: &mut Outcome) {
+    fn connect_timeout(
+        &mut self,
+        now: u64,
+        conn: ConnId,
+        choices: &mut Choices,
+        out: &mut Outcome,
+    ) {
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
-        let (Some(token), Party::Node(machine)) =
-            (connection.asked.take(), connection.opener.party)
+        let (Some(token), Endpoint::Node(machine)) =
+            (connection.connect_token.take(), connection.opener.endpoint)
         else {
             return;
         };
@@ -128,9 +134,9 @@ impl Net {
         };
         let (end, _) = connection.ends(side);
         end.sent_due = false;
-        let bytes = taken - end.told;
-        end.told = taken;
-        if let Party::Node(machine) = end.party
+        let bytes = taken - end.reported;
+        end.reported = taken;
+        if let Endpoint::Node(machine) = end.endpoint
             && bytes > 0
             && end.open
         {
@@ -138,20 +144,20 @@ impl Net {
         }
     }
 
-    /// The node is done with a connection that it closed; what it had sent is still delivered.
+    /// Ends a node's wait on a connection that it has closed. The bytes that it has sent are still delivered.
     fn lingered(&mut self, conn: ConnId, side: Side, out: &mut Outcome) {
         let Some(connection) = self.conns.get_mut(&conn) else {
             return;
         };
         let (end, other) = connection.ends(side);
-        if let Party::Node(machine) = end.party
+        if let Endpoint::Node(machine) = end.endpoint
             && end.open
             && end.closing
         {
             end.forgotten = true;
-            let nobody = !other.open;
-            connection.ends_at(side, machine, CloseReason::Asked, out);
-            if nobody {
+            let is_peer_closed = !other.open;
+            connection.ends_at(side, machine, CloseReason::CoreClosed, out);
+            if is_peer_closed {
                 self.conns.remove(&conn);
             }
         }
@@ -163,10 +169,10 @@ impl Net {
                 return;
             };
             let (end, _) = connection.ends(side);
-            if end.paused && !end.reads_on {
+            if end.paused && !end.is_pause_late {
                 return;
             }
-            if let Party::Node(machine) = end.party
+            if let Endpoint::Node(machine) = end.endpoint
                 && !end.paused
                 && end.open
                 && !end.closing
@@ -174,29 +180,29 @@ impl Net {
             {
                 // One frame at a time: the node may pause between any two.
                 out.nodes.push((machine, ToNode::Frame(end.conn, frame)));
-                if !end.held.is_empty() || !end.coming.queue.is_empty() {
+                if !end.held.is_empty() || !end.incoming.queue.is_empty() {
                     out.later
-                        .push((now, end.party, NetEvent::Deliver(conn, side)));
+                        .push((now, end.endpoint, NetEvent::Deliver(conn, side)));
                 }
                 return;
             }
-            let clogged_until = end.coming.clogged_until;
+            let clogged_until = end.incoming.clogged_until;
             if clogged_until > now {
                 out.later
-                    .push((clogged_until, end.party, NetEvent::Deliver(conn, side)));
-                end.reads_on &= !end.paused;
+                    .push((clogged_until, end.endpoint, NetEvent::Deliver(conn, side)));
+                end.is_pause_late &= !end.paused;
                 return;
             }
-            if end.coming.queue.front().is_none_or(|(at, _)| *at > now) {
-                end.reads_on &= !end.paused;
+            if end.incoming.queue.front().is_none_or(|(at, _)| *at > now) {
+                end.is_pause_late &= !end.paused;
                 return;
             }
-            let Some((_, item)) = end.coming.queue.pop_front() else {
+            let Some((_, item)) = end.incoming.queue.pop_front() else {
                 return;
             };
-            match end.party {
-                Party::Node(machine) => self.at_node(now, (conn, side), machine, item, out),
-                Party::Client(client) => self.at_client(now, conn, client, item, out),
+            match end.endpoint {
+                Endpoint::Node(machine) => self.at_node(now, (conn, side), machine, item, out),
+                Endpoint::Client(client) => self.at_client(now, conn, client, item, out),
             }
         }
     }
@@ -221,16 +227,16 @@ impl Net {
             Item::Data(_) if end.closing => return,
             Item::Data(bytes) => {
                 other.arrived += bytes.len() as u64;
-                match end.cut(&bytes) {
-                    Ok(()) => return self.tell_sent(now, (conn, side.other()), out),
+                match end.decode_frames(&bytes) {
+                    Ok(()) => return self.schedule_sent(now, (conn, side.other()), out),
                     Err(reason) => reason,
                 }
             }
-            Item::Fin | Item::Reset if end.closing && joins_nodes => CloseReason::Asked,
+            Item::Fin | Item::Reset if end.closing && joins_nodes => CloseReason::CoreClosed,
             Item::Fin => CloseReason::PeerClosed,
             Item::Reset => CloseReason::Failed,
         };
-        match connection.asked.take_if(|_| side == Side::Opener) {
+        match connection.connect_token.take_if(|_| side == Side::Opener) {
             // The node still waits for its connect, and knows no connection that could close.
             Some(token) => {
                 connection.opener.open = false;
@@ -242,10 +248,10 @@ impl Net {
         let (end, other) = connection.ends(side);
         if other.open {
             end.forgotten = true;
-            other.coming.queue.clear();
-            other.coming.queue.push_back((0, Item::Reset));
-            let (at, event) = (other.coming.last, NetEvent::Deliver(conn, side.other()));
-            out.later.push((at, other.party, event));
+            other.incoming.queue.clear();
+            other.incoming.queue.push_back((0, Item::Reset));
+            let (at, event) = (other.incoming.last, NetEvent::Deliver(conn, side.other()));
+            out.later.push((at, other.endpoint, event));
         } else {
             self.conns.remove(&conn);
         }
@@ -269,17 +275,17 @@ impl Net {
                 }
                 connection.listener.arrived += bytes.len() as u64;
                 out.clients.push((client, conn, ToClient::Bytes(bytes)));
-                self.tell_sent(now, (conn, Side::Listener), out);
+                self.schedule_sent(now, (conn, Side::Listener), out);
             }
             Item::Fin | Item::Reset => {
                 if connection.opener.open {
                     out.clients.push((client, conn, ToClient::Closed));
                 }
-                if let Party::Node(machine) = connection.listener.party
+                if let Endpoint::Node(machine) = connection.listener.endpoint
                     && connection.listener.open
                 {
                     let reason = match connection.listener.closing {
-                        true => CloseReason::Asked,
+                        true => CloseReason::CoreClosed,
                         false => CloseReason::Failed,
                     };
                     connection.ends_at(Side::Listener, machine, reason, out);

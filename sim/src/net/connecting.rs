@@ -1,10 +1,10 @@
-//! What delays a node's connection attempt: a slow DNS lookup, and SYNs that get no response.
+//! Delays of a node's connection attempt: slow DNS lookups, and SYNs that get no response.
 
 use std::collections::BTreeMap;
 
 use trialog_core::ids::ConnId;
 
-use super::{Host, MachineId, Net, Party, Side};
+use super::{Endpoint, Host, MachineId, Net, Side};
 use crate::client::SECOND;
 
 /// The production driver sends a new SYN at this interval, in nanoseconds.
@@ -23,7 +23,8 @@ impl Net {
     /// Until `until`, each DNS lookup of `machine` takes `delay` nanoseconds. Returns the connections that it has opened.
     pub fn slow_lookups(&mut self, machine: MachineId, until: u64, delay: u64) -> Vec<ConnId> {
         self.lookups.machines.insert(machine, (until, delay));
-        let is_outgoing = |conn: &ConnId| self.conns[conn].opener.party == Party::Node(machine);
+        let is_outgoing =
+            |conn: &ConnId| self.conns[conn].opener.endpoint == Endpoint::Node(machine);
         self.open(true).filter(is_outgoing).collect()
     }
 
@@ -44,16 +45,16 @@ impl Net {
     /// When a node's connection attempt is tried again, if it cannot get through now.
     pub(super) fn next_syn(&self, now: u64, conn: ConnId) -> Option<u64> {
         let connection = self.conns.get(&conn)?;
-        let way = connection.way(Side::Listener);
-        let (Party::Node(_), Party::Node(target)) = (way.from, way.to) else {
+        let direction = connection.direction(Side::Listener);
+        let (Endpoint::Node(_), Endpoint::Node(target)) = (direction.from, direction.to) else {
             return None;
         };
         let resolved = self.lookups.in_flight.get(&conn).copied().unwrap_or(0);
         let passable = match self.hosts[target].1 {
             Host::Off => u64::MAX,
             Host::Listening | Host::Closed => self
-                .clogged_until(way)
-                .max(self.clogged_until(way.turned())),
+                .clogged_until(direction)
+                .max(self.clogged_until(direction.reversed())),
         };
         let ready = resolved.max(passable);
         (ready > now).then(|| ready.min(now + SYN_INTERVAL))

@@ -1,6 +1,6 @@
-//! One connection: two ends, and what travels towards each.
+//! One connection: its two ends, and the items in flight towards each.
 //!
-//! Owns what the operating systems and drivers of both sides keep of it; never decides when something arrives.
+//! Holds the state of both sides' operating systems and drivers. It never decides when an item arrives.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use trialog_core::ids::ConnId;
 use trialog_core::io::{CloseReason, ConnectError, FRAME_LIMIT_UNTRUSTED, Token};
 use trialog_core::wire::FrameDecoder;
 
-use super::{MachineId, Outcome, Party, Side, ToNode, Way};
+use super::{Endpoint, LinkDirection, MachineId, Outcome, Side, ToNode};
 
 #[derive(Clone, Debug)]
 pub(super) enum Item {
@@ -18,7 +18,7 @@ pub(super) enum Item {
     Reset,
 }
 
-/// What travels in one direction.
+/// The items in flight in one direction, each with its arrival time.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pipe {
     pub(super) queue: VecDeque<(u64, Item)>,
@@ -26,53 +26,53 @@ pub(super) struct Pipe {
     pub(super) clogged_until: u64,
 }
 
-/// What one side keeps of a connection. Clients read what comes, as it comes: they cut no frames, and count nothing.
+/// One side's state. A client reads raw bytes as they arrive, without framing or byte counts.
 #[derive(Clone, Debug)]
 pub(super) struct End {
-    pub(super) party: Party,
-    /// What its node calls the connection.
+    pub(super) endpoint: Endpoint,
+    /// This side's id for the connection.
     pub(super) conn: ConnId,
-    pub(super) coming: Pipe,
-    /// It knows of the connection, and has not heard of its end. A client has not closed it.
+    pub(super) incoming: Pipe,
+    /// This side knows the connection and has not seen it end. For a client: it has not closed it.
     pub(super) open: bool,
-    /// The node asked to close it: no frame reaches it any more.
+    /// The node has requested a close, and receives no more frames.
     pub(super) closing: bool,
-    /// The machine has no memory of it.
+    /// The machine has no state for the connection.
     pub(super) forgotten: bool,
     pub(super) decoder: FrameDecoder,
     pub(super) held: VecDeque<Bytes>,
     pub(super) paused: bool,
-    /// Whoever reads it has not heard of the pause yet.
-    pub(super) reads_on: bool,
-    /// Bytes that the node sent, that the other side has read, and that the node knows to have left.
-    pub(super) given: u64,
+    /// The pause has not taken effect yet: items that have already arrived are still read.
+    pub(super) is_pause_late: bool,
+    /// Bytes that the node has sent. The other side has read `arrived` of them, and the node was notified of `reported`.
+    pub(super) sent: u64,
     pub(super) arrived: u64,
-    pub(super) told: u64,
+    pub(super) reported: u64,
     pub(super) sent_due: bool,
 }
 
 impl End {
-    pub(super) fn new(party: Party, conn: ConnId) -> End {
+    pub(super) fn new(endpoint: Endpoint, conn: ConnId) -> End {
         End {
-            party,
+            endpoint,
             conn,
-            coming: Pipe::default(),
+            incoming: Pipe::default(),
             open: false,
             closing: false,
             forgotten: false,
             decoder: FrameDecoder::new(FRAME_LIMIT_UNTRUSTED),
             held: VecDeque::new(),
             paused: false,
-            reads_on: false,
-            given: 0,
+            is_pause_late: false,
+            sent: 0,
             arrived: 0,
-            told: 0,
+            reported: 0,
             sent_due: false,
         }
     }
 
-    /// Cuts bytes into frames.
-    pub(super) fn cut(&mut self, bytes: &[u8]) -> Result<(), CloseReason> {
+    /// Decodes bytes, and queues the complete frames in `held`.
+    pub(super) fn decode_frames(&mut self, bytes: &[u8]) -> Result<(), CloseReason> {
         self.decoder.push(bytes);
         loop {
             match self.decoder.next_frame() {
@@ -89,9 +89,9 @@ pub(super) struct Connection {
     pub(super) opener: End,
     pub(super) listener: End,
     pub(super) port: u16,
-    /// The node that opens it waits for the answer.
-    pub(super) asked: Option<Token>,
-    pub(super) refused: Option<ConnectError>,
+    /// The token of a node's connect, until its result is delivered.
+    pub(super) connect_token: Option<Token>,
+    pub(super) connect_error: Option<ConnectError>,
 }
 
 impl Connection {
@@ -110,20 +110,20 @@ impl Connection {
         }
     }
 
-    /// The way that leads to this side.
-    pub(super) fn way(&self, to: Side) -> Way {
-        Way {
-            from: self.end(to.other()).party,
-            to: self.end(to).party,
+    /// The direction towards this side.
+    pub(super) fn direction(&self, to: Side) -> LinkDirection {
+        LinkDirection {
+            from: self.end(to.other()).endpoint,
+            to: self.end(to).endpoint,
         }
     }
 
-    /// Is it one between nodes?
+    /// Whether it connects two nodes.
     pub(super) fn joins_nodes(&self) -> bool {
-        matches!(self.opener.party, Party::Node(_))
+        matches!(self.opener.endpoint, Endpoint::Node(_))
     }
 
-    /// The node of this side hears of the end, and before that what came whole.
+    /// Notifies this side's node that the connection has ended, after any complete frames that it has not read.
     pub(super) fn ends_at(
         &mut self,
         side: Side,

@@ -1,43 +1,43 @@
-//! Connections between nodes keep the contract of `core::io` on both sides; nodes are played by the tests.
+//! Connections between nodes keep the contract of `core::io` on both sides. The tests act as the nodes.
 
 use std::collections::BTreeMap;
 
-use trialog_core::io::Room;
+use trialog_core::io::Component;
 
 use super::*;
 
 const MS: u64 = 1_000_000;
 const TOKEN: Token = Token {
-    room: Room::Quorum,
+    component: Component::Quorum,
     slot: 1,
     generation: 0,
 };
-/// The ports of clients and of controllers, as the listeners of a node.
+/// The controller listener, which is a node's second.
 const CONTROLLER: ListenerId = ListenerId(1);
 
-/// Two machines, whose nodes do nothing by themselves, and what reached them.
-struct Stage {
+/// Two machines with passive nodes, and the inputs that those have received.
+struct Fixture {
     net: Net,
     choices: Choices,
     now: u64,
     due: BTreeMap<(u64, u64), NetEvent>,
     sequence: u64,
-    heard: Vec<(MachineId, ToNode)>,
+    received: Vec<(MachineId, ToNode)>,
 }
 
-impl Stage {
-    fn new() -> Stage {
+impl Fixture {
+    fn new() -> Fixture {
         let names = ["node-1", "node-2"].map(str::to_owned);
         let mut net = Net::new(names.into(), Vec::new());
         net.process_started(0);
         net.process_started(1);
-        Stage {
+        Fixture {
             net,
             choices: Choices::new(1),
             now: 0,
             due: BTreeMap::new(),
             sequence: 0,
-            heard: Vec::new(),
+            received: Vec::new(),
         }
     }
 
@@ -48,21 +48,21 @@ impl Stage {
             self.sequence += 1;
             self.due.insert((at.max(self.now), self.sequence), event);
         }
-        self.heard.extend(out.nodes);
+        self.received.extend(out.nodes);
     }
 
-    /// What nodes hear in so many milliseconds, but for words of bytes that have left.
+    /// Advances the time by `ms`, and returns the nodes' inputs except `Sent`.
     fn pass(&mut self, ms: u64) -> Vec<(MachineId, ToNode)> {
         let end = self.now + ms * MS;
         while let Some(first) = self.due.first_entry().filter(|next| next.key().0 <= end) {
             self.now = first.key().0;
             let event = first.remove();
-            self.act(|net, now, choices, out| net.happens(now, event, choices, out));
+            self.act(|net, now, choices, out| net.handle(now, event, choices, out));
         }
         self.now = end;
-        let mut heard = std::mem::take(&mut self.heard);
-        heard.retain(|(_, what)| !matches!(what, ToNode::Sent(..)));
-        heard
+        let mut received = std::mem::take(&mut self.received);
+        received.retain(|(_, what)| !matches!(what, ToNode::Sent(..)));
+        received
     }
 
     /// The first node connects.
@@ -73,16 +73,16 @@ impl Stage {
         });
     }
 
-    /// A connection between the controllers: how the first node names it, and how the second one does.
+    /// Connects the controllers, and returns the first and the second node's ids for the connection.
     fn connected(&mut self) -> (ConnId, ConnId) {
         self.connects("node-2", 9093);
-        let heard = self.pass(10);
+        let received = self.pass(10);
         let [
             (1, ToNode::Opened(theirs, CONTROLLER, _)),
             (0, ToNode::Connected(TOKEN, mine)),
-        ] = heard.as_slice()
+        ] = received.as_slice()
         else {
-            panic!("{heard:?}");
+            panic!("{received:?}");
         };
         (*mine, *theirs)
     }
@@ -116,120 +116,122 @@ fn failed(why: ConnectError) -> Vec<(MachineId, ToNode)> {
 
 #[test]
 fn frames_go_both_ways_and_in_order() {
-    let mut stage = Stage::new();
-    let (mine, theirs) = stage.connected();
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
     assert_ne!(mine, theirs);
-    stage.sends(mine, b"vote");
-    stage.sends(mine, b"fetch");
+    fixture.sends(mine, b"vote");
+    fixture.sends(mine, b"fetch");
     assert_eq!(
-        stage.pass(10),
+        fixture.pass(10),
         [frame(1, theirs, b"vote"), frame(1, theirs, b"fetch")]
     );
-    stage.sends(theirs, b"granted");
-    assert_eq!(stage.pass(10), [frame(0, mine, b"granted")]);
+    fixture.sends(theirs, b"granted");
+    assert_eq!(fixture.pass(10), [frame(0, mine, b"granted")]);
 }
 
 #[test]
 fn a_connect_that_fails_says_why() {
-    let mut stage = Stage::new();
-    stage.connects("node-3", 9093);
-    assert_eq!(stage.pass(10), failed(ConnectError::Unresolved));
-    stage.connects("node-2", 9094);
-    assert_eq!(stage.pass(10), failed(ConnectError::Refused));
-    stage.ends(1, false);
-    stage.connects("node-2", 9093);
-    assert_eq!(stage.pass(10), failed(ConnectError::Refused));
-    stage.ends(1, true);
-    stage.connects("node-2", 9093);
-    assert_eq!(stage.pass(9_000), []);
-    assert_eq!(stage.pass(2_000), failed(ConnectError::TimedOut));
-    assert_eq!(stage.pass(60_000), []);
+    let mut fixture = Fixture::new();
+    fixture.connects("node-3", 9093);
+    assert_eq!(fixture.pass(10), failed(ConnectError::Unresolved));
+    fixture.connects("node-2", 9094);
+    assert_eq!(fixture.pass(10), failed(ConnectError::ConnectionRefused));
+    fixture.ends(1, false);
+    fixture.connects("node-2", 9093);
+    assert_eq!(fixture.pass(10), failed(ConnectError::ConnectionRefused));
+    fixture.ends(1, true);
+    fixture.connects("node-2", 9093);
+    assert_eq!(fixture.pass(9_000), []);
+    assert_eq!(fixture.pass(2_000), failed(ConnectError::TimedOut));
+    assert_eq!(fixture.pass(60_000), []);
 }
 
 #[test]
-fn a_node_that_closes_is_answered_and_its_peer_hears_everything_before() {
-    let mut stage = Stage::new();
-    let (mine, theirs) = stage.connected();
-    stage.sends(mine, b"last");
-    stage.act(|net, now, choices, out| net.node_closes(now, mine, choices, out));
-    stage.sends(mine, b"too late");
+fn a_close_completes_after_the_peer_has_received_all_frames() {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    fixture.sends(mine, b"last");
+    fixture.act(|net, now, choices, out| net.node_closes(now, mine, choices, out));
+    fixture.sends(mine, b"too late");
     assert_eq!(
-        stage.pass(1_000),
+        fixture.pass(1_000),
         [
             frame(1, theirs, b"last"),
             closed(1, theirs, CloseReason::PeerClosed),
-            closed(0, mine, CloseReason::Asked),
+            closed(0, mine, CloseReason::CoreClosed),
         ]
     );
-    // Where nothing answers, the close is over all the same.
-    let (mine, theirs) = stage.connected();
-    stage.ends(0, true);
-    stage.act(|net, now, choices, out| net.node_closes(now, theirs, choices, out));
+    // The close completes even if the peer does not respond.
+    let (mine, theirs) = fixture.connected();
+    fixture.ends(0, true);
+    fixture.act(|net, now, choices, out| net.node_closes(now, theirs, choices, out));
     assert_eq!(
-        stage.pass(1_000),
-        [closed(1, theirs, CloseReason::Asked)],
+        fixture.pass(1_000),
+        [closed(1, theirs, CloseReason::CoreClosed)],
         "{mine:?} is gone with its machine"
     );
 }
 
 #[test]
-fn a_killed_process_is_heard_of_and_a_power_cut_is_not() {
-    let mut stage = Stage::new();
-    let (mine, _) = stage.connected();
-    stage.ends(1, false);
-    assert_eq!(stage.pass(10), [closed(0, mine, CloseReason::Failed)]);
-    stage.net.process_started(1);
-    let (mine, _) = stage.connected();
-    stage.ends(1, true);
-    stage.sends(mine, b"anybody there?");
-    assert_eq!(stage.pass(60_000), []);
+fn a_crash_resets_connections_and_a_power_cut_does_not() {
+    let mut fixture = Fixture::new();
+    let (mine, _) = fixture.connected();
+    fixture.ends(1, false);
+    assert_eq!(fixture.pass(10), [closed(0, mine, CloseReason::Failed)]);
+    fixture.net.process_started(1);
+    let (mine, _) = fixture.connected();
+    fixture.ends(1, true);
+    fixture.sends(mine, b"anybody there?");
+    assert_eq!(fixture.pass(60_000), []);
     // The machine that came back knows no such connection.
-    stage.net.process_started(1);
-    stage.sends(mine, b"and now?");
-    assert_eq!(stage.pass(10), [closed(0, mine, CloseReason::Failed)]);
+    fixture.net.process_started(1);
+    fixture.sends(mine, b"and now?");
+    assert_eq!(fixture.pass(10), [closed(0, mine, CloseReason::Failed)]);
 }
 
 #[test]
-fn a_connect_under_way_finds_whoever_listens_when_it_arrives() {
-    let mut stage = Stage::new();
-    stage.connects("node-2", 9093);
-    stage.ends(1, true);
-    stage.net.process_started(1);
-    let heard = stage.pass(10);
+fn a_connect_in_flight_reaches_a_restarted_listener() {
+    let mut fixture = Fixture::new();
+    fixture.connects("node-2", 9093);
+    fixture.ends(1, true);
+    fixture.net.process_started(1);
+    let received = fixture.pass(10);
     let [
         (1, ToNode::Opened(theirs, ..)),
         (0, ToNode::Connected(_, mine)),
-    ] = heard.as_slice()
+    ] = received.as_slice()
     else {
-        panic!("{heard:?}");
+        panic!("{received:?}");
     };
-    stage.sends(*mine, b"hello");
-    assert_eq!(stage.pass(10), [frame(1, *theirs, b"hello")]);
+    fixture.sends(*mine, b"hello");
+    assert_eq!(fixture.pass(10), [frame(1, *theirs, b"hello")]);
 }
 
 #[test]
-fn a_clogged_way_holds_what_goes_there_and_nothing_else() {
-    let mut stage = Stage::new();
-    let (mine, theirs) = stage.connected();
-    let way = Way {
-        from: Party::Node(0),
-        to: Party::Node(1),
+fn a_clog_stalls_only_one_direction() {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    let direction = LinkDirection {
+        from: Endpoint::Node(0),
+        to: Endpoint::Node(1),
     };
-    stage.net.clog(way, 5_000 * MS);
-    stage.sends(mine, b"there");
-    stage.sends(theirs, b"back");
-    assert_eq!(stage.pass(100), [frame(0, mine, b"back")]);
-    stage.act(|net, now, _, out| net.unclog(now, out));
-    assert_eq!(stage.pass(1), [frame(1, theirs, b"there")]);
-    // Both sides learn in the end of a connect whose answer does not arrive.
-    stage.net.slow(way.turned(), 60_000 * MS, 600_000 * MS);
-    stage.connects("node-2", 9093);
-    let heard = stage.pass(9_000);
-    let [(1, ToNode::Opened(theirs, ..))] = heard.as_slice() else {
-        panic!("{heard:?}");
+    fixture.net.clog(direction, 5_000 * MS);
+    fixture.sends(mine, b"there");
+    fixture.sends(theirs, b"back");
+    assert_eq!(fixture.pass(100), [frame(0, mine, b"back")]);
+    fixture.act(|net, now, _, out| net.unclog(now, out));
+    assert_eq!(fixture.pass(1), [frame(1, theirs, b"there")]);
+    // Both sides eventually learn of a connect whose result does not arrive.
+    fixture
+        .net
+        .slow(direction.reversed(), 60_000 * MS, 600_000 * MS);
+    fixture.connects("node-2", 9093);
+    let received = fixture.pass(9_000);
+    let [(1, ToNode::Opened(theirs, ..))] = received.as_slice() else {
+        panic!("{received:?}");
     };
     assert_eq!(
-        stage.pass(2_000),
+        fixture.pass(2_000),
         [
             failed(ConnectError::TimedOut),
             vec![closed(1, *theirs, CloseReason::Failed)],
@@ -239,37 +241,39 @@ fn a_clogged_way_holds_what_goes_there_and_nothing_else() {
 }
 
 #[test]
-fn what_sets_out_on_a_slow_way_comes_later() {
-    let mut stage = Stage::new();
-    let (mine, theirs) = stage.connected();
-    let way = Way {
-        from: Party::Node(0),
-        to: Party::Node(1),
+fn a_slow_direction_delays_its_frames() {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    let direction = LinkDirection {
+        from: Endpoint::Node(0),
+        to: Endpoint::Node(1),
     };
-    stage.net.slow(way, stage.now + 1_000 * MS, 300 * MS);
-    stage.sends(mine, b"slow");
-    stage.sends(theirs, b"quick");
-    assert_eq!(stage.pass(149), [frame(0, mine, b"quick")]);
-    assert_eq!(stage.pass(9_000), [frame(1, theirs, b"slow")]);
+    fixture
+        .net
+        .slow(direction, fixture.now + 1_000 * MS, 300 * MS);
+    fixture.sends(mine, b"slow");
+    fixture.sends(theirs, b"quick");
+    assert_eq!(fixture.pass(149), [frame(0, mine, b"quick")]);
+    assert_eq!(fixture.pass(9_000), [frame(1, theirs, b"slow")]);
 }
 
 #[test]
 fn a_reset_reaches_both_nodes() {
-    let mut stage = Stage::new();
-    let (mine, theirs) = stage.connected();
-    assert_eq!(stage.net.open(true).count(), 1);
-    stage.sends(mine, b"lost");
-    stage.act(|net, now, choices, out| {
+    let mut fixture = Fixture::new();
+    let (mine, theirs) = fixture.connected();
+    assert_eq!(fixture.net.open(true).count(), 1);
+    fixture.sends(mine, b"lost");
+    fixture.act(|net, now, choices, out| {
         net.reset(now, theirs, choices, out);
     });
-    let mut heard = stage.pass(10);
-    heard.sort_by_key(|(machine, _)| *machine);
+    let mut received = fixture.pass(10);
+    received.sort_by_key(|(machine, _)| *machine);
     assert_eq!(
-        heard,
+        received,
         [
             closed(0, mine, CloseReason::Failed),
             closed(1, theirs, CloseReason::Failed),
         ]
     );
-    assert_eq!(stage.net.open(true).count(), 0);
+    assert_eq!(fixture.net.open(true).count(), 0);
 }

@@ -3,19 +3,19 @@
 use serde::{Deserialize, Serialize};
 use trialog_core::config::Config;
 
-use crate::check::{Checker, GroupNo, GroupRules, TopicNo, Tp};
+use crate::check::{Checker, GroupNo, GroupRules, TopicNo, TopicPartition};
 use crate::client::admin::{self, Admin, NewTopic};
 use crate::client::consumer::{self, Consumer};
 use crate::client::group::assignor::Strategy;
 use crate::client::group::fuzzer::{self, GroupFuzzer};
 use crate::client::group::{self, GroupConsumer, Protocol};
+use crate::client::misbehaving::MisbehavingClient;
 use crate::client::pipeline::reader::Reader;
 use crate::client::pipeline::writer::Writer;
 use crate::client::pipeline::{Pipeline, Role};
 use crate::client::producer::{self, Producer};
 use crate::client::quota_admin::{self, FETCH, PRODUCE, QuotaAdmin, REQUEST};
 use crate::client::replication_admin::{self, ReplicationAdmin};
-use crate::client::stranger::Stranger;
 use crate::client::{Client, Profile};
 use crate::net::ClientId;
 use crate::text::Nanos;
@@ -152,8 +152,8 @@ impl Clients {
             .retain_mut(|group| any_left(&mut group.members, |member| !ids.contains(&member.id)));
     }
 
-    pub(super) fn retain_partitions(&mut self, keep: impl Fn(&Tp) -> bool) {
-        let keep_topic = |&topic: &TopicNo| keep(&Tp { topic, index: 0 });
+    pub(super) fn retain_partitions(&mut self, keep: impl Fn(&TopicPartition) -> bool) {
+        let keep_topic = |&topic: &TopicNo| keep(&TopicPartition { topic, index: 0 });
         self.producers.retain_mut(|producer| {
             producer.trimmed_topics.retain(keep_topic);
             any_left(&mut producer.partitions, &keep)
@@ -230,7 +230,7 @@ impl Clients {
         for client in &self.malformed {
             clients.push((
                 client.id,
-                Client::Stranger(Stranger::new(client.interval.0)),
+                Client::Misbehaving(MisbehavingClient::new(client.interval.0)),
             ));
         }
         for settings in &self.quota_admins {
@@ -289,14 +289,14 @@ impl Group {
     fn rules(&self, config: &Config) -> GroupRules {
         GroupRules {
             expires: offsets_expire(config),
-            is_modern: self.protocols.contains(&GroupProtocol::Consumer),
+            uses_consumer_protocol: self.protocols.contains(&GroupProtocol::Consumer),
             is_mixed: self.protocols.len() > 1,
         }
     }
 
     fn build(&self, member: &Member, config: &Config) -> Client {
         let protocols = self.protocols.iter().map(|protocol| match protocol {
-            GroupProtocol::Consumer => Protocol::Modern,
+            GroupProtocol::Consumer => Protocol::Consumer,
             GroupProtocol::Range => Protocol::Classic(vec![Strategy::Range]),
             GroupProtocol::RoundRobin => Protocol::Classic(vec![Strategy::RoundRobin]),
             GroupProtocol::RoundRobinOrRange => {

@@ -13,7 +13,7 @@ use crate::trace::printable;
 /// The longest list of topics or clients.
 const COUNT_MAX: u64 = 99;
 
-/// What is wrong with a plan.
+/// An error in a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanError {
     /// The path of the field, such as `faults[2].node`; empty for the whole plan.

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::check::Tp;
-use crate::client::{number_in, topic_name};
+use crate::check::TopicPartition;
+use crate::client::{topic_name, topic_number};
 use crate::faults::{Family, Fault};
 use crate::net::ClientId;
 use crate::text::{Nanos, lookup, scalar, serde_as_text};
@@ -17,7 +17,7 @@ use crate::text::{Nanos, lookup, scalar, serde_as_text};
 pub struct PlannedFault {
     /// Unique in the plan. It keys the fault's random details, such as the byte to corrupt.
     pub id: u64,
-    /// What happens.
+    /// The kind of fault.
     pub kind: Fault,
     /// When it is injected, or starts to wait for its trigger.
     pub at: When,
@@ -63,9 +63,9 @@ pub enum NodeTarget {
     /// The broker that leads the most replicated partitions.
     Busiest,
     /// The leader of a partition.
-    Leader(Tp),
+    Leader(TopicPartition),
     /// The first replica of a partition that is not its leader.
-    Follower(Tp),
+    Follower(TopicPartition),
 }
 
 /// A state that is too short or rare for a random time to hit.
@@ -201,14 +201,14 @@ impl fmt::Display for NodeTarget {
 
 serde_as_text!(When, NodeTarget);
 
-pub(super) fn partition_name(tp: Tp) -> String {
+pub(super) fn partition_name(tp: TopicPartition) -> String {
     format!("{}-{}", topic_name(tp.topic), tp.index)
 }
 
-fn parse_partition(name: &str) -> Result<Tp, String> {
+fn parse_partition(name: &str) -> Result<TopicPartition, String> {
     let tp = name.rsplit_once('-').and_then(|(topic, index)| {
-        Some(Tp {
-            topic: number_in(topic)?,
+        Some(TopicPartition {
+            topic: topic_number(topic)?,
             index: index.parse().ok()?,
         })
     });
@@ -217,14 +217,14 @@ fn parse_partition(name: &str) -> Result<Tp, String> {
     })
 }
 
-impl Serialize for Tp {
+impl Serialize for TopicPartition {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         output.serialize_str(&partition_name(*self))
     }
 }
 
-impl<'de> Deserialize<'de> for Tp {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Tp, D::Error> {
+impl<'de> Deserialize<'de> for TopicPartition {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<TopicPartition, D::Error> {
         parse_partition(&scalar(input)?).map_err(serde::de::Error::custom)
     }
 }

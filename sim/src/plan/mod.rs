@@ -59,7 +59,7 @@ pub struct Plan {
         serialize_with = "mutant_name"
     )]
     pub mutant: Option<Mutant>,
-    /// What must hold besides the invariants.
+    /// Conditions that must hold besides the invariants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<Expect>,
     /// The number of nodes.
@@ -88,7 +88,7 @@ pub enum Expect {
     NoLoss,
 }
 
-/// What a run must do to count as passed.
+/// The minimum activity for a run to count as passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Minimum {

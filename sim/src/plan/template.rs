@@ -1,4 +1,4 @@
-//! What a user fixes about a run, and the order in which a seed draws the rest.
+//! The settings that a user fixes for a run, and the order in which a seed draws the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ pub struct Template {
     pub duration: Option<Nanos>,
     /// A known bug to enable.
     pub mutant: Option<Mutant>,
-    /// What must hold besides the invariants.
+    /// Conditions that must hold besides the invariants.
     pub expect: Option<Expect>,
     /// A complete broker configuration: properties that it omits keep their defaults.
     pub config: Option<Properties>,

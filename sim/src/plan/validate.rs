@@ -14,7 +14,7 @@ use super::{
     CLIENT_IDS, Cluster, NodeTarget, Plan, PlanError, PlannedFault, Properties,
     TRANSACTION_TIMEOUT_MS_MAX, When, is_node_specific,
 };
-use crate::check::{TopicNo, Tp};
+use crate::check::{TopicNo, TopicPartition};
 use crate::client::admin::{EXTRA_TOPICS, NewTopic};
 use crate::client::group::fuzzer;
 use crate::client::pipeline::Pipeline;
@@ -125,10 +125,10 @@ pub(super) fn cluster(cluster: &Cluster, nodes: usize) -> Checked {
         .into_iter()
         .flatten()
     {
-        let least = if name.ends_with("_bytes") { 1000 } else { 1 };
+        let min = if name.ends_with("_bytes") { 1000 } else { 1 };
         field
             .get("sizes")
-            .within(name, size.as_u64().unwrap_or(0), least..=1 << 40)?;
+            .within(name, size.as_u64().unwrap_or(0), min..=1 << 40)?;
     }
     Ok(())
 }
@@ -139,7 +139,7 @@ pub(super) fn properties(properties: &Properties, cluster: &Cluster) -> Result<C
     for name in properties.keys() {
         field.require(name, !is_node_specific(name), "the simulator sets ids, roles, racks, listeners and directories itself, and uses no credentials; see `nodes` and `cluster`")?;
         if Config::is_unknown(name) {
-            let problem = unknown::tell(name).replacen(" is ignored", "", 1);
+            let problem = unknown::warning(name).replacen(" is ignored", "", 1);
             return Err(field.error(format_args!("{problem} (expected a broker property; a plan sets acks and other client settings under `clients`)")));
         }
     }
@@ -434,13 +434,18 @@ fn topic_ids(field: &Field<'_>, name: &str, ids: &[TopicNo], plan: &Plan) -> Che
     })
 }
 
-fn partitions(field: &Field<'_>, name: &str, partitions: &[Tp], plan: &Plan) -> Checked {
+fn partitions(
+    field: &Field<'_>,
+    name: &str,
+    partitions: &[TopicPartition],
+    plan: &Plan,
+) -> Checked {
     field.require(
         name,
         !partitions.is_empty(),
         "expected at least one partition",
     )?;
-    let known: BTreeSet<Tp> = plan
+    let known: BTreeSet<TopicPartition> = plan
         .topics
         .iter()
         .flat_map(NewTopic::all_partitions)

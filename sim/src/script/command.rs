@@ -1,35 +1,35 @@
-//! The lines of a story: what may stand there, and what it means.
+//! The commands of a scenario: their grammar and their execution.
 //!
-//! Owns the grammar and its limits: what a line asks for is bounded before anything happens.
+//! Owns the grammar and its limits: every argument is bounded before anything runs.
 
 use std::collections::BTreeMap;
 
 use trialog_core::mutant::Mutant;
 
-use crate::client::caller::{Call, Copies, Writer};
+use crate::client::caller::{Call, Placement, Writer};
 use crate::disk::stall::Stall;
-use crate::disk::{Cut, KINDS};
+use crate::disk::{KINDS, PowerLoss};
 use crate::faults::Fault;
 use crate::machine::{CHUNK, Target, root_at};
 use crate::net::MachineId;
 use crate::plan::DynamicQuorum;
 use crate::world::World;
 
-/// What else than operations that may fail can be told to take its time.
+/// The operations that `hold` accepts, besides those that `fail` accepts.
 const HELD: [&str; 3] = ["list", "unlink", CHUNK];
-/// Nothing sleeps or stands still for more milliseconds: ten minutes.
+/// The maximum sleep or pause, in milliseconds: ten minutes.
 const SPAN_MAX: u64 = 600_000;
-/// Timestamps and their steps are no further from 1970, in milliseconds, so that they can be added up.
+/// The maximum magnitude of a timestamp or its step, in milliseconds, so that their sums cannot overflow.
 const TIMESTAMP_MAX: u64 = 1 << 42;
-/// In stories of several nodes a topic is not created with more partitions.
+/// The maximum partition count of a new topic in a cluster.
 const PARTITIONS_MAX: i32 = 1000;
-/// No more bytes are kept in memory.
+/// The maximum argument of `memory`, in bytes.
 const MEMORY_MAX: u64 = 1 << 40;
 
-/// One line of a story.
+/// One line of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Order {
-    /// Where it happens, if the story says so.
+pub(super) struct Statement {
+    /// The machine given with `on NODE`, if any.
     on: Option<MachineId>,
     command: Command,
 }
@@ -38,35 +38,35 @@ pub(super) struct Order {
 enum Command {
     Call(Call),
     Send(Call),
-    Answer,
+    Response,
     HangUp,
-    /// These machines; of none that are named all, and they start again at once.
-    Fault(Fault, Cut, Vec<MachineId>),
+    /// A fault on these machines. An empty list means all of them, and they restart at once.
+    Fault(Fault, PowerLoss, Vec<MachineId>),
     Stop(Vec<MachineId>),
     Start(Vec<MachineId>),
-    /// The same, and nobody waits until they serve.
+    /// Like `Start`, but does not wait until they serve.
     Boot(Vec<MachineId>),
     Sleep(u64),
     Fail(Target),
-    NoRoom(String),
+    NoSpace(String),
     Hold(Target),
     SlowWork,
     Memory(u64),
     Batches(usize),
     Transaction,
-    Rot(String, usize),
+    Corrupt(String, usize),
     /// Lists the directories of the partition with this name.
     Directories(String),
     Full(bool),
     Contended,
     /// `None` ends the stall.
     Stall(Option<Stall>),
-    /// A new world with so many log directories: `/data/0`, which has the metadata log, and so on.
+    /// A new world with this many log directories: `/data/0`, which has the metadata log, and so on.
     LogDirs(usize),
     /// A new cluster.
     Nodes {
         nodes: usize,
-        /// The first so many nodes have that role.
+        /// How many nodes, from the first on, are controllers.
         controllers: usize,
         log_dirs: usize,
         quorum: Option<DynamicQuorum>,
@@ -81,7 +81,7 @@ enum Command {
     Voters,
     Election,
     Pause(MachineId, u64),
-    CutOff(MachineId, Option<MachineId>),
+    Isolate(MachineId, Option<MachineId>),
     Heal,
     Settle,
     BackUp(MachineId),
@@ -89,14 +89,14 @@ enum Command {
     /// Deletes a file of the metadata log on these machines.
     RemoveFile(String, Vec<MachineId>),
     Survivors,
-    Copies(String, i32),
+    Replicas(String, i32),
     Sessions((String, i32)),
     Lead((String, i32), i32),
 }
 
-impl Order {
-    /// Understands a line in a world of so many nodes.
-    pub(super) fn parse(line: &str, nodes: usize) -> Result<Order, String> {
+impl Statement {
+    /// Parses a line for a world of `nodes` nodes.
+    pub(super) fn parse(line: &str, nodes: usize) -> Result<Statement, String> {
         let unknown = || format!("cannot parse `{}`", line.trim());
         let words: Vec<&str> = line.split_whitespace().collect();
         let (on, words) = match words.as_slice() {
@@ -104,20 +104,20 @@ impl Order {
             words => (None, words),
         };
         let command = parse(words, nodes).ok_or_else(unknown)?;
-        if on.is_none() && nodes > 1 && command.is_about_a_machine() {
+        if on.is_none() && nodes > 1 && command.needs_a_machine() {
             let line = line.trim();
             return Err(format!("this command needs a node: write `on 2 {line}`"));
         }
-        if on.is_some() && !command.is_about_a_machine() && !command.is_a_call() {
+        if on.is_some() && !command.needs_a_machine() && !command.is_a_call() {
             return Err(format!(
                 "`{}` cannot be used with `on NODE`",
                 words.join(" ")
             ));
         }
-        Ok(Order { on, command })
+        Ok(Statement { on, command })
     }
 
-    /// How many nodes there are from here on, if it begins a new world.
+    /// The new node count, if the command starts a new world.
     pub(super) fn nodes(&self) -> Option<usize> {
         match self.command {
             Command::LogDirs(_) => Some(1),
@@ -126,11 +126,11 @@ impl Order {
         }
     }
 
-    /// Lets it happen, and tells what came of it.
+    /// Runs the command, and returns its output.
     ///
     /// # Errors
-    /// It begins a world whose nodes do not take their configuration.
-    pub(super) fn happen(
+    /// The command starts a world whose nodes reject their configuration.
+    pub(super) fn execute(
         self,
         world: &mut World,
         mutant: Option<Mutant>,
@@ -147,14 +147,14 @@ impl Order {
         Ok(match self.command {
             Command::Call(call) => world.script_call(on, call),
             Command::Send(call) => world.script_send(on, call),
-            Command::Answer => world.script_answer(),
+            Command::Response => world.script_response(),
             Command::HangUp => world.script_hang_up(),
-            Command::Fault(fault, cut, machines) if machines.is_empty() => {
-                world.script_fault(&all, fault, cut);
+            Command::Fault(fault, loss, machines) if machines.is_empty() => {
+                world.script_fault(&all, fault, loss);
                 world.script_start(&all)
             }
-            Command::Fault(fault, cut, machines) => {
-                world.script_fault(&machines, fault, cut);
+            Command::Fault(fault, loss, machines) => {
+                world.script_fault(&machines, fault, loss);
                 "down".to_owned()
             }
             Command::Stop(machines) => world.script_stop(&named(machines)),
@@ -162,13 +162,13 @@ impl Order {
             Command::Boot(machines) => world.script_boot(&named(machines)),
             Command::Sleep(ms) => world.script_sleep(ms),
             Command::Fail(target) => world.script_fail(machine, target),
-            Command::NoRoom(what) => world.script_no_room(machine, what),
+            Command::NoSpace(what) => world.script_no_space(machine, what),
             Command::Hold(target) => world.script_hold(machine, target),
             Command::SlowWork => world.script_slow_work(machine),
             Command::Transaction => world.script_transaction(machine),
             Command::Batches(records) => world.script_batches(machine, records),
             Command::Memory(hot_bytes) => world.script_memory(machine, hot_bytes),
-            Command::Rot(dir, at) => world.script_rot(machine, &dir, at),
+            Command::Corrupt(dir, at) => world.script_corrupt(machine, &dir, at),
             Command::Directories(dir) => world.script_directories(machine, &dir),
             Command::Full(full) => world.script_full(machine, full),
             Command::Stall(stall) => world.script_stall(machine, stall),
@@ -193,13 +193,13 @@ impl Order {
                 off,
             } => {
                 let counts = (nodes, controllers);
-                let (new, told) =
+                let (new, output) =
                     World::with_controllers(mutant, counts, log_dirs, quorum, &properties, off)?;
                 *world = new;
-                told
+                output
             }
             Command::Pause(machine, ms) => world.script_pause(machine, ms),
-            Command::CutOff(machine, from) => world.script_cut_off(machine, from),
+            Command::Isolate(machine, from) => world.script_isolate(machine, from),
             Command::BackUp(machine) => {
                 world.back_up(machine);
                 "backed up".to_owned()
@@ -215,30 +215,30 @@ impl Order {
             Command::Heal => world.script_heal(),
             Command::Settle => world.script_settle(),
             Command::Sessions((topic, index)) => world.script_sessions(&topic, index),
-            Command::Copies(topic, index) => world.script_copies(&topic, index),
+            Command::Replicas(topic, index) => world.script_replicas(&topic, index),
             Command::Lead(tp, node) => world.script_lead(tp, node),
         })
     }
 }
 
 impl Command {
-    fn is_about_a_machine(&self) -> bool {
+    fn needs_a_machine(&self) -> bool {
         match self {
             Command::Fail(_)
-            | Command::NoRoom(_)
+            | Command::NoSpace(_)
             | Command::Hold(_)
             | Command::SlowWork
             | Command::Memory(_)
             | Command::Batches(_)
             | Command::Transaction
-            | Command::Rot(..)
+            | Command::Corrupt(..)
             | Command::Directories(_)
             | Command::Full(_)
             | Command::Stall(_)
             | Command::Contended => true,
             Command::Call(_)
             | Command::Send(_)
-            | Command::Answer
+            | Command::Response
             | Command::HangUp
             | Command::Fault(..)
             | Command::Stop(_)
@@ -251,14 +251,14 @@ impl Command {
             | Command::Voters
             | Command::Election
             | Command::Pause(..)
-            | Command::CutOff(..)
+            | Command::Isolate(..)
             | Command::Heal
             | Command::Settle
             | Command::BackUp(_)
             | Command::DestroyDisks(..)
             | Command::RemoveFile(..)
             | Command::Survivors
-            | Command::Copies(..)
+            | Command::Replicas(..)
             | Command::Sessions(_)
             | Command::Lead(..) => false,
         }
@@ -288,9 +288,9 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             tp: partition(tp)?,
             from: from.strip_prefix("from=")?.parse().ok()?,
         }),
-        ["offset", tp, wanted] => call(Call::Offset {
+        ["offset", tp, query] => call(Call::Offset {
             tp: partition(tp)?,
-            timestamp: match *wanted {
+            timestamp: match *query {
                 "earliest" => -2,
                 "latest" => -1,
                 "greatest" => -3,
@@ -322,50 +322,54 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             }),
             _ => None,
         },
-        ["answer"] => Some(Command::Answer),
+        ["answer"] => Some(Command::Response),
         ["hang", "up"] => Some(Command::HangUp),
         ["crash", machines @ ..] => {
-            let machines = several(machines, nodes)?;
-            Some(Command::Fault(Fault::ProcessCrash, Cut::Lose, machines))
+            let machines = machine_list(machines, nodes)?;
+            Some(Command::Fault(
+                Fault::ProcessCrash,
+                PowerLoss::Lose,
+                machines,
+            ))
         }
         ["power", "cut", machines @ .., "keeps", "all"] => {
-            let machines = several(machines, nodes)?;
-            Some(Command::Fault(Fault::PowerCut, Cut::Keep, machines))
+            let machines = machine_list(machines, nodes)?;
+            Some(Command::Fault(Fault::PowerCut, PowerLoss::Keep, machines))
         }
         ["power", "cut", machines @ ..] => {
-            let machines = several(machines, nodes)?;
-            Some(Command::Fault(Fault::PowerCut, Cut::Lose, machines))
+            let machines = machine_list(machines, nodes)?;
+            Some(Command::Fault(Fault::PowerCut, PowerLoss::Lose, machines))
         }
-        ["stop", machines @ ..] => Some(Command::Stop(several(machines, nodes)?)),
-        ["boot", machines @ ..] if nodes > 1 => Some(Command::Boot(several(machines, nodes)?)),
-        ["start", machines @ ..] => Some(Command::Start(several(machines, nodes)?)),
+        ["stop", machines @ ..] => Some(Command::Stop(machine_list(machines, nodes)?)),
+        ["boot", machines @ ..] if nodes > 1 => Some(Command::Boot(machine_list(machines, nodes)?)),
+        ["start", machines @ ..] => Some(Command::Start(machine_list(machines, nodes)?)),
         ["sleep", length] => Some(Command::Sleep(span(length)?)),
         ["rot", tp, at] => {
             let (topic, index) = partition(tp)?;
             let at = at.strip_prefix("byte=")?.parse().ok()?;
-            Some(Command::Rot(format!("{topic}-{index}"), at))
+            Some(Command::Corrupt(format!("{topic}-{index}"), at))
         }
         ["disk", "full"] => Some(Command::Full(true)),
         ["disk", "has", "room"] => Some(Command::Full(false)),
         ["disk", "full", "to", "stay"] => Some(Command::Contended),
-        ["disk", how @ ("freezes" | "hangs"), place @ ..] => Some(Command::Stall(Some(Stall {
+        ["disk", how @ ("freezes" | "hangs"), location @ ..] => Some(Command::Stall(Some(Stall {
             blocks_syncs: *how == "hangs",
-            root: target(how, place)?.root,
+            root: target(how, location)?.root,
         }))),
         ["disk", "resumes"] => Some(Command::Stall(None)),
         ["log", "directories", count @ ("1" | "2" | "3")] => {
             Some(Command::LogDirs(count.parse().ok()?))
         }
-        ["fail", kind, place @ ..] if KINDS.contains(kind) => {
-            Some(Command::Fail(target(kind, place)?))
+        ["fail", kind, location @ ..] if KINDS.contains(kind) => {
+            Some(Command::Fail(target(kind, location)?))
         }
         ["no", "room", "for", file] if file.contains('/') => {
-            Some(Command::NoRoom((*file).to_owned()))
+            Some(Command::NoSpace((*file).to_owned()))
         }
-        ["hold", what, place @ ..]
+        ["hold", what, location @ ..]
             if what.contains('/') || KINDS.contains(what) || HELD.contains(what) =>
         {
-            Some(Command::Hold(target(what, place)?))
+            Some(Command::Hold(target(what, location)?))
         }
         ["slow", "work"] => Some(Command::SlowWork),
         ["wait", "for", "transaction"] => Some(Command::Transaction),
@@ -377,7 +381,7 @@ fn parse(words: &[&str], nodes: usize) -> Option<Command> {
             Some(Command::Memory(bytes.filter(|bytes| *bytes <= MEMORY_MAX)?))
         }
         ["nodes", count @ ("3" | "4" | "5"), options @ ..] => cluster(count.parse().ok()?, options),
-        words if nodes > 1 => of_several(words, nodes),
+        words if nodes > 1 => cluster_command(words, nodes),
         _ => None,
     }
 }
@@ -419,9 +423,9 @@ fn cluster(nodes: usize, options: &[&str]) -> Option<Command> {
     })
 }
 
-/// Which operations: `WHAT`, or `WHAT in PATH` with the path of a log directory.
-fn target(what: &str, place: &[&str]) -> Option<Target> {
-    let root = match place {
+/// Parses the operations to target: `WHAT`, or `WHAT in PATH` with the path of a log directory.
+fn target(what: &str, location: &[&str]) -> Option<Target> {
+    let root = match location {
         [] => None,
         ["in", path] => Some(root_at(path)?),
         _ => return None,
@@ -445,9 +449,9 @@ fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
             Some(("acks", number)) => acks = number.parse().ok()?,
             Some(("at", ms)) => timestamp = milliseconds(ms)?,
             Some(("step", ms)) => step = milliseconds(ms)?,
-            Some(("by", who)) => {
+            Some(("by", producer)) => {
                 // by=ID/EPOCH/SEQUENCE
-                let mut parts = who.split('/');
+                let mut parts = producer.split('/');
                 writer = Some(Writer {
                     producer_id: parts.next()?.parse().ok()?,
                     epoch: parts.next()?.parse().ok()?,
@@ -468,8 +472,8 @@ fn produce(tp: (String, i32), options: &[&str]) -> Option<Command> {
     }))
 }
 
-/// What happens between nodes alone.
-fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
+/// Parses the commands that only a cluster has.
+fn cluster_command(words: &[&str], nodes: usize) -> Option<Command> {
     let destroy = |node, fault| Some(Command::DestroyDisks(machine(node, nodes)?, fault));
     let call = |call| Some(Command::Call(call));
     match words {
@@ -491,10 +495,10 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         }),
         ["feature", name, level] => call(Call::Feature((*name).to_owned(), level.parse().ok()?)),
         ["pause", node, length] => Some(Command::Pause(machine(node, nodes)?, span(length)?)),
-        ["cut", "off", node] => Some(Command::CutOff(machine(node, nodes)?, None)),
+        ["cut", "off", node] => Some(Command::Isolate(machine(node, nodes)?, None)),
         ["cut", "off", node, "from", other] if node != other => {
             let other = Some(machine(other, nodes)?);
-            Some(Command::CutOff(machine(node, nodes)?, other))
+            Some(Command::Isolate(machine(node, nodes)?, other))
         }
         ["controller"] => call(Call::Controller),
         ["coordinator", group] => call(Call::Coordinator((*group).to_owned())),
@@ -518,7 +522,7 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
             machines @ ..,
         ] => Some(Command::RemoveFile(
             (*name).to_owned(),
-            several(machines, nodes)?,
+            machine_list(machines, nodes)?,
         )),
         ["survivors"] => Some(Command::Survivors),
         ["wipe", node] => destroy(node, Fault::DisksWiped),
@@ -535,27 +539,27 @@ fn of_several(words: &[&str], nodes: usize) -> Option<Command> {
         ["sessions", tp] => Some(Command::Sessions(partition(tp)?)),
         ["copies", tp] => {
             let (topic, index) = partition(tp)?;
-            Some(Command::Copies(topic, index))
+            Some(Command::Replicas(topic, index))
         }
         _ => None,
     }
 }
 
-/// `create TOPIC PARTITIONS [on=1,2,3/2,3,1 | replicas=N] [PROPERTY=VALUE...]`. Of several nodes each has a replica and leads its share, where
-/// the story says nothing else.
+/// `create TOPIC PARTITIONS [on=1,2,3/2,3,1 | replicas=N] [PROPERTY=VALUE...]`. By default every node of a cluster has a replica of each
+/// partition, and the leaders are spread evenly.
 fn create(topic: &str, partitions: &str, options: &[&str], nodes: usize) -> Option<Command> {
     let partitions: i32 = partitions.parse().ok()?;
     if nodes > 1 && partitions > PARTITIONS_MAX {
         return None;
     }
     let count = usize::try_from(partitions).unwrap_or(0);
-    let mut copies = match nodes {
-        1 => Copies::Factor(1),
-        // The controller says what it thinks of that.
-        _ if count == 0 => Copies::Factor(1),
+    let mut placement = match nodes {
+        1 => Placement::ReplicationFactor(1),
+        // Leave the invalid count for the controller to reject.
+        _ if count == 0 => Placement::ReplicationFactor(1),
         nodes => {
             let replicas = |first| (0..nodes).map(move |nth| id((first + nth) % nodes));
-            Copies::On((0..count).map(|first| replicas(first).collect()).collect())
+            Placement::Manual((0..count).map(|first| replicas(first).collect()).collect())
         }
     };
     let mut configs = Vec::new();
@@ -564,21 +568,23 @@ fn create(topic: &str, partitions: &str, options: &[&str], nodes: usize) -> Opti
         match name.as_str() {
             "on" if nodes > 1 => {
                 let placed = value.split('/').map(ids).collect::<Option<Vec<_>>>()?;
-                copies = Copies::On(Some(placed).filter(|placed| placed.len() == count)?);
+                placement = Placement::Manual(Some(placed).filter(|placed| placed.len() == count)?);
             }
-            "replicas" if nodes > 1 => copies = Copies::Factor(value.parse().ok()?),
+            "replicas" if nodes > 1 => {
+                placement = Placement::ReplicationFactor(value.parse().ok()?)
+            }
             _ => configs.push((name, value)),
         }
     }
     Some(Command::Call(Call::Create {
         topic: topic.to_owned(),
         partitions,
-        copies,
+        placement,
         configs,
     }))
 }
 
-/// The machine of the node of this number.
+/// The machine of the node with this id.
 fn machine(node: &str, nodes: usize) -> Option<MachineId> {
     let node: usize = node.parse().ok()?;
     node.checked_sub(1).filter(|machine| *machine < nodes)
@@ -589,8 +595,8 @@ fn id(machine: MachineId) -> i32 {
     i32::try_from(machine + 1).unwrap_or(0)
 }
 
-/// The machines of several nodes, none of them named twice; where there is one node, it has no name.
-fn several(words: &[&str], nodes: usize) -> Option<Vec<MachineId>> {
+/// Parses a list of distinct nodes. In a world of one node the list must be empty.
+fn machine_list(words: &[&str], nodes: usize) -> Option<Vec<MachineId>> {
     let machines = words.iter().map(|node| machine(node, nodes));
     let machines = machines.collect::<Option<Vec<_>>>()?;
     let distinct = (1..machines.len()).all(|at| !machines[..at].contains(&machines[at]));

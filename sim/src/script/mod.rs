@@ -1,7 +1,7 @@
-//! Scripted scenarios: stories about one node or a cluster of three to five, with what it answered under each block of lines.
+//! Scripted scenarios: commands for one node or a cluster of three to five, with the expected output under each block.
 //!
 //! ```text
-//! # What acks=all acknowledged survives a power cut.
+//! # Records acknowledged with acks=all survive a power cut.
 //! create t 1
 //! produce t-0 acks=all a b
 //! power cut
@@ -15,7 +15,7 @@
 //! high watermark 2
 //! ```
 //!
-//! Owns the reading of stories and what they are held to; the world lets them happen. [`COMMANDS`] says what can stand there.
+//! Owns the parsing of scenarios and the comparison of their output; the world executes them. [`COMMANDS`] lists the commands.
 
 mod command;
 
@@ -23,18 +23,18 @@ use trialog_core::mutant::Mutant;
 
 use crate::client::SECOND;
 use crate::world::World;
-use command::Order;
+use command::Statement;
 
-/// What ends the commands of a block. Their answers follow, up to an empty line.
-const ANSWERS: &str = "----";
-/// A story has no more commands.
+/// Ends the commands of a block. Their expected output follows, up to an empty line.
+const SEPARATOR: &str = "----";
+/// The maximum number of commands in a scenario.
 const COMMANDS_MAX: usize = 1000;
-/// The text of a story is no longer, in bytes.
+/// The maximum size of a scenario's text, in bytes.
 pub const BYTES_MAX: usize = 1 << 20;
-/// What a story tells takes no longer, in nanoseconds of simulated time.
+/// The maximum duration of a scenario, in nanoseconds of simulated time.
 const TIME_MAX: u64 = 3600 * SECOND;
 
-/// What a story can say.
+/// The reference of the scenario commands.
 pub const COMMANDS: &str = "\
 A scenario is a list of blocks: commands (one per line), `----`, the expected output, and an empty line. Lines that
 begin with # before a block are comments. Without `nodes`, it runs on one node.
@@ -86,18 +86,18 @@ In a cluster only:
   coordinator transaction ID | init ID                 the same for a transactional id, and its InitProducerId
 ";
 
-/// Why a story cannot be told.
+/// The reason why a scenario cannot run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
-    /// The line, from 1 on.
+pub struct ScenarioError {
+    /// The line number, from 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The description of the error.
     pub message: String,
 }
 
-/// A story that was understood.
+/// A parsed scenario.
 #[derive(Clone, Debug)]
-pub struct Story {
+pub struct Scenario {
     blocks: Vec<Block>,
 }
 
@@ -105,49 +105,49 @@ pub struct Story {
 struct Block {
     /// Comments and empty lines before it.
     before: Vec<String>,
-    commands: Vec<(usize, String, Order)>,
-    /// What was answered when it was written, and the line where that begins.
-    answers: (usize, Vec<String>),
+    commands: Vec<(usize, String, Statement)>,
+    /// The number of the line where the expected output starts, and its lines.
+    expected: (usize, Vec<String>),
 }
 
-/// What came of a story.
+/// The result of running a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
-    /// The story with the answers that it got.
+pub struct Outcome {
+    /// The scenario's text with the actual output.
     pub text: String,
-    /// Where these are not as they were written.
+    /// The differences from the expected output.
     pub differences: Vec<Difference>,
 }
 
-/// Answers that are not as they were written: at most one difference a block.
+/// A difference between the expected and the actual output. A block has at most one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The line where they part, from 1 on.
+    /// The number of the first line that differs, from 1.
     pub line: usize,
-    /// The command that was answered otherwise.
+    /// The command whose output differs.
     pub command: String,
-    /// What was written.
-    pub written: Vec<String>,
-    /// What was answered.
-    pub answered: Vec<String>,
+    /// The expected lines.
+    pub expected: Vec<String>,
+    /// The actual lines.
+    pub actual: Vec<String>,
 }
 
-impl Story {
-    /// Understands a story; nothing happens yet.
+impl Scenario {
+    /// Parses a scenario without running it.
     ///
     /// # Errors
-    /// The first line that cannot be understood.
-    pub fn parse(text: &str) -> Result<Story, Mistake> {
-        let mistake = |line, message| Mistake { line, message };
+    /// The first invalid line.
+    pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
+        let error_at = |line, message| ScenarioError { line, message };
         if text.len() > BYTES_MAX {
             let message = format!("a scenario has at most {BYTES_MAX} bytes");
-            return Err(mistake(1, message));
+            return Err(error_at(1, message));
         }
         let mut lines = (1..).zip(text.lines()).peekable();
         let is_text = |line: &str| !line.chars().any(|c| c.is_control() && c != '\t');
         if let Some((at, _)) = lines.clone().find(|(_, line)| !is_text(line)) {
             let message = "not a text file: it has control characters";
-            return Err(mistake(at, message.to_owned()));
+            return Err(error_at(at, message.to_owned()));
         }
         let mut blocks = Vec::new();
         let mut block = Block::default();
@@ -158,113 +158,113 @@ impl Story {
                 continue;
             }
             let mut next = Some((at, line));
-            // Who has just written the commands has no answers yet.
-            while let Some((at, line)) = next.filter(|(_, line)| *line != ANSWERS) {
-                let order = Order::parse(line, nodes);
-                let order = order.map_err(|message| mistake(at, message))?;
-                nodes = order.nodes().unwrap_or(nodes);
+            // A newly written block may have no separator and no output yet.
+            while let Some((at, line)) = next.filter(|(_, line)| *line != SEPARATOR) {
+                let statement = Statement::parse(line, nodes);
+                let statement = statement.map_err(|message| error_at(at, message))?;
+                nodes = statement.nodes().unwrap_or(nodes);
                 count += 1;
                 if count > COMMANDS_MAX {
                     let message = format!("a scenario has at most {COMMANDS_MAX} commands");
-                    return Err(mistake(at, message));
+                    return Err(error_at(at, message));
                 }
-                block.commands.push((at, line.to_owned(), order));
+                block.commands.push((at, line.to_owned(), statement));
                 next = lines.next_if(|(_, line)| !line.trim().is_empty());
             }
-            block.answers.0 = next.map_or(at + block.commands.len(), |(at, _)| at + 1);
+            block.expected.0 = next.map_or(at + block.commands.len(), |(at, _)| at + 1);
             while let Some((_, line)) = lines.next_if(|(_, line)| !line.trim().is_empty()) {
-                block.answers.1.push(line.to_owned());
+                block.expected.1.push(line.to_owned());
             }
             blocks.push(std::mem::take(&mut block));
         }
         if count == 0 {
-            return Err(mistake(1, "the scenario has no command".to_owned()));
+            return Err(error_at(1, "the scenario has no command".to_owned()));
         }
         blocks.push(block);
-        Ok(Story { blocks })
+        Ok(Scenario { blocks })
     }
 
-    /// Lets it happen, with a rule of the nodes broken or none.
+    /// Runs the scenario, optionally with a mutant enabled in the nodes.
     ///
     /// # Errors
-    /// A line that begins a world which cannot be, or at which the story has taken too long.
-    pub fn tell(self, mutant: Option<Mutant>) -> Result<Told, Mistake> {
+    /// A line that starts an invalid world, or at which the scenario exceeds its time limit.
+    pub fn run(self, mutant: Option<Mutant>) -> Result<Outcome, ScenarioError> {
         let mut world = World::for_script(mutant, 1);
-        let mut told = Told {
+        let mut outcome = Outcome {
             text: String::new(),
             differences: Vec::new(),
         };
-        let mut say = |line: &str| {
-            told.text.push_str(line);
-            told.text.push('\n');
+        let mut emit = |line: &str| {
+            outcome.text.push_str(line);
+            outcome.text.push('\n');
         };
         let mut passed = 0;
         for block in self.blocks {
-            block.before.iter().for_each(|line| say(line));
+            block.before.iter().for_each(|line| emit(line));
             if block.commands.is_empty() {
                 continue;
             }
-            block.commands.iter().for_each(|(_, line, _)| say(line));
-            say(ANSWERS);
-            // Each line of the answers, with the command that got it.
-            let mut answers = Vec::new();
-            for (line, command, order) in block.commands {
-                let mistake = |message| Mistake { line, message };
-                if order.nodes().is_some() {
+            block.commands.iter().for_each(|(_, line, _)| emit(line));
+            emit(SEPARATOR);
+            // Each line of output, with the command that produced it.
+            let mut output = Vec::new();
+            for (line, command, statement) in block.commands {
+                let error_at = |message| ScenarioError { line, message };
+                if statement.nodes().is_some() {
                     passed += world.now();
                 }
-                let answer = order.happen(&mut world, mutant).map_err(mistake)?;
+                let text = statement.execute(&mut world, mutant).map_err(error_at)?;
                 if passed + world.now() > TIME_MAX {
                     let hours = TIME_MAX / SECOND / 3600;
                     let message =
                         format!("the scenario takes more than {hours} h of simulated time");
-                    return Err(mistake(message));
+                    return Err(error_at(message));
                 }
-                let lines = answer
-                    .lines()
-                    .map(|line| (command.clone(), line.to_owned()));
-                answers.extend(lines);
+                let lines = text.lines().map(|line| (command.clone(), line.to_owned()));
+                output.extend(lines);
             }
-            answers.iter().for_each(|(_, line)| say(line));
-            told.differences.extend(difference(block.answers, answers));
+            output.iter().for_each(|(_, line)| emit(line));
+            outcome
+                .differences
+                .extend(difference(block.expected, output));
         }
-        Ok(told)
+        Ok(outcome)
     }
 }
 
-/// What is between the answers at the beginning and at the end that are as they were written.
+/// The lines that remain after the common prefix and suffix of the expected and actual output are removed.
 fn difference(
-    (begins, mut written): (usize, Vec<String>),
-    mut answers: Vec<(String, String)>,
+    (begins, mut expected): (usize, Vec<String>),
+    mut actual: Vec<(String, String)>,
 ) -> Option<Difference> {
-    let same = written.iter().zip(&answers);
-    let same = same.take_while(|(written, (_, answer))| *written == answer);
+    let same = expected.iter().zip(&actual);
+    let same = same.take_while(|(expected, (_, line))| *expected == line);
     let same = same.count();
-    let command = answers.get(same).or(answers.last());
+    let command = actual.get(same).or(actual.last());
     let command = command.map(|(command, _)| command.clone());
-    written.drain(..same);
-    answers.drain(..same);
-    while written.last().is_some() && written.last() == answers.last().map(|(_, answer)| answer) {
-        written.pop();
-        answers.pop();
+    expected.drain(..same);
+    actual.drain(..same);
+    while expected.last().is_some() && expected.last() == actual.last().map(|(_, line)| line) {
+        expected.pop();
+        actual.pop();
     }
-    if written.is_empty() && answers.is_empty() {
+    if expected.is_empty() && actual.is_empty() {
         return None;
     }
     Some(Difference {
         line: begins + same,
         command: command.unwrap_or_default(),
-        written,
-        answered: answers.into_iter().map(|(_, answer)| answer).collect(),
+        expected,
+        actual: actual.into_iter().map(|(_, line)| line).collect(),
     })
 }
 
-/// Reads a story and lets it happen.
+/// Parses and runs a scenario.
 ///
 /// # Errors
-/// As [`Story::parse`] and [`Story::tell`].
-pub fn run(story: &str, mutant: Option<Mutant>) -> Result<Told, Mistake> {
-    Story::parse(story)?.tell(mutant)
+/// As [`Scenario::parse`] and [`Scenario::run`].
+pub fn run(scenario: &str, mutant: Option<Mutant>) -> Result<Outcome, ScenarioError> {
+    Scenario::parse(scenario)?.run(mutant)
 }
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
-//! What a story may say, and what is noticed when it is told.
+//! Tests of scenario parsing, and of the comparison of output.
 
 use super::*;
 
-fn wrong(story: &str) -> Mistake {
-    match Story::parse(story) {
-        Ok(_) => panic!("{story:?} is understood"),
-        Err(mistake) => mistake,
+fn parse_error(scenario: &str) -> ScenarioError {
+    match Scenario::parse(scenario) {
+        Ok(_) => panic!("{scenario:?} was parsed"),
+        Err(error) => error,
     }
 }
 
 #[test]
-fn lines_are_understood_or_refused() {
+fn lines_are_parsed_or_rejected() {
     for right in [
         "read my-topic-3 from=7",
         "produce t-0 acks=1 by=5/0/2 a b",
@@ -22,9 +22,9 @@ fn lines_are_understood_or_refused() {
         "nodes 3\ncut off 1 from 2\nelect t-0 3\nconfigure t min.insync.replicas=",
     ] {
         assert!(
-            Story::parse(right).is_ok(),
+            Scenario::parse(right).is_ok(),
             "{right}: {}",
-            wrong(right).message
+            parse_error(right).message
         );
     }
     for line in [
@@ -59,62 +59,70 @@ fn lines_are_understood_or_refused() {
         "nodes 3\ncut off 1 from 1",
         "nodes 3\nlog directories 2\nsettle",
     ] {
-        assert_eq!(wrong(line).line, line.lines().count(), "{line}");
+        assert_eq!(parse_error(line).line, line.lines().count(), "{line}");
     }
 }
 
 #[test]
-fn what_is_no_story_is_refused_at_once() {
-    assert_eq!(wrong("").message, "the scenario has no command");
-    assert_eq!(wrong("list\n----\n\x1b[2J\n").line, 3);
+fn invalid_scenarios_are_rejected_early() {
+    assert_eq!(parse_error("").message, "the scenario has no command");
+    assert_eq!(parse_error("list\n----\n\x1b[2J\n").line, 3);
     assert_eq!(
-        wrong(&"list\n".repeat(COMMANDS_MAX + 1)).line,
+        parse_error(&"list\n".repeat(COMMANDS_MAX + 1)).line,
         COMMANDS_MAX + 1
     );
-    assert!(wrong(&" ".repeat(BYTES_MAX + 1)).message.contains("bytes"));
+    assert!(
+        parse_error(&" ".repeat(BYTES_MAX + 1))
+            .message
+            .contains("bytes")
+    );
     let endless = "sleep 600s\n".repeat(10);
-    let mistake = run(&endless, None).expect_err("it takes too long");
-    assert_eq!((mistake.line, mistake.message.contains("1 h")), (7, true));
-    for own in [
+    let error = run(&endless, None).expect_err("it takes too long");
+    assert_eq!((error.line, error.message.contains("1 h")), (7, true));
+    for property in [
         "node.id=7",
         "log.dirs=/a,/b",
         "controller.quorum.voters=1@a:1",
     ] {
-        let mistake = run(&format!("nodes 3 {own}\n"), None).expect_err("it is the world's");
-        assert!(mistake.message.contains("not for a story"), "{mistake:?}");
+        let error = run(&format!("nodes 3 {property}\n"), None).expect_err("it is the world's");
+        assert!(error.message.contains("not for a story"), "{error:?}");
     }
-    let mistake = run("nodes 3 log.segment.bytes=x\n", None).expect_err("no configuration");
+    let error = run("nodes 3 log.segment.bytes=x\n", None).expect_err("no configuration");
     assert!(
-        mistake.message.contains("log.segment.bytes"),
+        error.message.contains("log.segment.bytes"),
         "{}",
-        mistake.message
+        error.message
     );
 }
 
 #[test]
 fn a_difference_names_line_and_command() {
-    let story =
+    let scenario =
         "# A\ncreate t 1\nlist\ninit\n----\ncreated\nt: 2 partitions\nproducer id 0 epoch 0\n";
-    let told = run(story, None).expect("it is understood");
-    assert_eq!(told.text, story.replace('2', "1"));
+    let outcome = run(scenario, None).expect("a valid scenario");
+    assert_eq!(outcome.text, scenario.replace('2', "1"));
     let difference = Difference {
         line: 7,
         command: "list".to_owned(),
-        written: vec!["t: 2 partitions".to_owned()],
-        answered: vec!["t: 1 partitions".to_owned()],
+        expected: vec!["t: 2 partitions".to_owned()],
+        actual: vec!["t: 1 partitions".to_owned()],
     };
-    assert_eq!(told.differences, [difference]);
-    let again = run(&told.text, None).expect("it is understood");
-    assert_eq!((again.text, again.differences), (told.text, Vec::new()));
+    assert_eq!(outcome.differences, [difference]);
+    let again = run(&outcome.text, None).expect("a valid scenario");
+    assert_eq!((again.text, again.differences), (outcome.text, Vec::new()));
 }
 
 #[test]
-fn commands_without_answers_get_them() {
-    let told = run("list\n\nlist\n----\n", None).expect("it is understood");
+fn missing_output_is_filled_in() {
+    let outcome = run("list\n\nlist\n----\n", None).expect("a valid scenario");
     assert_eq!(
-        told.text,
+        outcome.text,
         "list\n----\nno topics\n\nlist\n----\nno topics\n"
     );
-    let lines: Vec<usize> = told.differences.iter().map(|own| own.line).collect();
+    let lines: Vec<usize> = outcome
+        .differences
+        .iter()
+        .map(|difference| difference.line)
+        .collect();
     assert_eq!(lines, [2, 5]);
 }

@@ -58,7 +58,7 @@ fn read(disk: &Disk, dir: &str) -> Option<BTreeMap<String, Kind>> {
         ))
     };
     let (root, names) = (0..disk.roots()).find_map(list)?;
-    let durable = disk.lasting(root, dir);
+    let durable = disk.durable_files(root, dir);
     let content = |name: &str| disk.content(root, &[dir], name).unwrap_or_default();
     let (start, end) = ends(names.iter().map(|name| (name.as_str(), content(name))));
     let (_, synced) = ends(durable.iter().map(|(name, content)| (*name, *content)));

@@ -30,7 +30,7 @@ pub struct Event {
     /// The consumer group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// What happened.
+    /// The kind of event, with its fields.
     #[serde(flatten)]
     pub kind: Kind,
 }
@@ -185,7 +185,7 @@ pub struct Group {
     pub state: String,
     /// The group epoch (KIP-848).
     pub epoch: Option<i32>,
-    /// What ran the coordinator: `request`, `timer`, `topic change` or `load`.
+    /// The trigger of the coordinator's step: `request`, `timer`, `topic change` or `load`.
     pub cause: &'static str,
     /// By member id.
     pub members: BTreeMap<String, Member>,

@@ -268,22 +268,24 @@ impl Selection<'_> {
     fn recent(&mut self, violation: &Violation) {
         let focus = self.focus;
         let is_file = |event: &Event| matches!(event.kind, Kind::File { .. });
-        let is_own = |event: &Event| focus.includes(event) && !is_file(event);
-        self.last(10, &|event| is_own(event) && event.rank() == Rank::Change);
+        let is_in_focus = |event: &Event| focus.includes(event) && !is_file(event);
+        self.last(10, &|event| {
+            is_in_focus(event) && event.rank() == Rank::Change
+        });
         self.last(4, &|event| {
             focus.group.is_none() && matches!(event.kind, Kind::Broker { .. })
         });
-        // What clients read or query says little about a failure between nodes.
+        // The reads and queries of clients say little about a failure between nodes.
         let is_internal = |event: &Event| event.client.is_none() || focus.group.is_some();
         self.last(8, &|event| {
-            is_own(event) && is_internal(event) && event.rank() == Rank::Notable
+            is_in_focus(event) && is_internal(event) && event.rank() == Rank::Notable
         });
         self.last(8, &|event| {
-            is_own(event) && is_internal(event) && event.rank() == Rank::Routine
+            is_in_focus(event) && is_internal(event) && event.rank() == Rank::Routine
         });
-        self.last(if focus.client.is_some() { 8 } else { 4 }, &is_own);
+        self.last(if focus.client.is_some() { 8 } else { 4 }, &is_in_focus);
         self.last(2, &|event| {
-            is_own(event)
+            is_in_focus(event)
                 && event.message().is_some_and(|message| {
                     message.api == "AlterPartitionReassignments" && message.body.is_ok()
                 })

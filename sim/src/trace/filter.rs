@@ -37,6 +37,6 @@ impl Filter {
     }
 }
 
-pub fn allows<T>(wanted: &[T], matches: impl Fn(&T) -> bool) -> bool {
-    wanted.is_empty() || wanted.iter().any(matches)
+pub fn allows<T>(selected: &[T], matches: impl Fn(&T) -> bool) -> bool {
+    selected.is_empty() || selected.iter().any(matches)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::event::{Event, Kind, METADATA_LOG, topic_of};
-use crate::check::{About, Violation};
+use crate::check::{Subject, Violation};
 use crate::client::{group_name, topic_name};
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -29,18 +29,19 @@ impl Focus {
             client,
             ..Focus::default()
         };
-        let name = |tp: crate::check::Tp| format!("{}-{}", topic_name(tp.topic), tp.index);
-        match violation.about {
-            About::Partition(tp, offsets) => {
+        let name =
+            |tp: crate::check::TopicPartition| format!("{}-{}", topic_name(tp.topic), tp.index);
+        match violation.subject {
+            Subject::Partition(tp, offsets) => {
                 (focus.partition, focus.offsets) =
                     (name(tp), offsets.filter(|[first, _]| *first >= 0))
             }
-            About::Group(group, tp) => {
+            Subject::Group(group, tp) => {
                 (focus.group, focus.consumed) = (Some(group_name(group)), tp.map(name))
             }
-            About::Topic(topic) => focus.topic = Some(topic_name(topic)),
+            Subject::Topic(topic) => focus.topic = Some(topic_name(topic)),
             // Internal topics and the groups of fuzzers have no number in the checkers, and a panic has only its text.
-            About::Node | About::Client(_) | About::Conn(_) => {
+            Subject::Node | Subject::Client(_) | Subject::Conn(_) => {
                 focus.group = first_named(
                     &violation.message,
                     events.iter().filter_map(|event| event.group.as_deref()),

@@ -8,7 +8,7 @@ use crate::check::coordinator::short_id;
 use crate::disk::Disk;
 
 fn name(token: Token) -> String {
-    format!("{:?} {}.{}", token.room, token.slot, token.generation)
+    format!("{:?} {}.{}", token.component, token.slot, token.generation)
 }
 
 pub fn input(input: &Input) -> String {
@@ -60,7 +60,7 @@ pub fn reported(at: u64, node: i32, event: &NodeEvent) -> Option<Event> {
             end,
             recovered: true,
         } => log_line(format!("recovers the log: start {start}, end {end}")).in_partition(log),
-        NodeEvent::TailCut { log, end, bytes } => {
+        NodeEvent::TailTruncated { log, end, bytes } => {
             log_line(format!("truncates {bytes} damaged bytes: end {end}")).in_partition(log)
         }
         NodeEvent::Cleaner(CleanerEvent::Cleaned { log, end, .. }) => {

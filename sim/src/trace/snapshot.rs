@@ -77,8 +77,9 @@ impl Snapshot {
     /// Keeps the nodes, partitions and groups of a filter.
     pub fn restrict(&mut self, filter: &Filter) {
         let everything = filter.partitions.is_empty() && filter.groups.is_empty();
-        self.nodes
-            .retain(|id, node| node.is_observed && allows(&filter.nodes, |wanted| wanted == id));
+        self.nodes.retain(|id, node| {
+            node.is_observed && allows(&filter.nodes, |selected| selected == id)
+        });
         self.partitions
             .retain(|name, _| everything || filter.partitions.contains(name));
         for node in self.nodes.values_mut() {

@@ -18,7 +18,7 @@ use super::replicas::Replicas;
 use super::text::SLOW;
 use crate::disk::Disk;
 
-/// The properties that a reader needs to judge the timing of failovers and evictions.
+/// The properties that a reader needs to understand the timing of failovers and evictions.
 const SETTINGS: [&str; 7] = [
     "min.insync.replicas",
     "replica.lag.time.max.ms",
@@ -44,7 +44,7 @@ pub struct Tracer {
     has_settings: bool,
 }
 
-/// What is known of one incarnation of a node.
+/// The tracer's state for one incarnation of a node.
 #[derive(Debug, Default)]
 struct Process {
     connections: Connections,

@@ -193,7 +193,7 @@ impl World {
         machine.serves()
             && !machine.stopping
             && machine.paused_until < self.now
-            && machine.wants().is_none_or(|(at, _)| at > self.now)
+            && machine.next_wakeup().is_none_or(|(at, _)| at > self.now)
     }
 
     fn close_finished_probes(&mut self) {

@@ -6,9 +6,9 @@ use trialog_core::ids::{ConnId, ListenerId};
 use trialog_core::io::Input;
 
 use super::{Event, World};
-use crate::check::About;
+use crate::check::Subject;
 use crate::choice::{Choices, Subsystem};
-use crate::client::{Act, Client, Cx, Line, MILLISECOND};
+use crate::client::{Client, Cx, Line, MILLISECOND, NetAction};
 use crate::clock::EPOCH_MS;
 use crate::net::{ClientId, MachineId, NetEvent, Outcome, ToClient, ToNode};
 use crate::plan::{CLIENT_IDS, NODES_MAX};
@@ -102,13 +102,13 @@ impl World {
     pub(super) fn net_event(&mut self, event: NetEvent) {
         let mut out = Outcome::default();
         self.net
-            .happens(self.now, event, &mut self.choices, &mut out);
+            .handle(self.now, event, &mut self.choices, &mut out);
         self.deliver(out);
     }
 
     pub(super) fn deliver(&mut self, out: Outcome) {
-        for (at, party, event) in out.later {
-            self.schedule(at, Event::Net(party, event));
+        for (at, endpoint, event) in out.later {
+            self.schedule(at, Event::Net(endpoint, event));
         }
         for (machine, input) in out.nodes {
             if !self.machines[machine].runs() {
@@ -140,7 +140,7 @@ impl World {
             }
         }
         for (client, conn, event) in out.clients {
-            // Who has gone elsewhere meanwhile does not hear of it.
+            // A client that has replaced this connection meanwhile does not get the event.
             let mut lines = LINES.into_iter();
             let line = lines
                 .find(|line| self.clients.slot_mut(client).conns[*line as usize] == Some(conn));
@@ -162,7 +162,7 @@ impl World {
         &mut self,
         client: ClientId,
         act: impl FnOnce(&mut Client, &mut Cx<'_>) -> T,
-    ) -> (T, Vec<Act>) {
+    ) -> (T, Vec<NetAction>) {
         let mut acts = Vec::new();
         let mut cx = Cx {
             now: self.now,
@@ -172,7 +172,7 @@ impl World {
             line: Line::First,
             choices: &mut self.choices,
             checker: &mut self.checker,
-            acts: &mut acts,
+            actions: &mut acts,
         };
         let done = act(&mut self.clients[client], &mut cx);
         (done, acts)
@@ -207,17 +207,17 @@ impl World {
         let innocent = self.checker.violation().is_none();
         let ((), acts) = self.with_client(client, |client, cx| {
             cx.line = line.unwrap_or(cx.line);
-            client.happens(cx, event);
+            client.on_event(cx, event);
         });
         if innocent {
-            self.checker.is_about(About::Client(client));
+            self.checker.set_subject(Subject::Client(client));
         }
         if let Client::Member(_) = &self.clients[client] {
             self.emit_io(None, |world| {
                 format!(
                     "{}: {}",
                     world.clients[client].name(),
-                    world.clients[client].waits_for()
+                    world.clients[client].describe_wait()
                 )
             });
         }
@@ -225,11 +225,11 @@ impl World {
         self.wake_client(client, slack);
     }
 
-    pub(super) fn act(&mut self, client: ClientId, acts: Vec<Act>, silently: bool) {
+    pub(super) fn act(&mut self, client: ClientId, acts: Vec<NetAction>, silently: bool) {
         let mut out = Outcome::default();
         for act in acts {
             match act {
-                Act::Connect(line, node) => {
+                NetAction::Connect(line, node) => {
                     let to = self.clients.slot_mut(client).route(
                         client,
                         node,
@@ -241,14 +241,14 @@ impl World {
                         .connect(self.now, client, to, &mut self.choices, &mut out);
                     self.clients.slot_mut(client).conns[line as usize] = Some(conn);
                 }
-                Act::Send(line, bytes) => {
+                NetAction::Send(line, bytes) => {
                     self.roll.bytes(&bytes);
                     if let Some(conn) = self.clients.slot_mut(client).conns[line as usize] {
                         self.net
                             .client_sends(self.now, conn, &bytes, &mut self.choices, &mut out);
                     }
                 }
-                Act::Close(line) => {
+                NetAction::Close(line) => {
                     if let Some(conn) = self.clients.slot_mut(client).conns[line as usize].take() {
                         self.net.client_closes(
                             self.now,

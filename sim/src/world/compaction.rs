@@ -7,8 +7,8 @@ use trialog_core::io::DiskOp;
 use super::World;
 use super::node::newest;
 use crate::check::compaction::Replica;
-use crate::check::{Checker, Tp};
-use crate::client::number_in;
+use crate::check::{Checker, TopicPartition};
+use crate::client::topic_number;
 use crate::net::MachineId;
 
 impl World {
@@ -41,7 +41,8 @@ impl World {
             return;
         };
         for topic in image.topics.iter() {
-            let number = number_in(&topic.name).and_then(|name| self.checker.newest_of_name(name));
+            let number =
+                topic_number(&topic.name).and_then(|name| self.checker.newest_of_name(name));
             let Some(number) = number.filter(|number| self.checker.rules(*number).compact) else {
                 continue;
             };
@@ -54,7 +55,7 @@ impl World {
                 {
                     let replica = Replica {
                         host: (machine, host.incarnation, log),
-                        tp: Tp {
+                        tp: TopicPartition {
                             topic: number,
                             index,
                         },

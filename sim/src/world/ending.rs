@@ -6,7 +6,7 @@ use super::clients::FINAL_READER;
 use super::liveness::Liveness;
 use super::node::newest;
 use super::{Event, World};
-use crate::check::{About, Invariant, replicas};
+use crate::check::{Invariant, Subject, replicas};
 use crate::client::consumer::Consumer;
 use crate::client::{Client, MILLISECOND, SECOND, topic_name};
 use crate::faults::Fault;
@@ -18,8 +18,8 @@ use crate::trace::Phase;
 /// within as many.
 const PROGRESS_WITHIN: u64 = 60 * SECOND;
 
-/// Clients that have done too little go on for so many nanoseconds at most.
-const CALM: u64 = 60 * SECOND;
+/// The longest time, in nanoseconds, for which clients continue if they have too few operations.
+const FAULT_FREE_MAX: u64 = 60 * SECOND;
 
 /// The phase that a run is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) enum Stage {
     /// The cluster must recover and fail over under load.
     Liveness,
     /// Clients continue until the run has enough operations to count.
-    Calm { until: u64 },
+    FaultFree { until: u64 },
     /// Clients finish their pending requests.
     Drain { deadline: u64 },
     /// A new consumer reads everything.
@@ -98,8 +98,8 @@ impl World {
         }) {
             self.inject(&fault);
         }
-        self.phases.stage = Stage::Calm {
-            until: self.now + CALM,
+        self.phases.stage = Stage::FaultFree {
+            until: self.now + FAULT_FREE_MAX,
         };
         self.check_progress();
     }
@@ -155,10 +155,10 @@ impl World {
             && deadline <= self.now
         {
             for client in self.clients.iter_mut() {
-                client.settle_for_less(&mut self.checker);
+                client.on_deadline(&mut self.checker);
             }
         }
-        if let Stage::Calm { until } = self.phases.stage {
+        if let Stage::FaultFree { until } = self.phases.stage {
             if self.checker.operations() >= self.phases.operations_min || until <= self.now {
                 return self.wind_down();
             }
@@ -170,13 +170,13 @@ impl World {
         let resting = self
             .clients
             .iter()
-            .all(|(_, client)| client.rests(&self.checker))
+            .all(|(_, client)| client.is_done(&self.checker))
             && self.down().is_none()
             && self.under_replicated().is_none()
             && self.moving_broker().is_none()
             && self.unstable_partitions().is_empty();
         match self.phases.stage {
-            Stage::Safety | Stage::Liveness | Stage::Calm { .. } | Stage::Over => {}
+            Stage::Safety | Stage::Liveness | Stage::FaultFree { .. } | Stage::Over => {}
             Stage::Drain { .. } if resting && !self.phases.faults.is_empty() => {
                 self.inject_drained()
             }
@@ -190,16 +190,16 @@ impl World {
             }
             Stage::Drain { deadline } | Stage::LastRead { deadline } => {
                 if deadline <= self.now {
-                    // What is lost says more than what is late.
+                    // Report lost data in preference to a missed deadline.
                     self.checker.finish();
 
                     let late = self
                         .clients
                         .iter()
-                        .find_map(|(id, client)| (!client.rests(&self.checker)).then_some(id));
+                        .find_map(|(id, client)| (!client.is_done(&self.checker)).then_some(id));
                     let who = late
                         .map(|client| &self.clients[client])
-                        .map(|client| format!("{} ({})", client.name(), client.waits_for()));
+                        .map(|client| format!("{} ({})", client.name(), client.describe_wait()));
                     let who = self.open_transaction(&self.unstable_partitions()).or(who);
                     let down = self.down();
                     let who = who.or(down.map(|machine| format!("node {}", machine + 1)));
@@ -210,9 +210,10 @@ impl World {
                         format!("a move between the log directories of node {}", at + 1)
                     }));
                     let stuck = self.under_replicated().filter(|_| down.is_none());
-                    let about = stuck.map_or(About::Node, |dir| self.checker.about_dir(&dir, None));
+                    let subject =
+                        stuck.map_or(Subject::Node, |dir| self.checker.subject_of_dir(&dir, None));
                     self.checker.violate_of(
-                        late.map_or(about, About::Client),
+                        late.map_or(subject, Subject::Client),
                         Invariant::Progress,
                         format!(
                             "in {} seconds without faults {} has not finished{}",
@@ -244,7 +245,7 @@ impl World {
         replicas::under_replicated(image, &self.machines, &self.checker)
     }
 
-    /// Partitions that lack a leader or replicas by the newest metadata, for whoever looks for what a client waits for.
+    /// Lists the partitions that lack a leader or replicas in the newest metadata, to explain why a client is stuck.
     fn unhealthy(&self) -> String {
         let image = newest(&self.machines);
         let topics = image.into_iter().flat_map(|image| image.topics.iter());

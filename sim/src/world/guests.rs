@@ -18,7 +18,7 @@ use crate::client::guest::{self, Call, Cursor, Route, TOPIC, USERS};
 use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::coverage::error_codes;
 use crate::machine::{Machine, machine_of};
-use crate::net::{MachineId, Talk, talk};
+use crate::net::{ConnRole, MachineId, conn_role};
 use crate::plan::Plan;
 use crate::plan::acls::WORKLOAD_USER;
 
@@ -58,7 +58,7 @@ struct Pending {
     incarnation: u64,
     deadline: u64,
     is_finished: bool,
-    /// The latest turn in which a deciding node's metadata met the condition.
+    /// The latest `serial` at which a deciding node's metadata met the condition.
     held_until: Option<u64>,
     /// A deciding node's metadata has failed the condition, or the node was starting.
     may_be_denied: bool,
@@ -76,7 +76,7 @@ impl World {
 
     /// Gives a new connection of the workload its principal.
     pub(super) fn certify_client(&mut self, machine: MachineId, conn: ConnId) {
-        if self.guests.seed.is_some() && talk(conn) == Talk::AnswersClient {
+        if self.guests.seed.is_some() && conn_role(conn) == ConnRole::ServesClient {
             self.certify(machine, conn, WORKLOAD_USER);
         }
     }
@@ -344,7 +344,10 @@ impl Guests {
             if self.denied_records.contains(&serial) {
                 return Err("returned a record whose Produce was denied");
             }
-            if pending.held_until.is_some_and(|turn| turn < serial) {
+            if pending
+                .held_until
+                .is_some_and(|last_held| last_held < serial)
+            {
                 return Err("returned a record that was written after the permission was revoked");
             }
         }

@@ -14,7 +14,7 @@ use super::clients::FIRST_PROBE;
 use super::node::newest;
 use super::transactions::Unstable;
 use super::{Event, Stage, World};
-use crate::check::{About, Invariant};
+use crate::check::{Invariant, Subject};
 use crate::client::probe::{Probe, Targets};
 use crate::client::{Client, MILLISECOND, SECOND};
 use crate::faults::Fault;
@@ -35,7 +35,7 @@ const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
 /// Their removal may take this long. After that, a throttle no longer extends a deadline.
 const THROTTLE_REMOVAL: u64 = 90 * SECOND;
 
-/// What the cluster must achieve.
+/// The state that the cluster must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Goal {
     /// There is an active controller, the nodes have its metadata, and leaders and ISRs match the set of working brokers.
@@ -154,8 +154,8 @@ impl World {
             hanging.filter(|_| unmet.is_none() && self.can_end_transactions(&state.victims));
         let extra_time = hanging.as_ref().map_or(0, |_| self.transaction_bound());
         let hanging =
-            hanging.map(|transaction| (About::Node, format!("{transaction} has not ended")));
-        let Some((about, unmet)) = unmet.or(hanging) else {
+            hanging.map(|transaction| (Subject::Node, format!("{transaction} has not ended")));
+        let Some((subject, unmet)) = unmet.or(hanging) else {
             return self.goal_reached(state);
         };
         let needs_replication = state.goal == Goal::Serve || state.outage.is_none();
@@ -180,7 +180,8 @@ impl World {
         }
         let (ms, situation) = (bound / MILLISECOND, state.situation());
         let message = format!("timed out after {ms} ms {situation}: {unmet}");
-        self.checker.violate_of(about, Invariant::Progress, message);
+        self.checker
+            .violate_of(subject, Invariant::Progress, message);
     }
 
     /// The time for a goal does not count while a throttle has no credit to spare for a lagging replica.
@@ -248,7 +249,7 @@ impl World {
         {
             for index in topic.partitions.keys() {
                 let dir = format!("{}-{index}", topic.name);
-                if let About::Partition(tp, _) = self.checker.about_dir(&dir, None) {
+                if let Subject::Partition(tp, _) = self.checker.subject_of_dir(&dir, None) {
                     all.insert((topic.id, *index), Some(tp));
                 } else if topic.name.as_str() == trialog_core::metadata::OFFSETS_TOPIC {
                     all.insert((topic.id, *index), None);

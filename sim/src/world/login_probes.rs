@@ -21,7 +21,7 @@ use super::{Event, Stage, World};
 use crate::check::Invariant;
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND, api_probe};
-use crate::net::{MachineId, Talk, talk};
+use crate::net::{ConnRole, MachineId, conn_role};
 use crate::plan::sasl::{NODE_USER, OTHER_USER, PASSWORD, Sasl};
 
 /// Marks the connections and random choices of login probes. The other checkers skip them, as they skip API probes.
@@ -75,7 +75,7 @@ enum Action {
     ExpectRejection,
 }
 
-/// What a probe does next.
+/// A probe's next action.
 enum Next {
     Send(Bytes),
     Wait,
@@ -219,7 +219,7 @@ impl World {
             conn,
             outcome: Outcome::Done { .. },
         } = input
-            && talk(*conn) == Talk::Asks
+            && conn_role(*conn) == ConnRole::Outbound
         {
             sessions.insert(*conn, self.now);
         } else if let Input::Closed { conn, .. } = input {

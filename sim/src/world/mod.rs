@@ -35,7 +35,7 @@ use crate::check::{Checker, Invariant};
 use crate::choice::{Choices, Draws};
 use crate::client::{MILLISECOND, SECOND};
 use crate::hardware::draw_link;
-use crate::hash::Roll;
+use crate::hash::RollingHash;
 use crate::machine::{self, Machine};
 use crate::net::{MachineId, Net};
 use crate::plan::Plan;
@@ -62,7 +62,7 @@ pub struct RunOptions {
 pub(crate) struct World {
     now: u64,
     queue: Queue,
-    roll: Roll,
+    roll: RollingHash,
     choices: Choices,
     machines: Vec<Machine>,
     /// The first so many machines are brokers.
@@ -132,7 +132,7 @@ impl World {
         let mut world = World {
             now: 0,
             queue: Queue::default(),
-            roll: Roll::new(),
+            roll: RollingHash::new(),
             choices: Choices::new(seed),
             brokers: machines
                 .iter()
@@ -243,7 +243,7 @@ impl World {
 
     fn handle(&mut self, at: u64, event: Event) {
         if self.queue.is_spinning() {
-            let timers: Vec<_> = self.machines.iter().map(Machine::wants).collect();
+            let timers: Vec<_> = self.machines.iter().map(Machine::next_wakeup).collect();
             let message = format!(
                 "livelock: simulated time does not advance; the nodes' timers are {timers:?}"
             );
@@ -316,8 +316,8 @@ impl World {
                 job,
             } => {
                 if incarnation == self.machines[machine].incarnation {
-                    let facts = work::run(*job);
-                    self.step(machine, Input::Worked { token, facts });
+                    let result = work::run(*job);
+                    self.step(machine, Input::Worked { token, result });
                 }
             }
             Event::Wakeup {
@@ -328,7 +328,7 @@ impl World {
                 let woken = &mut self.machines[machine];
                 if incarnation == woken.incarnation && woken.wakeup == Some(at) {
                     woken.wakeup = None;
-                    match woken.wants() {
+                    match woken.next_wakeup() {
                         Some((wants, _)) if wants <= self.now => {
                             woken.chunk = None;
                             self.step(machine, Input::Wakeup);

@@ -7,7 +7,7 @@ use trialog_core::io::{Effect, Input, Parts};
 use trialog_core::wire::ApiKey;
 
 use super::handover::Handovers;
-use super::node::sight;
+use super::node::node_view;
 use crate::check::Checker;
 use crate::check::cluster::ClusterChecker;
 use crate::check::coordinator::{Coordinators, Step};
@@ -18,7 +18,7 @@ use crate::check::voters::{Change, VoterHistory};
 use crate::client::api_probe;
 use crate::coverage::Coverage;
 use crate::machine::Machine;
-use crate::net::{MachineId, Talk, talk};
+use crate::net::{ConnRole, MachineId, conn_role};
 
 #[derive(Debug)]
 pub(super) struct Monitors {
@@ -94,18 +94,18 @@ impl Monitors {
         let node = machines[machine]
             .node()
             .filter(|_| !api_probe::owns(*conn))?;
-        match talk(*conn) {
-            Talk::AnswersClient => {
-                checker.request_comes(machine, *conn, frame, node.image());
+        match conn_role(*conn) {
+            ConnRole::ServesClient => {
+                checker.request_received(machine, *conn, frame, node.image());
                 None
             }
-            Talk::AnswersNode => {
+            ConnRole::ServesNode => {
                 self.fencing
-                    .request_comes((machine, node), *conn, frame, checker);
-                checker.peer_request_comes(machine, *conn, frame);
-                self.quorum.request_comes(*conn, frame, checker)
+                    .request_received((machine, node), *conn, frame, checker);
+                checker.peer_request_received(machine, *conn, frame);
+                self.quorum.request_received(*conn, frame, checker)
             }
-            Talk::Asks => None,
+            ConnRole::Outbound => None,
         }
     }
 
@@ -140,16 +140,17 @@ impl Monitors {
         parts: &Parts,
         checker: &mut Checker,
     ) {
-        let is_to_peer = talk(conn) == Talk::AnswersNode;
+        let is_to_peer = conn_role(conn) == ConnRole::ServesNode;
         if let Some(node) = machines[machine].node()
-            && (talk(conn) == Talk::AnswersClient || is_to_peer && checker.awaits_response(conn))
+            && (conn_role(conn) == ConnRole::ServesClient
+                || is_to_peer && checker.awaits_response(conn))
         {
-            checker.answer_leaves(conn, parts, &sight(machines, machine, node));
+            checker.response_sent(conn, parts, &node_view(machines, machine, node));
         }
         if is_to_peer {
-            self.quorum.answer_leaves(machine, conn, parts, checker);
+            self.quorum.response_sent(machine, conn, parts, checker);
             self.fencing
-                .answer_leaves((machine, &machines[machine].disk), conn, parts, checker);
+                .response_sent((machine, &machines[machine].disk), conn, parts, checker);
         }
     }
 
@@ -172,14 +173,15 @@ impl Monitors {
         }
         let node = machines[machine].node();
         if let Some(node) = node.filter(|_| is_newest) {
-            checker.metadata_is(node.image());
+            checker.observe_metadata(node.image());
             super::inject::check_no_clone(node.image(), checker);
-            self.fencing.metadata_is(node.image(), checker);
+            self.fencing.observe_metadata(node.image(), checker);
             if self.compares_replicas {
-                self.replicas.metadata_is(node.image(), machines, checker);
+                self.replicas
+                    .observe_metadata(node.image(), machines, checker);
             }
         }
-        checker.metadata_spreads(
+        checker.metadata_propagated(
             self.newest,
             machines.iter().map(offset).min().unwrap_or(Offset(-1)),
         );

@@ -8,22 +8,22 @@ use trialog_core::node::Node;
 use trialog_core::wire::ApiKey;
 
 use super::{Event, Signal, World};
-use crate::check::{Invariant, Sight};
+use crate::check::{Invariant, NodeView};
 use crate::choice::Subsystem;
 use crate::client::{MILLISECOND, SECOND};
 use crate::disk::OpId;
 use crate::faults::Fault;
 use crate::hash::subject;
 use crate::machine::{CHUNK, Machine, Target, root_at};
-use crate::net::{MachineId, Outcome, Talk, talk};
+use crate::net::{ConnRole, MachineId, Outcome, conn_role};
 
 /// A job waits up to so many nanoseconds for a thread while they are starved.
 const STARVED: u64 = 300 * MILLISECOND;
-/// Several nodes have found a leader, and done what waited for one, within so many nanoseconds of calm.
+/// A cluster elects a leader, and completes the work that waited for one, within this many fault-free nanoseconds.
 const ELECTIONS: u64 = 15 * SECOND;
 
 impl World {
-    /// Steps a node and carries out what it asks for.
+    /// Steps a node and carries out its effects.
     pub(super) fn step(&mut self, machine: MachineId, input: Input) {
         self.roll.machine(machine);
         self.roll.input(&input);
@@ -100,12 +100,12 @@ impl World {
         if let NodeEvent::DirectoryFailed { path, .. } = event
             && let Some(root) = root_at(path)
         {
-            self.machines[machine].disk.give_up(root);
+            self.machines[machine].disk.mark_failed(root);
         }
     }
 
     pub(super) fn schedule_wakeup(&mut self, machine: MachineId) {
-        let wants = self.machines[machine].wants();
+        let wants = self.machines[machine].next_wakeup();
         if wants.is_none_or(|(_, why)| why != Wake::Continue) {
             self.machines[machine].chunk = None;
         }
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// When the node goes on with its long work: in a while, as whoever else has something for it may come first.
+    /// When the node runs its next chunk of long work. The gap lets other inputs arrive first.
     fn next_chunk(&mut self, machine: MachineId) -> u64 {
         let machine = &mut self.machines[machine];
         if let Some(at) = machine.chunk {
@@ -155,10 +155,10 @@ impl World {
             return;
         }
         if let Effect::Send { conn, parts } = &mut effect {
-            match talk(*conn) {
-                Talk::AnswersClient => {}
-                Talk::Asks => self.signal(machine, Signal::PeerRequest(*conn, parts)),
-                Talk::AnswersNode => self.signal(machine, Signal::PeerResponse(parts)),
+            match conn_role(*conn) {
+                ConnRole::ServesClient => {}
+                ConnRole::Outbound => self.signal(machine, Signal::PeerRequest(*conn, parts)),
+                ConnRole::ServesNode => self.signal(machine, Signal::PeerResponse(parts)),
             }
         }
         let mut out = Outcome::default();
@@ -172,12 +172,12 @@ impl World {
                 token,
                 host,
                 port,
-                patience,
+                timeout,
             } => {
-                let to = (host.as_str(), port, patience);
+                let to = (host.as_str(), port, timeout);
                 self.net
                     .node_connects(now, machine, token, to, choices, &mut out);
-                self.check_connect_timeout(machine, patience);
+                self.check_connect_timeout(machine, timeout);
             }
             Effect::Send { conn, parts } => {
                 self.monitors
@@ -260,12 +260,12 @@ impl World {
                 return;
             }
         };
-        let about = host.disk.subject(id);
-        let key = subject(about.kind) ^ subject(&about.role).rotate_left(1);
-        let syncs = about.kind.starts_with("sync");
+        let info = host.disk.subject(id);
+        let key = subject(info.kind) ^ subject(&info.role).rotate_left(1);
+        let syncs = info.kind.starts_with("sync");
         let typical = match syncs {
             true => host.pace.sync,
-            false => host.pace.disk + about.bytes / 2,
+            false => host.pace.disk + info.bytes / 2,
         };
         let mut delay = host.choices.delay(typical, Subsystem::DiskLatency, key);
         if host.slow_until > self.now {
@@ -276,7 +276,7 @@ impl World {
         let disk = &host.disk;
         let is_meant = |target: &Target| {
             let what = &target.what;
-            let is = what == about.kind || disk.makes(id, what);
+            let is = what == info.kind || disk.creates(id, what);
             is && target.root.is_none_or(|root| disk.is_in(id, root))
         };
         let next = host.failing.as_mut();
@@ -297,15 +297,15 @@ impl World {
             host.has_disk_failure |= failing.error == DiskError::Failed;
             let written = host
                 .choices
-                .below(about.bytes + 1, Subsystem::DiskFault, key);
+                .below(info.bytes + 1, Subsystem::DiskFault, key);
             error = Some((failing.error, written));
             self.injector.count("disk-error");
         }
-        self.injector.note_disk_operation(key, &about);
+        self.injector.note_disk_operation(key, &info);
         self.signal(
             machine,
             Signal::DiskOperation {
-                subject: &about,
+                subject: &info,
                 delay,
                 fails: error.is_some(),
             },
@@ -350,42 +350,47 @@ impl World {
     }
 }
 
-/// The image of the node that knows most.
+/// The newest metadata image of any node.
 pub(super) fn newest(machines: &[Machine]) -> Option<&Image> {
     let images = machines.iter().filter_map(Machine::node).map(Node::image);
     images.max_by_key(|image| image.offset)
 }
 
-/// What an answer of a node is judged by. Where there are several, it may have had to wait for any of them.
-pub(super) fn sight<'a>(machines: &'a [Machine], of: MachineId, node: &'a Node) -> Sight<'a> {
+/// The state against which a node's responses are checked. In a cluster, a response may have had to wait for any machine.
+pub(super) fn node_view<'a>(
+    machines: &'a [Machine],
+    of: MachineId,
+    node: &'a Node,
+) -> NodeView<'a> {
     let all = |nanoseconds: fn(&Machine) -> u64| machines.iter().map(nanoseconds).sum::<u64>();
     let disk = all(|machine| machine.pace.disk);
     let sync = all(|machine| machine.pace.sync);
     let work = all(|machine| machine.pace.work);
     let chunk = all(|machine| machine.pace.chunk);
     let alone = machines.len() == 1;
-    let calm_since = match machines.iter().all(Machine::serves) || alone {
+    let fault_free_since = match machines.iter().all(Machine::serves) || alone {
         true => machines.iter().map(held_up_until).max().unwrap_or(0),
         false => u64::MAX / 2,
     };
-    Sight {
+    NodeView {
         disk: &machines[of].disk,
         image: node.image(),
         newest: newest(machines).unwrap_or(node.image()),
         machine: of,
         machines,
-        local_calm_since: match machines[of].serves() || alone {
+        local_fault_free_since: match machines[of].serves() || alone {
             true => delayed_locally_until(&machines[of]),
             false => u64::MAX / 2,
         },
-        calm_since,
-        prompt: 30 * MILLISECOND + 100 * (disk + work + chunk),
-        patience: if alone { 2 * SECOND } else { ELECTIONS } + 100 * (disk + sync + work + chunk),
+        fault_free_since,
+        latency_max: 30 * MILLISECOND + 100 * (disk + work + chunk),
+        response_timeout: if alone { 2 * SECOND } else { ELECTIONS }
+            + 100 * (disk + sync + work + chunk),
         fetch_max_bytes: machines[of].fetch_max_bytes,
     }
 }
 
-/// Until when something of a machine may have held up its node, and whoever waits for that one.
+/// Until when faults may have delayed a machine's node, and with it the nodes that wait for it.
 fn held_up_until(machine: &Machine) -> u64 {
     delayed_locally_until(machine).max(machine.unreachable_until)
 }
@@ -393,13 +398,13 @@ fn held_up_until(machine: &Machine) -> u64 {
 /// Until when faults of a machine's process or disk may have delayed its node.
 fn delayed_locally_until(machine: &Machine) -> u64 {
     let pace = machine.pace;
-    // What failed on the disk may hang until somebody starts the node again.
+    // After a disk failure, requests may hang until the node is restarted.
     let failed = if machine.has_disk_failure || machine.stall.is_some() {
         u64::MAX / 2
     } else {
         0
     };
-    // What was asked of a slow disk ends long after it is fast again.
+    // Operations that were issued to a slow disk may complete long after it is fast again.
     let slow_until = match machine.slow_until {
         0 => 0,
         until => until + 1000 * (pace.sync + pace.disk) + SECOND,

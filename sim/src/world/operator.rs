@@ -40,7 +40,7 @@ pub(super) struct Operator {
     /// The time of the scheduled [`Event::Operator`].
     wakeup: Option<u64>,
     connections: u64,
-    /// The changes that a broker was asked to forward. A delayed Envelope can repeat them at any time.
+    /// The changes that were sent to a broker for forwarding. A delayed Envelope can repeat them at any time.
     forwarded: BTreeSet<Change>,
     /// Since when the liveness phase has waited for the changes to complete.
     awaited_since: Option<u64>,

@@ -7,7 +7,7 @@ use trialog_core::io::{DiskError, Token};
 use trialog_core::work::Job;
 
 use crate::disk::OpId;
-use crate::net::{ClientId, MachineId, NetEvent, Party};
+use crate::net::{ClientId, Endpoint, MachineId, NetEvent};
 use crate::plan::PlannedFault;
 
 /// More events than this at one instant are a livelock.
@@ -49,7 +49,7 @@ pub(super) enum Event {
         at: u64,
     },
     /// Something arrives at a node or client.
-    Net(Party, NetEvent),
+    Net(Endpoint, NetEvent),
     /// A client's timer expires.
     Client { client: ClientId, at: u64 },
     /// A fault of the plan, or a later step of one.
@@ -88,7 +88,7 @@ impl Event {
             | Event::Worked { machine, .. }
             | Event::SaslDone { machine, .. }
             | Event::Wakeup { machine, .. }
-            | Event::Net(Party::Node(machine), _) => Some(*machine),
+            | Event::Net(Endpoint::Node(machine), _) => Some(*machine),
             _ => None,
         }
     }

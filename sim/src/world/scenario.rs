@@ -1,6 +1,6 @@
-//! What scripted scenarios need of a world: a caller, another one that does not wait for its answers, and faults at a word.
+//! The world's support for scripted scenarios: one caller that waits for its responses, one that does not, and faults on command.
 //!
-//! Of several machines the scenario names the one that something happens to.
+//! In a cluster, the scenario names the machine that a command applies to.
 
 mod cluster;
 mod voters;
@@ -16,7 +16,7 @@ use super::{Event, World};
 use crate::choice::Choices;
 use crate::client::caller::{Call, Caller};
 use crate::client::{Client, MILLISECOND, SECOND};
-use crate::disk::Cut;
+use crate::disk::PowerLoss;
 use crate::disk::stall::Stall;
 use crate::faults::Fault;
 use crate::hardware::{Hardware, Pace};
@@ -24,19 +24,19 @@ use crate::machine::{self, Failing, Identity, Machine, Target};
 use crate::net::{ClientId, Link, MachineId, Net};
 use crate::plan::DynamicQuorum;
 
-/// Who waits for its answer.
+/// The caller that waits for each response.
 const CALLER: ClientId = 0;
-/// Who sends on meanwhile.
+/// The caller that sends without waiting.
 const OTHER: ClientId = 1;
 
 impl World {
-    /// A calm world with two callers, for scripts. The logs of a directory that fails go out of service one by one.
+    /// A fault-free world with two callers, for scenarios. The logs of a failed directory go offline one by one.
     pub(crate) fn for_script(mutant: Option<Mutant>, log_dirs: usize) -> World {
-        World::calm(mutant, log_dirs, 1, None, &BTreeMap::new(), 0)
+        World::fault_free(mutant, log_dirs, 1, None, &BTreeMap::new(), 0)
     }
 
     /// The same with so many nodes, which are one cluster and have these properties.
-    pub(super) fn calm(
+    pub(super) fn fault_free(
         mutant: Option<Mutant>,
         log_dirs: usize,
         nodes: usize,
@@ -44,7 +44,7 @@ impl World {
         properties: &BTreeMap<String, String>,
         seed: u64,
     ) -> World {
-        World::calm_with(
+        World::fault_free_with(
             mutant,
             log_dirs,
             (nodes, nodes),
@@ -55,7 +55,7 @@ impl World {
     }
 
     /// The same, with only the first `controllers` of the nodes in that role.
-    fn calm_with(
+    fn fault_free_with(
         mutant: Option<Mutant>,
         log_dirs: usize,
         (nodes, controllers): (usize, usize),
@@ -100,7 +100,7 @@ impl World {
         let link = Link {
             latency: 50_000,
             per_kib: 1000,
-            cut_per_million: 0,
+            split_per_million: 0,
             buffer: 64 << 10,
         };
         let net = Net::new(names, vec![link; super::clients::SLOTS]);
@@ -120,10 +120,10 @@ impl World {
         ))
     }
 
-    /// Lets things happen until `done` says so, at most a minute.
+    /// Runs until `done` returns a result, for at most a minute.
     fn until(&mut self, done: impl FnMut(&mut World) -> Option<String>) -> String {
-        let answer = self.until_at_most(60 * SECOND, done);
-        answer.unwrap_or_else(|| "nothing for a minute".to_owned())
+        let output = self.until_at_most(60 * SECOND, done);
+        output.unwrap_or_else(|| "nothing for a minute".to_owned())
     }
 
     /// The same for so many nanoseconds; `None` if they were not enough.
@@ -134,8 +134,8 @@ impl World {
     ) -> Option<String> {
         let deadline = self.now + longest;
         loop {
-            if let Some(answer) = done(self).or_else(|| self.broken()) {
-                return Some(answer);
+            if let Some(output) = done(self).or_else(|| self.broken()) {
+                return Some(output);
             }
             if self.now > deadline || !self.advance() {
                 return None;
@@ -153,25 +153,26 @@ impl World {
         self.script_call(None, call)
     }
 
-    /// Makes a call at a node, or at the one that a client would ask.
+    /// Makes a call at a node, or at the one that a client would choose.
     pub(crate) fn script_call(&mut self, on: Option<MachineId>, call: Call) -> String {
         let changes = call.partition().is_none();
         if let Err(why) = self.make(CALLER, on, call) {
             return why;
         }
-        let answer = self.until(|world| world.caller(CALLER).answer());
+        let output = self.until(|world| world.caller(CALLER).take_output());
         if changes {
-            self.spread();
+            self.await_metadata();
         }
-        answer
+        output
     }
 
-    /// The other caller makes a call, and does not wait for its answer.
+    /// The other caller makes a call, and does not wait for its response.
     pub(crate) fn script_send(&mut self, on: Option<MachineId>, call: Call) -> String {
         let known = self.caller(CALLER).clone();
         self.caller(OTHER).learn(&known);
         match self.make(OTHER, on, call) {
-            Ok(()) => self.until(|world| (!world.caller(OTHER).waits()).then(|| "sent".to_owned())),
+            Ok(()) => self
+                .until(|world| (!world.caller(OTHER).has_unsent_call()).then(|| "sent".to_owned())),
             Err(why) => why,
         }
     }
@@ -180,7 +181,7 @@ impl World {
         if self.machines.len() > 1 {
             let machine = match on {
                 Some(machine) => machine,
-                None => self.asked(&call)?,
+                None => self.target_of(&call)?,
             };
             self.send_to(who, machine)?;
         }
@@ -189,10 +190,10 @@ impl World {
         Ok(())
     }
 
-    /// The answer to the last call of the other caller.
-    pub(crate) fn script_answer(&mut self) -> String {
+    /// The response to the other caller's last call.
+    pub(crate) fn script_response(&mut self) -> String {
         self.script_voter_response()
-            .unwrap_or_else(|| self.until(|world| world.caller(OTHER).answer()))
+            .unwrap_or_else(|| self.until(|world| world.caller(OTHER).take_output()))
     }
 
     /// The other caller closes its connection.
@@ -202,15 +203,20 @@ impl World {
     }
 
     /// A crash or a power cut of these machines.
-    pub(crate) fn script_fault(&mut self, machines: &[MachineId], fault: Fault, cut: Cut) {
-        self.injector.cut = cut;
+    pub(crate) fn script_fault(
+        &mut self,
+        machines: &[MachineId],
+        fault: Fault,
+        power_loss: PowerLoss,
+    ) {
+        self.injector.power_loss = power_loss;
         self.injector.restarts = false;
         for machine in machines {
             self.end_process(*machine, fault, 0);
         }
     }
 
-    /// The nodes are asked to stop, one after the other.
+    /// Shuts the nodes down, one after the other.
     pub(crate) fn script_stop(&mut self, machines: &[MachineId]) -> String {
         self.injector.restarts = false;
         for machine in machines.iter().copied() {
@@ -270,37 +276,37 @@ impl World {
         let end = self.now + ms * MILLISECOND;
         self.schedule(end, Event::CheckProgress);
         let slept = |world: &mut World| (world.now >= end).then(|| "slept".to_owned());
-        let answer = self.until_at_most(ms * MILLISECOND + SECOND, slept);
-        answer.unwrap_or_else(|| "nothing will ever happen again".to_owned())
+        let output = self.until_at_most(ms * MILLISECOND + SECOND, slept);
+        output.unwrap_or_else(|| "nothing will ever happen again".to_owned())
     }
 
     /// The next of these operations fails.
     pub(crate) fn script_fail(&mut self, machine: MachineId, target: Target) -> String {
-        let told = format!("the next {target} will fail");
+        let output = format!("the next {target} will fail");
         self.machines[machine].failing = Some(Failing {
             target,
             passes: 0,
             error: DiskError::Failed,
         });
-        told
+        output
     }
 
-    /// A file will find no room when it is made, once.
-    pub(crate) fn script_no_room(&mut self, machine: MachineId, what: String) -> String {
-        let told = format!("{what} will find no room");
+    /// The next creation of this file fails with a full disk.
+    pub(crate) fn script_no_space(&mut self, machine: MachineId, what: String) -> String {
+        let output = format!("{what} will find no room");
         self.machines[machine].failing = Some(Failing {
             target: Target { what, root: None },
             passes: 0,
             error: DiskError::Full,
         });
-        told
+        output
     }
 
-    /// The next of these operations takes its time.
+    /// The next of these operations takes a second.
     pub(crate) fn script_hold(&mut self, machine: MachineId, target: Target) -> String {
-        let told = format!("{target} will take a second");
+        let output = format!("{target} will take a second");
         self.machines[machine].held = Some(target);
-        told
+        output
     }
 
     pub(crate) fn script_slow_work(&mut self, machine: MachineId) -> String {
@@ -326,15 +332,15 @@ impl World {
         "from the next start on".to_owned()
     }
 
-    /// The byte at `at` of the first sealed segment of a log turns over.
-    pub(crate) fn script_rot(&mut self, machine: MachineId, dir: &str, at: usize) -> String {
+    /// Flips a bit of the byte at `at` in the first sealed segment of a log.
+    pub(crate) fn script_corrupt(&mut self, machine: MachineId, dir: &str, at: usize) -> String {
         let disk = &mut self.machines[machine].disk;
         let mut logs = disk.list(0, &[dir]).unwrap_or_default();
         logs.retain(|name| name.ends_with(".log"));
         if logs.len() < 2 {
             return "no segment is sealed".to_owned();
         }
-        disk.rot(0, &[dir], &logs[0], at);
+        disk.corrupt(0, &[dir], &logs[0], at);
         format!("{} has rotted", logs[0])
     }
 
@@ -379,7 +385,7 @@ fn caller(client: &mut Client) -> &mut Caller {
         | Client::TxnReader(_)
         | Client::QuotaAdmin(_)
         | Client::ReplicationAdmin(_)
-        | Client::Stranger(_) => {
+        | Client::Misbehaving(_) => {
             unreachable!("the clients of a script are its callers")
         }
     }

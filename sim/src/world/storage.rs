@@ -4,26 +4,26 @@ use trialog_core::event::StorageEvent;
 use trialog_core::ids::{NodeId, PartitionIndex, Uuid};
 
 use super::World;
-use crate::check::{About, Invariant, moved};
+use crate::check::{Invariant, Subject, moved};
 use crate::machine::path;
 use crate::net::MachineId;
 
 impl World {
     pub(super) fn on_storage_event(&mut self, machine: MachineId, event: &StorageEvent) {
-        let about = self.checker.about_dir(event.log(), None);
-        match (event, about) {
-            (StorageEvent::RepairStarted { .. }, About::Partition(tp, _)) => {
+        let subject = self.checker.subject_of_dir(event.log(), None);
+        match (event, subject) {
+            (StorageEvent::RepairStarted { .. }, Subject::Partition(tp, _)) => {
                 self.checker.repair_started(machine, tp)
             }
-            (StorageEvent::Repaired { .. }, About::Partition(tp, _)) => {
+            (StorageEvent::Repaired { .. }, Subject::Partition(tp, _)) => {
                 self.checker.repaired(machine, tp)
             }
-            (StorageEvent::Moved { log, .. }, about) => {
+            (StorageEvent::Moved { log, .. }, subject) => {
                 // A fault may have changed the original after it was copied.
-                let is_damaged = matches!(about, About::Partition(tp, _)
-                    if self.checker.is_rotten_on(machine, tp) || self.checker.is_mistimed(tp));
+                let is_damaged = matches!(subject, Subject::Partition(tp, _)
+                    if self.checker.is_corrupt_on(machine, tp) || self.checker.has_corrupt_time_index(tp));
                 if let Some((invariant, message)) = self.check_move(machine, log, is_damaged) {
-                    self.checker.violate_of(about, invariant, message);
+                    self.checker.violate_of(subject, invariant, message);
                 }
             }
             _ => {}

@@ -1,10 +1,10 @@
-//! The promises that the world itself judges fire on a small bad history, and stay silent on the good one beside it.
+//! Each invariant that the world itself checks fires on a small bad history, and stays silent on a similar good one.
 
 use bytes::Bytes;
 use trialog_core::event::Event as NodeEvent;
 use trialog_core::ids::ListenerId;
 use trialog_core::ids::{DirId, FileId};
-use trialog_core::io::{DiskOp, Effect, Halt, Name, Parts, Room, Token};
+use trialog_core::io::{Component, DiskOp, Effect, Halt, Name, Parts, Token};
 use trialog_core::mutant::Mutant;
 use trialog_core::wire::batch::Compression;
 use trialog_core::wire::create_topics_request::CreatableTopic;
@@ -12,17 +12,17 @@ use trialog_core::wire::{CreateTopicsRequest, request_frame};
 
 use super::queue::SPIN_LIMIT;
 use super::*;
-use crate::check::{TopicRules, Tp};
+use crate::check::{TopicPartition, TopicRules};
 use crate::client::Client;
 use crate::client::admin::Admin;
-use crate::client::caller::{Call, Copies};
+use crate::client::caller::{Call, Placement};
 use crate::client::producer::Producer;
 
 mod several;
 
-const T: Tp = Tp { topic: 0, index: 0 };
+const T: TopicPartition = TopicPartition { topic: 0, index: 0 };
 const TOKEN: Token = Token {
-    room: Room::Log,
+    component: Component::Log,
     slot: 1000,
     generation: 0,
 };
@@ -42,7 +42,7 @@ fn broken(world: &World) -> Option<Invariant> {
 }
 
 #[test]
-fn a_node_that_gives_up_on_a_healthy_disk_breaks_an_invariant_of_its_own() {
+fn a_fatal_halt_on_a_healthy_disk_violates_the_node_invariant() {
     let fatal = Effect::Halt {
         halt: Halt::Fatal("no reason".to_owned()),
     };
@@ -56,7 +56,7 @@ fn a_node_that_gives_up_on_a_healthy_disk_breaks_an_invariant_of_its_own() {
 }
 
 #[test]
-fn a_node_that_panics_breaks_an_invariant_of_its_own() {
+fn a_panic_violates_the_node_invariant() {
     let body = CreateTopicsRequest {
         topics: vec![CreatableTopic {
             name: "a".into(),
@@ -133,21 +133,21 @@ fn what_a_driver_cannot_do_breaks_the_boundary() {
             token: TOKEN,
             host: "elsewhere".to_owned(),
             port: 1,
-            patience: std::time::Duration::from_secs(1),
+            timeout: std::time::Duration::from_secs(1),
         },
     );
     assert_eq!(broken(&lonely), Some(Invariant::Boundary));
 }
 
 #[test]
-fn a_node_stops_when_it_is_asked_to() {
-    let mut asked = started();
-    asked.machines[0].stopping = true;
-    asked.carry_out(0, Effect::Halt { halt: Halt::Clean });
-    assert_eq!(broken(&asked), None);
-    let mut unasked = started();
-    unasked.carry_out(0, Effect::Halt { halt: Halt::Clean });
-    assert_eq!(broken(&unasked), Some(Invariant::Boundary));
+fn a_node_stops_on_request() {
+    let mut requested = started();
+    requested.machines[0].stopping = true;
+    requested.carry_out(0, Effect::Halt { halt: Halt::Clean });
+    assert_eq!(broken(&requested), None);
+    let mut unrequested = started();
+    unrequested.carry_out(0, Effect::Halt { halt: Halt::Clean });
+    assert_eq!(broken(&unrequested), Some(Invariant::Boundary));
 
     let mut stopped = started();
     let (machine, incarnation) = (0, stopped.machines[0].incarnation);
@@ -165,7 +165,7 @@ fn a_node_stops_when_it_is_asked_to() {
 }
 
 #[test]
-fn clients_must_come_to_rest_in_time() {
+fn clients_must_finish_in_time() {
     let producer = || {
         let settings = crate::Options::default()
             .plan(1)
@@ -192,8 +192,8 @@ fn clients_must_come_to_rest_in_time() {
 }
 
 #[test]
-fn time_goes_on() {
-    for (before, wanted) in [
+fn time_must_advance() {
+    for (before, expected) in [
         (SPIN_LIMIT - 1, None),
         (SPIN_LIMIT, Some(Invariant::Progress)),
     ] {
@@ -203,29 +203,29 @@ fn time_goes_on() {
             world.schedule(world.now, Event::CheckProgress);
             world.advance();
         }
-        assert_eq!(broken(&world), wanted);
+        assert_eq!(broken(&world), expected);
     }
 }
 
 /// The last reader, over a topic of one record that acks=1 acknowledged at offset 0 and that is on the disk or is not.
-fn last_word(there: bool) -> Option<crate::Violation> {
+fn final_read(there: bool) -> Option<crate::Violation> {
     let mut world = started();
     world.checker.creating(T.topic, 1, TopicRules::default());
     world.checker.created(T.topic, 1);
-    let answer = world.call(Call::Create {
+    let response = world.call(Call::Create {
         topic: crate::client::topic_name(T.topic),
         partitions: 1,
-        copies: Copies::Factor(1),
+        placement: Placement::ReplicationFactor(1),
         configs: Vec::new(),
     });
-    assert_eq!(answer, "created");
+    assert_eq!(response, "created");
     let producer = world.checker.add_producer(false, true, Compression::None);
     let timestamp = crate::clock::EPOCH_MS;
     let id = world.checker.sends(producer, T, timestamp, 12);
     world.checker.attempts(&[id], true);
     if there {
         let value = crate::client::records::value(id, 12);
-        let answer = world.call(Call::Produce {
+        let response = world.call(Call::Produce {
             tp: (crate::client::topic_name(T.topic), T.index),
             values: vec![String::from_utf8(value.to_vec()).expect("small numbers are text")],
             timestamp,
@@ -233,7 +233,7 @@ fn last_word(there: bool) -> Option<crate::Violation> {
             acks: 1,
             writer: None,
         });
-        assert_eq!(answer, "offset 0");
+        assert_eq!(response, "offset 0");
     }
     world.checker.acked(&[id], T, Some(0), 1);
     world.phases.stage = Stage::Drain {
@@ -248,8 +248,8 @@ fn last_word(there: bool) -> Option<crate::Violation> {
 
 #[test]
 fn a_lost_record_of_acks_one_is_lost_and_not_late() {
-    assert_eq!(last_word(true), None);
-    let violation = last_word(false).expect("it is lost");
+    assert_eq!(final_read(true), None);
+    let violation = final_read(false).expect("it is lost");
     assert_eq!(violation.invariant, Invariant::Lost);
     assert!(violation.message.contains("p0#0"), "{}", violation.message);
     assert!(
@@ -265,7 +265,7 @@ fn the_image_is_the_replay_of_its_log() {
     let create = |topic: &str| Call::Create {
         topic: topic.to_owned(),
         partitions: 1,
-        copies: Copies::Factor(1),
+        placement: Placement::ReplicationFactor(1),
         configs: Vec::new(),
     };
     assert_eq!(world.call(create("a")), "created");
@@ -295,14 +295,14 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
     world.checker.creating(T.topic, 1, TopicRules::default());
     world.checker.created(T.topic, 1);
     let topic = crate::client::topic_name(T.topic);
-    let answer = world.call(Call::Create {
+    let response = world.call(Call::Create {
         topic: topic.clone(),
         partitions: 1,
-        copies: Copies::Factor(1),
+        placement: Placement::ReplicationFactor(1),
         configs: Vec::new(),
     });
-    assert_eq!(answer, "created");
-    let answer = world.call(Call::Produce {
+    assert_eq!(response, "created");
+    let response = world.call(Call::Produce {
         tp: (topic, T.index),
         values: vec!["a".to_owned()],
         timestamp: crate::clock::EPOCH_MS,
@@ -310,7 +310,7 @@ fn what_a_deleted_topic_left_is_not_its_successors() {
         acks: -1,
         writer: None,
     });
-    assert_eq!(answer, "offset 0");
+    assert_eq!(response, "offset 0");
     world.checker.acked(&[], T, Some(1), -1);
     let logs: Vec<_> = world.partitions(0).collect();
     let [(root, dir, T)] = logs.as_slice() else {
@@ -355,16 +355,16 @@ fn an_admin_that_comes_back_waits_for_what_it_had_sent() {
 }
 
 #[test]
-fn answers_come_in_order_and_can_be_read() {
+fn responses_come_in_order_and_can_be_decoded() {
     let mut reader = started();
-    let answer = |world: &mut World, bytes: Vec<u8>| {
+    let deliver = |world: &mut World, bytes: Vec<u8>| {
         let ((), _) = world.with_client(0, |client, cx| {
-            client.happens(cx, Some(crate::net::ToClient::Bytes(Bytes::from(bytes))));
+            client.on_event(cx, Some(crate::net::ToClient::Bytes(Bytes::from(bytes))));
         });
     };
-    // Half a frame is no answer yet; a whole one that answers nothing is against the protocol.
-    answer(&mut reader, vec![0, 0, 0, 4, 0, 0]);
+    // Half a frame is not a response yet. A complete frame that matches no request violates the protocol.
+    deliver(&mut reader, vec![0, 0, 0, 4, 0, 0]);
     assert_eq!(broken(&reader), None);
-    answer(&mut reader, vec![0, 9]);
+    deliver(&mut reader, vec![0, 9]);
     assert_eq!(broken(&reader), Some(Invariant::Protocol));
 }

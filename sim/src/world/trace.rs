@@ -7,7 +7,7 @@ use trialog_core::group::Groups;
 use trialog_core::io::{Effects, Input};
 
 use super::World;
-use crate::check::About;
+use crate::check::Subject;
 use crate::client::Client;
 use crate::net::{ClientId, MachineId};
 use crate::plan::Plan;
@@ -45,16 +45,16 @@ impl World {
             }
         }
         let violation = self.checker.violation();
-        let client = violation.and_then(|violation| match violation.about {
-            About::Client(client) => Some(client),
-            About::Conn(conn) => self.client_of(conn),
-            About::Node | About::Topic(_) | About::Partition(..) | About::Group(..) => None,
+        let client = violation.and_then(|violation| match violation.subject {
+            Subject::Client(client) => Some(client),
+            Subject::Conn(conn) => self.client_of(conn),
+            Subject::Node | Subject::Topic(_) | Subject::Partition(..) | Subject::Group(..) => None,
         });
         let trace = Trace::new(events, violation, client.map(|client| self.label(client)));
         (self.report(plan), trace)
     }
 
-    /// What violation messages call a client. Group members go by their client ids, which begin their member ids.
+    /// A client's name in violation messages. A group member is named by its client id, which is the prefix of its member id.
     fn label(&self, client: ClientId) -> String {
         match &self.clients[client] {
             Client::Member(_) | Client::GroupFuzzer(_) => client_id(client),

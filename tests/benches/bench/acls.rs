@@ -129,13 +129,13 @@ fn create_acls(client: &mut Client) {
     const LITERAL: i8 = 3;
     const PREFIXED: i8 = 4;
     let acl = |number: usize| {
-        let (other, own) = (format!("User:user-{number}"), "User:ANONYMOUS".to_owned());
+        let (other, anonymous) = (format!("User:user-{number}"), "User:ANONYMOUS".to_owned());
         let (resource_pattern_type, name, principal) = match number % 4 {
-            _ if number == 0 => (PREFIXED, "team-".to_owned(), own),
+            _ if number == 0 => (PREFIXED, "team-".to_owned(), anonymous),
             0 => (LITERAL, topic(number / 4 % TOPICS), other),
             1 => (PREFIXED, format!("team-{}.", number / 4 % TOPICS), other),
-            2 => (LITERAL, topic(number + TOPICS), own),
-            _ => (PREFIXED, format!("team-{}.", number + TOPICS), own),
+            2 => (LITERAL, topic(number + TOPICS), anonymous),
+            _ => (PREFIXED, format!("team-{}.", number + TOPICS), anonymous),
         };
         AclCreation {
             resource_type: 2,

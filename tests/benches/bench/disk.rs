@@ -1,4 +1,4 @@
-//! A node's surroundings in the benchmarks: a disk that keeps small files whole, and of large ones the beginning; what it boots from.
+//! A node's environment in the benchmarks: its boot parameters, and a disk that keeps all of a small file and the beginning of a large one.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,7 +16,7 @@ const ROOTS: [(DirId, &str, &str); 2] = [(DirId(1), "/d", ""), (DirId(2), "/e", 
 const KEPT: u64 = 32 << 20;
 
 /// A directory's path and the name in it.
-type Place = (String, String);
+type EntryKey = (String, String);
 
 /// Directories and files by path; nothing is ever lost.
 #[derive(Default)]
@@ -24,16 +24,16 @@ pub struct Disk {
     /// Paths of the open directories.
     pub dirs: BTreeMap<DirId, String>,
     /// Places of the open files.
-    pub files: BTreeMap<FileId, Place>,
+    pub files: BTreeMap<FileId, EntryKey>,
     /// Content of files; `None`: a directory.
-    pub entries: BTreeMap<Place, Option<Vec<u8>>>,
+    pub entries: BTreeMap<EntryKey, Option<Vec<u8>>>,
     /// Files of more than 64 KiB lose what is beyond.
     pub forgetful: bool,
     /// The second log directory can be written no more.
     pub second_fails: bool,
 }
 
-/// What a node of `config` boots from.
+/// The boot parameters of a node with `config`.
 pub fn boot(config: &Config) -> Boot {
     let roots = ROOTS.iter().take(config.log_dirs().len());
     Boot {
@@ -64,8 +64,8 @@ impl Disk {
         let files = format.files().expect("a good format");
         for ((_, _, root), files) in ROOTS.iter().zip(files) {
             for file in files {
-                let place = ((*root).to_owned(), file.name.to_string());
-                disk.entries.insert(place, Some(file.content.to_vec()));
+                let key = ((*root).to_owned(), file.name.to_string());
+                disk.entries.insert(key, Some(file.content.to_vec()));
             }
         }
         disk.close_all();
@@ -81,7 +81,7 @@ impl Disk {
         self.files.clear();
     }
 
-    fn place(&self, dir: DirId, name: &Name) -> Place {
+    fn key(&self, dir: DirId, name: &Name) -> EntryKey {
         (self.dirs[&dir].clone(), name.to_string())
     }
 
@@ -93,13 +93,13 @@ impl Disk {
     pub fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError> {
         match op {
             DiskOp::MakeDir { parent, name, dir } => {
-                let place = self.place(parent, &name);
-                self.entries.insert(place, None);
+                let key = self.key(parent, &name);
+                self.entries.insert(key, None);
                 let path = self.path(parent, &name);
                 self.dirs.insert(dir, path);
             }
             DiskOp::OpenDir { parent, name, dir } => {
-                if !self.entries.contains_key(&self.place(parent, &name)) {
+                if !self.entries.contains_key(&self.key(parent, &name)) {
                     return Err(DiskError::NotFound);
                 }
                 let path = self.path(parent, &name);
@@ -111,7 +111,7 @@ impl Disk {
                 let from = Bound::Excluded((path.clone(), after));
                 let rest = self.entries.range((from, Bound::Unbounded));
                 let mut here = rest.take_while(|((dir, _), _)| *dir == path);
-                let entry = |((_, name), content): (&Place, &Option<Vec<u8>>)| {
+                let entry = |((_, name), content): (&EntryKey, &Option<Vec<u8>>)| {
                     let len = content.as_ref().map_or(0, |content| content.len() as u64);
                     let dir = content.is_none();
                     Name::new(name.clone()).map(|name| Entry {
@@ -127,21 +127,21 @@ impl Disk {
                 return Ok(DiskDone::Listed { entries, more });
             }
             DiskOp::Create { dir, name, file } => {
-                let place = self.place(dir, &name);
-                self.entries.insert(place.clone(), Some(Vec::new()));
-                self.files.insert(file, place);
+                let key = self.key(dir, &name);
+                self.entries.insert(key.clone(), Some(Vec::new()));
+                self.files.insert(file, key);
             }
             DiskOp::Open { dir, name, file } => {
-                let place = self.place(dir, &name);
-                let Some(Some(content)) = self.entries.get(&place) else {
+                let key = self.key(dir, &name);
+                let Some(Some(content)) = self.entries.get(&key) else {
                     return Err(DiskError::NotFound);
                 };
                 let len = content.len() as u64;
-                self.files.insert(file, place);
+                self.files.insert(file, key);
                 return Ok(DiskDone::Opened { len });
             }
             DiskOp::Rename { dir, from, to } => {
-                let (from, to) = (self.place(dir, &from), self.place(dir, &to));
+                let (from, to) = (self.key(dir, &from), self.key(dir, &to));
                 let content = self.entries.remove(&from).ok_or(DiskError::NotFound)?;
                 if content.is_none() {
                     self.move_dir(
@@ -152,8 +152,8 @@ impl Disk {
                 self.entries.insert(to, content);
             }
             DiskOp::Unlink { dir, name } => {
-                let place = self.place(dir, &name);
-                self.entries.remove(&place).ok_or(DiskError::NotFound)?;
+                let key = self.key(dir, &name);
+                self.entries.remove(&key).ok_or(DiskError::NotFound)?;
             }
             DiskOp::Write { file, .. }
                 if self.second_fails && self.files[&file].0.starts_with('e') =>
@@ -184,8 +184,8 @@ impl Disk {
                 }
             }
             DiskOp::RemoveDir { parent, name } => {
-                let place = self.place(parent, &name);
-                self.entries.remove(&place).ok_or(DiskError::NotFound)?;
+                let key = self.key(parent, &name);
+                self.entries.remove(&key).ok_or(DiskError::NotFound)?;
             }
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => return Ok(DiskDone::Synced),
             DiskOp::CloseDir { .. }
@@ -201,17 +201,17 @@ impl Disk {
         let first = (from.to_owned(), String::new());
         let inside = self.entries.range(first..);
         let inside = inside.take_while(|((dir, _), _)| dir == from);
-        let names: Vec<Place> = inside.map(|(place, _)| place.clone()).collect();
-        for place in names {
-            if let Some(content) = self.entries.remove(&place) {
-                self.entries.insert((to.to_owned(), place.1), content);
+        let names: Vec<EntryKey> = inside.map(|(key, _)| key.clone()).collect();
+        for key in names {
+            if let Some(content) = self.entries.remove(&key) {
+                self.entries.insert((to.to_owned(), key.1), content);
             }
         }
         for path in self.dirs.values_mut().filter(|path| *path == from) {
             to.clone_into(path);
         }
-        for place in self.files.values_mut().filter(|place| place.0 == from) {
-            to.clone_into(&mut place.0);
+        for key in self.files.values_mut().filter(|key| key.0 == from) {
+            to.clone_into(&mut key.0);
         }
     }
 }

@@ -26,13 +26,13 @@ pub struct Driven {
     pub disk: Disk,
     out: Effects,
     waiting: VecDeque<Effect>,
-    answer: Option<Bytes>,
+    response: Option<Bytes>,
     pub halted: bool,
-    lives: u8,
+    incarnations: u8,
     clock: ClockId,
-    /// What each step took, in ns.
+    /// The duration of each step, in ns.
     pub steps: Vec<u32>,
-    /// What all jobs took, in ns.
+    /// The total duration of all jobs, in ns.
     pub work: i64,
 }
 
@@ -49,9 +49,9 @@ impl Driven {
             },
             out: Effects::default(),
             waiting: VecDeque::new(),
-            answer: None,
+            response: None,
             halted: false,
-            lives: 1,
+            incarnations: 1,
             clock,
             steps: Vec::new(),
             work: 0,
@@ -73,9 +73,9 @@ impl Driven {
 
     /// The process has ended; another one starts.
     pub fn start_again(&mut self) {
-        self.lives += 1;
+        self.incarnations += 1;
         let boot = disk::boot(&self.config);
-        self.node = Node::new(self.config.clone(), [self.lives; 32], boot);
+        self.node = Node::new(self.config.clone(), [self.incarnations; 32], boot);
         self.disk.close_all();
         self.waiting.clear();
         self.halted = false;
@@ -87,7 +87,7 @@ impl Driven {
         time.tv_sec * 1_000_000_000 + time.tv_nsec
     }
 
-    /// One step, and what it asks for is noted.
+    /// Runs one step, and queues its effects.
     pub fn step(&mut self, input: Input) {
         let start = self.nanos();
         self.node.step(self.now, input, &mut self.out);
@@ -96,7 +96,7 @@ impl Driven {
         self.out.events.clear();
         for effect in self.out.effects.drain(..) {
             match effect {
-                Effect::Send { parts, .. } => self.answer = Some(parts.to_bytes()),
+                Effect::Send { parts, .. } => self.response = Some(parts.to_bytes()),
                 Effect::Disk { .. } | Effect::Work { .. } => self.waiting.push_back(effect),
                 Effect::Halt { .. } => self.halted = true,
                 Effect::Connect { .. }
@@ -109,7 +109,7 @@ impl Driven {
         }
     }
 
-    /// Carries out what the node asked for, until it waits for time or a request.
+    /// Executes the node's effects until it waits for time or a request.
     pub fn settle(&mut self) {
         while !self.halted {
             let wakeup = self.node.next_wakeup();
@@ -125,9 +125,9 @@ impl Driven {
                 self.step(Input::Disk { token, result });
             } else if let Effect::Work { token, job } = effect {
                 let start = self.nanos();
-                let facts = work::run(job);
+                let result = work::run(job);
                 self.work += self.nanos() - start;
-                self.step(Input::Worked { token, facts });
+                self.step(Input::Worked { token, result });
             }
         }
     }
@@ -148,24 +148,24 @@ impl Driven {
         self.now.wall.0 += i64::try_from(time.as_millis()).unwrap_or(0);
     }
 
-    /// The answer to a request without its length.
-    pub fn answer(&mut self, frame: Bytes) -> Bytes {
+    /// Sends a request frame without its length, and returns the response.
+    pub fn call_raw(&mut self, frame: Bytes) -> Bytes {
         self.step(Input::Frame { conn: CONN, frame });
         self.settle();
-        if self.answer.is_none() {
+        if self.response.is_none() {
             self.pass(Duration::from_secs(1));
         }
-        let answer = self.answer.take().expect("an answer");
-        let bytes = answer.len() as u64;
+        let response = self.response.take().expect("an answer");
+        let bytes = response.len() as u64;
         self.step(Input::Sent { conn: CONN, bytes });
-        answer.slice(4..)
+        response.slice(4..)
     }
 
-    /// Asks, and reads the answer.
-    pub fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
-        let answer = self.answer(frame(version, request));
-        let answer = decode_response::<R>(answer, version);
-        answer.expect("a good answer").1
+    /// Sends a request, and decodes the response.
+    pub fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        let response = self.call_raw(frame(version, request));
+        let response = decode_response::<R>(response, version);
+        response.expect("a good answer").1
     }
 
     /// Creates a topic.
@@ -180,7 +180,7 @@ impl Driven {
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let response = self.ask(7, &request);
+        let response = self.call(7, &request);
         assert_eq!(response.topics[0].error_code.0, 0);
         response.topics[0].topic_id
     }

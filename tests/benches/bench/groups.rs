@@ -1,5 +1,5 @@
-//! A thousand members join a topic of a thousand partitions, until each has one, by either protocol. Members keep to the time that the
-//! broker tells them for their heartbeats, here a second.
+//! A thousand members join a topic of a thousand partitions, until each has one, by either protocol. Members use the broker's heartbeat
+//! interval, here one second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -20,7 +20,7 @@ use crate::Line;
 
 const PARTITIONS: usize = 1000;
 
-/// What a run took: seconds, and CPU seconds of the broker.
+/// The cost of a run: elapsed seconds, and CPU seconds of the broker.
 type Took = (f64, f64);
 
 pub fn measure() -> Vec<Line> {
@@ -76,12 +76,12 @@ fn connect(bootstrap: &str) -> Vec<Client> {
     let connect = |_| Client::connect(bootstrap).expect("a connection");
     let mut clients: Vec<Client> = (0..PARTITIONS).map(connect).collect();
     for client in &mut clients {
-        client.patience(Duration::from_secs(120));
+        client.timeout(Duration::from_secs(120));
     }
     clients
 }
 
-/// What a member of the classic protocol subscribes to.
+/// The subscription of a classic member.
 fn subscription() -> Bytes {
     Bytes::from_static(b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff")
 }
@@ -110,7 +110,7 @@ fn classic(bootstrap: &str) {
 /// `settled` counts the members of each generation that have their partition.
 fn classic_member(mut client: Client, settled: &Mutex<BTreeMap<i32, usize>>) {
     const VERSION: i16 = 3;
-    // Of another generation, or somebody else came.
+    // ILLEGAL_GENERATION and REBALANCE_IN_PROGRESS.
     const BEHIND: [i16; 2] = [22, 27];
     let range = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
@@ -145,9 +145,13 @@ fn classic_member(mut client: Client, settled: &Mutex<BTreeMap<i32, usize>>) {
             .with_group_id(classic_group())
             .with_generation_id(joined.generation_id)
             .with_member_id(joined.member_id);
-        let own = joined.generation_id;
-        *settled.lock().expect("no panic").entry(own).or_default() += 1;
-        let is_over = || settled.lock().expect("no panic").get(&own) == Some(&PARTITIONS);
+        let generation = joined.generation_id;
+        *settled
+            .lock()
+            .expect("no panic")
+            .entry(generation)
+            .or_default() += 1;
+        let is_over = || settled.lock().expect("no panic").get(&generation) == Some(&PARTITIONS);
         let mut due = Instant::now() + Duration::from_secs(1);
         loop {
             if is_over() {
@@ -158,8 +162,8 @@ fn classic_member(mut client: Client, settled: &Mutex<BTreeMap<i32, usize>>) {
                 continue;
             }
             due = Instant::now() + Duration::from_secs(1);
-            let heard = client.call(VERSION, &beat).expect("an answer");
-            if BEHIND.contains(&heard.error_code) {
+            let heartbeat_response = client.call(VERSION, &beat).expect("an answer");
+            if BEHIND.contains(&heartbeat_response.error_code) {
                 break;
             }
         }
@@ -173,7 +177,7 @@ struct Member {
     due: Instant,
 }
 
-/// All send heartbeats until each has one partition and has told so.
+/// All send heartbeats until each owns one partition and has acknowledged it.
 fn consumer(bootstrap: &str) {
     const VERSION: i16 = 1;
     let group = consumer_group();
@@ -199,31 +203,33 @@ fn consumer(bootstrap: &str) {
         if due.is_empty() {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let mut asked = Vec::new();
+        let mut in_flight = Vec::new();
         for nth in due {
             let member = &mut group[nth];
             let correlation = member.client.send(VERSION, &member.request).expect("sent");
-            asked.push((nth, correlation));
+            in_flight.push((nth, correlation));
         }
-        for (nth, correlation) in asked {
+        for (nth, correlation) in in_flight {
             let member = &mut group[nth];
-            let answer = member
+            let response = member
                 .client
                 .receive::<ConsumerGroupHeartbeatRequest>(VERSION, correlation);
-            let answer = answer.expect("an answer");
-            assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
+            let response = response.expect("an answer");
+            assert_eq!(response.error_code, 0, "{:?}", response.error_message);
             let first = member.request.member_epoch == 0;
-            let moved = member.request.member_epoch != answer.member_epoch;
-            member.request.member_epoch = answer.member_epoch;
-            let pause = Duration::from_millis(answer.heartbeat_interval_ms as u64);
+            let moved = member.request.member_epoch != response.member_epoch;
+            member.request.member_epoch = response.member_epoch;
+            let pause = Duration::from_millis(response.heartbeat_interval_ms as u64);
             member.due = Instant::now() + pause;
-            // What does not change is left out of a heartbeat.
+            // A heartbeat omits unchanged fields.
             member.request.subscribed_topic_names = None;
             member.request.rebalance_timeout_ms = -1;
             member.request.topic_partitions = None;
-            if let Some(assignment) = answer.assignment {
-                let told = assignment.topic_partitions.iter();
-                member.owned = told.flat_map(|topic| topic.partitions.clone()).collect();
+            if let Some(assignment) = response.assignment {
+                let assigned = assignment.topic_partitions.iter();
+                member.owned = assigned
+                    .flat_map(|topic| topic.partitions.clone())
+                    .collect();
                 let owned = assignment.topic_partitions.iter().map(|topic| {
                     TopicPartitions::default()
                         .with_topic_id(topic.topic_id)

@@ -10,11 +10,11 @@ mod disk;
 mod driven;
 mod generator;
 mod groups;
-mod lives;
 mod metrics;
 mod replicas;
 mod requests;
 mod simulation;
+mod startup;
 mod steps;
 mod tls;
 mod traffic;
@@ -60,7 +60,7 @@ const PARTS: [(&str, fn() -> Vec<Line>); 16] = [
     ("replicas-produce", replicas::measure_produce),
     ("replicas-failover", replicas::measure_failover),
     ("compaction", compaction::measure),
-    ("lives", lives::measure),
+    ("lives", startup::measure),
     ("groups", groups::measure),
     ("transactions-single", transactions::measure_single),
     ("transactions-replicated", transactions::measure_replicated),
@@ -92,7 +92,7 @@ struct Arguments {
 }
 
 fn main() {
-    allocator::refuse_huge_pages();
+    allocator::disable_huge_pages();
     let Arguments {
         parts: chosen,
         datapath,

@@ -178,10 +178,10 @@ fn active_controller(cluster: &Cluster) -> usize {
     let topic = TopicData::default()
         .with_topic_name(TopicName(text("__cluster_metadata")))
         .with_partitions(vec![PartitionData::default()]);
-    let ask = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     let mut client = Client::connect(&cluster.bootstraps()[0]).expect("it serves");
-    let answer = client.call(1, &ask).expect("an answer");
-    let leader = answer.topics[0].partitions[0].leader_id.0;
+    let response = client.call(1, &request).expect("an answer");
+    let leader = response.topics[0].partitions[0].leader_id.0;
     usize::try_from(leader - 1).expect("a controller is active")
 }
 
@@ -220,9 +220,9 @@ pub fn create(cluster: &Cluster, name: &str, partitions: usize, configs: &[(&str
 /// Is every replica in sync, and does every first one lead?
 fn is_balanced(node: &str, topic: &str) -> io::Result<bool> {
     let metadata = Client::connect(node)?.metadata()?;
-    let is_wanted = |name: &TopicName| name.0.as_str() == topic;
+    let is_topic = |name: &TopicName| name.0.as_str() == topic;
     let mut topics = metadata.topics.iter();
-    let topic = topics.find(|topic| topic.name.as_ref().is_some_and(is_wanted));
+    let topic = topics.find(|topic| topic.name.as_ref().is_some_and(is_topic));
     Ok(topic.is_some_and(|topic| {
         topic.partitions.iter().all(|partition| {
             partition.isr_nodes.len() == NODES

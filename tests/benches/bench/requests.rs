@@ -1,4 +1,4 @@
-//! What a request costs in the state machine alone: produce and fetch, over a disk that forgets what is written.
+//! The cost of Produce and Fetch in the state machine alone, over a disk that discards writes.
 
 use bytes::Bytes;
 use rustix::time::ClockId;
@@ -17,13 +17,13 @@ use crate::driven::{Driven, frame};
 fn cost(driven: &mut Driven, name: &str, frame: &Bytes) -> [Line; 2] {
     const TIMES: i64 = 20_000;
     for _ in 0..1000 {
-        driven.answer(frame.clone());
+        driven.call_raw(frame.clone());
     }
     driven.steps.clear();
     driven.work = 0;
     for _ in 0..TIMES {
         driven.now.mono.0 += 1_000_000;
-        driven.answer(frame.clone());
+        driven.call_raw(frame.clone());
     }
     let us = |nanos: i64| nanos as f64 / 1e3 / TIMES as f64;
     let steps = driven.steps.iter().copied().map(i64::from).sum();
@@ -96,7 +96,7 @@ pub fn measure() -> Vec<Line> {
     let partitions = driven.node.partitions();
     let end = partitions.iter().next().expect("ours").high_watermark().0;
     for bytes in [65_536, 1_048_576] {
-        // What was produced last, 64 KiB a batch, is in memory.
+        // The last batches, 64 KiB each, are in memory.
         let frame = fetch(topic, end - 20, bytes);
         lines.extend(cost(&mut driven, &format!("fetch {bytes} bytes"), &frame));
     }

@@ -1,11 +1,11 @@
-//! The longest step of a node with few and with many partitions: what takes long goes on in pieces, so that both are alike.
+//! The longest step of a node with few and with many partitions. Long work runs in chunks, so the two should be alike.
 //!
-//! One script, twice: a topic of as many partitions as a request may bring, which goes again, topics of a thousand partitions each,
-//! produce, fetch sessions, metadata, an hour with a snapshot of the metadata, a deleted topic, a stop and a start, a crash and a start,
-//! a log directory that fails.
+//! Both run the same script: a topic with the most partitions that a request allows, which is deleted again, topics of a thousand partitions
+//! each, produce, fetch sessions, metadata, an hour with a metadata snapshot, a deleted topic, a stop and a start, a crash and a start, and a
+//! failed log directory.
 //!
-//! Counted is the time of the processor that the thread spent, not what passed on the clock. The script is deterministic: each of its steps
-//! counts with the shortest of several runs, which leaves out what else the machine did to the caches.
+//! It measures the thread's CPU time, not elapsed time. The script is deterministic, so each step counts with the shortest of several runs,
+//! which excludes the effect of other processes on the caches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,7 +35,7 @@ const FEW: usize = 1_000;
 const MANY: usize = 100_000;
 const RUNS: usize = 5;
 
-/// What each step of each part of the script took, in ns.
+/// The duration of each step in each part of the script, in ns.
 type Parts = BTreeMap<&'static str, Vec<u32>>;
 
 struct Script {
@@ -46,11 +46,11 @@ struct Script {
 
 impl Script {
     fn new() -> Script {
-        let own = [
+        let overrides = [
             ("metadata.log.max.snapshot.interval.ms", "3600000"),
             ("connections.max.idle.ms", "-1"),
         ];
-        let config = Config::single(1, &["/d", "/e"], &own).expect("a good configuration");
+        let config = Config::single(1, &["/d", "/e"], &overrides).expect("a good configuration");
         let disk = Disk::formatted(&config);
         Script {
             driven: Driven::start(config, disk, ClockId::ThreadCPUTime),
@@ -76,7 +76,7 @@ impl Script {
             timeout_ms: 1000,
             ..Default::default()
         };
-        self.driven.ask(6, &request);
+        self.driven.call(6, &request);
         self.driven.pass(Duration::from_secs(100));
     }
 
@@ -103,12 +103,16 @@ impl Script {
             }],
             ..Default::default()
         };
-        let response = self.driven.ask(13, &request);
-        let answers = &response.responses[0].partition_responses;
-        assert!(answers.iter().all(|answer| answer.error_code.0 == 0));
+        let response = self.driven.call(13, &request);
+        let partitions_produced = &response.responses[0].partition_responses;
+        assert!(
+            partitions_produced
+                .iter()
+                .all(|partition| partition.error_code.0 == 0)
+        );
     }
 
-    /// A fetch of every partition of `topics`, in the session (`id`, `epoch`). How many partitions the answer tells of.
+    /// Fetches every partition of `topics` in the session (`id`, `epoch`). Returns the session id and the number of partitions in the response.
     fn fetch(&mut self, id: i32, epoch: i32, topics: &[Uuid]) -> (i32, usize) {
         let partitions = |_: &Uuid| {
             (0..A_TOPIC).map(|partition| FetchPartition {
@@ -131,13 +135,13 @@ impl Script {
             topics: topics.collect(),
             ..Default::default()
         };
-        let response = self.driven.ask(17, &request);
+        let response = self.driven.call(17, &request);
         assert_eq!(response.error_code.0, 0);
-        let told = response
+        let counts = response
             .responses
             .iter()
             .map(|topic| topic.partitions.len());
-        (response.session_id, told.sum())
+        (response.session_id, counts.sum())
     }
 
     /// All of it, with `partitions` partitions.
@@ -212,7 +216,7 @@ impl Script {
             topics,
             ..Default::default()
         };
-        let response = self.driven.ask(12, &request);
+        let response = self.driven.call(12, &request);
         assert!(!response.topics.is_empty());
     }
 }

@@ -246,9 +246,9 @@ fn under_load(
         for index in 0..LOGIN_THREADS {
             scope.spawn(move || {
                 yield_to_others();
-                let turns = (index..).step_by(LOGIN_THREADS as usize);
-                for turn in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
-                    let due = started + Duration::from_secs(1) * turn / LOGINS_PER_SECOND;
+                let attempts = (index..).step_by(LOGIN_THREADS as usize);
+                for attempt in attempts.take_while(|_| !done.load(Ordering::Relaxed)) {
+                    let due = started + Duration::from_secs(1) * attempt / LOGINS_PER_SECOND;
                     thread::sleep(due.saturating_duration_since(Instant::now()));
                     assert!(log_in(address, context, "wrong").is_none());
                     failures.fetch_add(1, Ordering::Relaxed);

@@ -9,7 +9,7 @@ use crate::generator::{GIB, Load, Route, Workload, quantile, run, warm_memory};
 
 const BROKER_CORE: usize = 0;
 const LOAD_CORE: usize = 1;
-/// What moves before the clock starts, and on it.
+/// The bytes of the warm-up, and of the measurement.
 const WARM: u64 = GIB / 2;
 const BYTES: u64 = 2 * GIB;
 /// The longest that either may take; what has moved until then counts.
@@ -17,7 +17,7 @@ const LONGEST: Duration = Duration::from_secs(30);
 /// Each with a partition of its own.
 const CONNECTIONS: i32 = 4;
 
-/// What is measured.
+/// The subject of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
     /// Produce, 64 KiB batches, acks=1.

@@ -98,7 +98,7 @@ fn figures(kind: Kind, leaders: &[String]) -> Figures {
     })
 }
 
-/// Returns how long the EndTxn request of each transaction took, and how long the whole transaction.
+/// Returns the duration of each transaction's EndTxn request, and of the transaction itself.
 fn load(leaders: &[String], producers: usize, duration: Duration) -> Vec<(Duration, Duration)> {
     let (start, value) = (Barrier::new(producers), "x".repeat(100));
     let produce = |nth: usize| {

@@ -14,7 +14,7 @@ const RUNS: u32 = 31;
 const CALLS: u32 = 20_000;
 
 /// The time of one call in the fastest of some runs, in ns.
-fn least(what: &str, mut call: impl FnMut()) -> Line {
+fn fastest(what: &str, mut call: impl FnMut()) -> Line {
     let run = |_| {
         let start = Instant::now();
         for _ in 0..CALLS {
@@ -122,33 +122,33 @@ pub fn measure() -> Vec<Line> {
         *ApiKey::Produce.versions().end(),
         *ApiKey::Fetch.versions().end(),
     );
-    let asked = wire::request_frame(produce_version, 1, client.clone(), &produce(&records));
-    let produce_frame = frame(&asked.expect("encodes"));
-    let asked = wire::request_frame(fetch_version, 1, client, &fetch());
-    let fetch_frame = frame(&asked.expect("encodes"));
+    let encoded = wire::request_frame(produce_version, 1, client.clone(), &produce(&records));
+    let produce_frame = frame(&encoded.expect("encodes"));
+    let encoded = wire::request_frame(fetch_version, 1, client, &fetch());
+    let fetch_frame = frame(&encoded.expect("encodes"));
     let (produced, fetched) = (produced(), fetched(&records));
-    let answered = wire::response_frame(ApiKey::Fetch, fetch_version, 1, &fetched);
-    let fetched_frame = frame(&answered.expect("encodes"));
+    let encoded_response = wire::response_frame(ApiKey::Fetch, fetch_version, 1, &fetched);
+    let fetched_frame = frame(&encoded_response.expect("encodes"));
     vec![
-        least("read a Produce request, 64 KiB", || {
+        fastest("read a Produce request, 64 KiB", || {
             read_request::<wire::ProduceRequest>(&produce_frame);
         }),
-        least("read a Fetch request", || {
+        fastest("read a Fetch request", || {
             read_request::<wire::FetchRequest>(&fetch_frame);
         }),
-        least("read a Fetch response, 64 KiB", || {
+        fastest("read a Fetch response, 64 KiB", || {
             let frame = black_box(&fetched_frame).clone();
             let read = wire::decode_response::<wire::FetchRequest>(frame, fetch_version);
             black_box(read.expect("decodes"));
         }),
-        least("write a Produce response", || {
-            let answer = black_box(&produced);
-            let frame = wire::response_frame(ApiKey::Produce, produce_version, 1, answer);
+        fastest("write a Produce response", || {
+            let response = black_box(&produced);
+            let frame = wire::response_frame(ApiKey::Produce, produce_version, 1, response);
             black_box(frame.expect("encodes"));
         }),
-        least("write a Fetch response, 64 KiB", || {
-            let answer = black_box(&fetched);
-            let frame = wire::response_frame(ApiKey::Fetch, fetch_version, 1, answer);
+        fastest("write a Fetch response, 64 KiB", || {
+            let response = black_box(&fetched);
+            let frame = wire::response_frame(ApiKey::Fetch, fetch_version, 1, response);
             black_box(frame.expect("encodes"));
         }),
     ]

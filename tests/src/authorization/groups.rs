@@ -61,8 +61,8 @@ fn listings(cases: &mut Cases) {
             include_authorized_operations: version >= 3
         })
     });
-    let modern = CONSUMER_GROUPS.map(|(group, _)| group);
-    let group_ids = each(&[&modern[..], &NAMES].concat(), |name| name);
+    let consumer_groups = CONSUMER_GROUPS.map(|(group, _)| group);
+    let group_ids = each(&[&consumer_groups[..], &NAMES].concat(), |name| name);
     cases.fixed(
         "groups",
         message!(ConsumerGroupDescribeRequest {

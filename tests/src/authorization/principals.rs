@@ -41,7 +41,7 @@ pub mod code {
 }
 use code::*;
 
-/// What an ACL applies to.
+/// The resource that an ACL applies to.
 #[derive(Clone, Copy)]
 enum Scope {
     /// Topics, groups and transactional ids with this prefix.

@@ -1,5 +1,5 @@
-//! What the tests of the wire share: all messages behind one interface, the schemas as the build read them, and random
-//! messages made from the schemas alone, so that the generated code is not its own judge.
+//! Shared by the codec tests: all messages behind one interface, the schemas as the build read them, and random messages made from the schemas
+//! alone, so that the generated code is not checked against itself.
 
 use std::path::{Path, PathBuf};
 

@@ -13,9 +13,9 @@ impl Random {
         Random(seed)
     }
 
-    /// The stream of `seed` about `subject`: other subjects do not move it.
+    /// The stream of `seed` for `subject`, independent of other subjects.
     #[must_use]
-    pub fn about(seed: u64, subject: &str, version: i16) -> Random {
+    pub fn for_subject(seed: u64, subject: &str, version: i16) -> Random {
         let mut random = Random(seed ^ u64::from(version.unsigned_abs()).wrapping_mul(0x9e37_79b9));
         for byte in subject.bytes() {
             random.0 = random.0.wrapping_add(u64::from(byte));
@@ -116,8 +116,8 @@ fn tags(schema: &Message, name: &str, version: i16, random: &mut Random, out: &m
         // The size is known only afterwards: write aside, then move.
         let mut aside = Written::default();
         value(schema, field, version, random, &mut aside);
-        let place = format!("{name}.{}", field.name);
-        length(out, &place, aside.bytes.len() as u32, Form::Varint);
+        let location = format!("{name}.{}", field.name);
+        length(out, &location, aside.bytes.len() as u32, Form::Varint);
         let shift = out.bytes.len();
         out.bytes.extend(aside.bytes);
         out.lengths
@@ -140,11 +140,11 @@ fn value(schema: &Message, field: &Field, version: i16, random: &mut Random, out
         .nullable
         .is_some_and(|nullable| nullable.contains(version))
         && random.one_in(4);
-    let place = field.name.as_str();
+    let location = field.name.as_str();
     match &field.ty {
-        Type::String if null => null_length(out, place, compact, Form::Int16),
+        Type::String if null => null_length(out, location, compact, Form::Int16),
         Type::Bytes | Type::Records | Type::Parts | Type::Array(_) if null => {
-            null_length(out, place, compact, Form::Int32);
+            null_length(out, location, compact, Form::Int32);
         }
         Type::Struct(_) if null => out.bytes.push(if field.tag.is_some() { 0 } else { 0xff }),
         Type::Struct(name) => {
@@ -155,12 +155,12 @@ fn value(schema: &Message, field: &Field, version: i16, random: &mut Random, out
         }
         Type::Array(element) => {
             let count = random.below(4);
-            some_length(out, place, compact, count, Form::Int32);
+            some_length(out, location, compact, count, Form::Int32);
             for _ in 0..count {
-                one(schema, element, compact, version, place, random, out);
+                one(schema, element, compact, version, location, random, out);
             }
         }
-        plain => one(schema, plain, compact, version, place, random, out),
+        plain => one(schema, plain, compact, version, location, random, out),
     }
 }
 
@@ -169,14 +169,14 @@ fn one(
     ty: &Type,
     compact: bool,
     version: i16,
-    place: &str,
+    location: &str,
     random: &mut Random,
     out: &mut Written,
 ) {
     match ty {
         Type::String => {
             let text = text(random);
-            some_length(out, place, compact, text.len(), Form::Int16);
+            some_length(out, location, compact, text.len(), Form::Int16);
             out.bytes.extend(text.as_bytes());
         }
         Type::Bytes | Type::Records | Type::Parts => {
@@ -184,12 +184,12 @@ fn one(
                 0 => 1000 + random.below(2000),
                 _ => random.below(12),
             };
-            some_length(out, place, compact, len, Form::Int32);
+            some_length(out, location, compact, len, Form::Int32);
             bytes(len, random, &mut out.bytes);
         }
         Type::Struct(name) => structure(schema, name, version, random, out),
         Type::Bool => out.bytes.push(u8::from(random.one_in(2))),
-        Type::Array(_) => panic!("{place}: an array of arrays"),
+        Type::Array(_) => panic!("{location}: an array of arrays"),
         fixed => {
             let len = schema.min_size(fixed, false, false, version);
             match random.below(4) {
@@ -217,23 +217,23 @@ fn bytes(len: usize, random: &mut Random, out: &mut Vec<u8>) {
     out.extend((0..len).map(|_| random.draw() as u8));
 }
 
-fn some_length(out: &mut Written, place: &str, compact: bool, len: usize, classic: Form) {
+fn some_length(out: &mut Written, location: &str, compact: bool, len: usize, classic: Form) {
     if compact {
-        length(out, place, len as u32 + 1, Form::Varint);
+        length(out, location, len as u32 + 1, Form::Varint);
     } else {
-        length(out, place, len as u32, classic);
+        length(out, location, len as u32, classic);
     }
 }
 
-fn null_length(out: &mut Written, place: &str, compact: bool, classic: Form) {
+fn null_length(out: &mut Written, location: &str, compact: bool, classic: Form) {
     if compact {
-        length(out, place, 0, Form::Varint);
+        length(out, location, 0, Form::Varint);
     } else {
-        length(out, place, u32::MAX, classic);
+        length(out, location, u32::MAX, classic);
     }
 }
 
-fn length(out: &mut Written, place: &str, number: u32, form: Form) {
+fn length(out: &mut Written, location: &str, number: u32, form: Form) {
     let at = out.bytes.len();
     match form {
         Form::Int16 => out.bytes.extend((number as u16).to_be_bytes()),
@@ -244,7 +244,7 @@ fn length(out: &mut Written, place: &str, number: u32, form: Form) {
         at,
         len: out.bytes.len() - at,
         form,
-        field: place.to_owned(),
+        field: location.to_owned(),
     });
 }
 

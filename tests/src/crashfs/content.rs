@@ -1,11 +1,11 @@
 //! The bytes of one file: what a reader sees, what is durable, and the changes between the two.
 //!
-//! Sparse, by pages that the two sides share. Never decides what a cut leaves: it is told, sector by sector.
+//! Sparse, in pages that the two sides share. The caller decides, sector by sector, which changes survive a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Bytes that a disk writes at once: a cut leaves each sector at one moment of its history.
+/// The bytes that a disk writes atomically: a power cut leaves each sector at one moment of its history.
 pub const SECTOR: u64 = 512;
 /// Bytes that an operating system writes back at once.
 pub const PAGE: u64 = 4096;
@@ -31,8 +31,8 @@ impl Sparse {
     }
 
     /// Up to `wanted` bytes at `offset`; short at the end.
-    pub fn read(&self, offset: u64, wanted: usize) -> Vec<u8> {
-        let end = self.length.min(offset.saturating_add(wanted as u64));
+    pub fn read(&self, offset: u64, bytes_max: usize) -> Vec<u8> {
+        let end = self.length.min(offset.saturating_add(bytes_max as u64));
         let mut out = Vec::with_capacity(end.saturating_sub(offset) as usize);
         let mut at = offset;
         while at < end {
@@ -69,7 +69,7 @@ impl Sparse {
         }
     }
 
-    /// Cuts the file or extends it with zeros.
+    /// Truncates the file or extends it with zeros.
     pub fn resize(&mut self, length: u64) {
         if length < self.length {
             self.zero_from(length);
@@ -113,12 +113,12 @@ impl Content {
         }
     }
 
-    /// What readers see.
+    /// The contents that readers see.
     pub fn now(&self) -> &Sparse {
         &self.now
     }
 
-    /// What is safe.
+    /// The durable contents.
     pub fn durable(&self) -> &Sparse {
         &self.durable
     }
@@ -169,20 +169,20 @@ impl Content {
         self.durable.length = self.now.length;
     }
 
-    /// What is left if everything up to the last truncate survives, and nothing from it on; without one everything.
+    /// The contents if only the changes before the last truncate survive; without a truncate, all do.
     pub fn untruncated(&self) -> Sparse {
         let mut image = self.durable.clone();
         let mut length = image.len();
-        let cuts = |change: &Change, length: u64| matches!(change, Change::Resize { length: to } if *to < length);
+        let truncates = |change: &Change, length: u64| matches!(change, Change::Resize { length: to } if *to < length);
         let mut lengths = Vec::new();
         for change in &self.pending {
-            lengths.push(cuts(change, length));
+            lengths.push(truncates(change, length));
             length = match change {
                 Change::Write { offset, bytes } => length.max(offset + bytes.len() as u64),
                 Change::Resize { length } => *length,
             };
         }
-        let last = lengths.iter().rposition(|cut| *cut);
+        let last = lengths.iter().rposition(|is_truncate| *is_truncate);
         for change in &self.pending[..last.unwrap_or(self.pending.len())] {
             match change {
                 Change::Write { offset, bytes } => image.write(*offset, bytes),
@@ -192,8 +192,8 @@ impl Content {
         image
     }
 
-    /// What is left if of the changes that touch sector `s` the first `sector(s, n)` of all `n` survive, and of the `n` changes of
-    /// the length the first `length(n)`.
+    /// The contents if the first `sector(s, n)` of the `n` changes to sector `s` survive, and the first `length(n)` of the `n` changes to the
+    /// length.
     pub fn torn(
         &self,
         mut sector: impl FnMut(u64, usize) -> usize,
@@ -220,7 +220,7 @@ impl Content {
             }
             Change::Resize { length } => length / SECTOR..longest.div_ceil(SECTOR),
         };
-        // Only written sectors and those that a truncate cuts hold bytes: holes of a long extension need no entry.
+        // Only written and truncated sectors hold bytes: holes of a long extension need no entry.
         let holds = |sparse: &Sparse, s: u64| sparse.pages.contains_key(&(s * SECTOR / PAGE));
         let written: BTreeSet<u64> = self
             .pending
@@ -274,8 +274,8 @@ impl Content {
                 }
                 Change::Resize { length } => {
                     let range = touches(change, longest);
-                    let cut: Vec<u64> = left.range(range).map(|(s, _)| *s).collect();
-                    for s in cut {
+                    let truncated: Vec<u64> = left.range(range).map(|(s, _)| *s).collect();
+                    for s in truncated {
                         if survives(s) && holds(&image, s) {
                             let from = (s * SECTOR).max(*length);
                             image.put(from, &vec![0; ((s + 1) * SECTOR - from) as usize]);
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sector_keeps_a_prefix_of_its_own_history() {
+    fn a_sector_keeps_a_prefix_of_its_history() {
         let mut c = Content::default();
         c.write(0, b"aaaa");
         c.write(4, b"bbbb");

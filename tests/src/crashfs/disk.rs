@@ -2,7 +2,7 @@
 //!
 //! A name (create, rename, unlink, mkdir, rmdir) is durable once its *directory* is synced; bytes once their *file* is. A rename is
 //! atomic, changes of one name keep their order, and everything else may be lost apart from everything else. Pure: no file, no clock
-//! of its own, no randomness but the seed of the cut.
+//! of its own, no randomness but the seed of the power cut.
 
 use super::content::{Content, PAGE, SECTOR, Sparse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The root directory's inode.
 pub const ROOT: u64 = 1;
 
-/// Why an operation was refused, as an `errno`.
-pub type Refused = i32;
+/// Why an operation failed, as an `errno`.
+pub type OsError = i32;
 
-/// What was synced.
+/// The target of a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SyncKind {
     /// The bytes and length of a file.
@@ -29,12 +29,12 @@ pub struct Rule {
     pub kind: SyncKind,
     /// Of paths that end so, a `/` before the first component: `/` is the root alone, an empty text every path.
     pub suffix: String,
-    /// What becomes of them.
+    /// Which of them are omitted.
     pub what: Missing,
     /// If set, the rule applies only to the directory syncs that would make a change of this entry durable.
     entry: Option<String>,
     /// How many there have been since the rule was set.
-    heard: u64,
+    matched: u64,
 }
 
 impl Rule {
@@ -45,7 +45,7 @@ impl Rule {
             suffix: suffix.to_owned(),
             what,
             entry: None,
-            heard: 0,
+            matched: 0,
         }
     }
 
@@ -60,23 +60,23 @@ impl Rule {
 /// Which syncs of a rule are not done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// All of them, until the rules are cleared. They are answered all the same.
+    /// All of them, until the rules are cleared. They still report success.
     Every,
-    /// So many from the `nth` on, counted from 0, until the next cut. They are answered; the next one, which would do their work, finds
-    /// the disk frozen.
+    /// So many from the `nth` on, counted from 0, until the next power cut. They report success; the next one, which would do their work,
+    /// freezes the disk.
     These {
         /// The first of them.
         nth: u64,
         /// How many.
         count: u64,
     },
-    /// From this one on, counted from 0, until the next cut: the disk is frozen when it is asked for.
+    /// From this one on, counted from 0, until the next power cut: the sync freezes the disk.
     Freeze(u64),
 }
 
-/// What becomes of the unsynced changes of one file.
+/// The effect of a power cut on the unsynced changes of one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteOutcome {
     /// All lost.
     Lost,
     /// All kept.
@@ -93,7 +93,7 @@ pub enum Fate {
     Untruncated,
 }
 
-/// What becomes of the unsynced changes of directories.
+/// The effect of a power cut on the unsynced changes of directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entries {
     /// All lost.
@@ -108,14 +108,14 @@ pub enum Entries {
     Only(&'static str),
 }
 
-/// How a cut strikes. `None`: drawn from the seed, for each file anew.
+/// The damage of a power cut. `None` is drawn from the seed, separately for each file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// Names every choice.
     pub seed: u64,
-    /// One fate for all files.
-    pub data: Option<Fate>,
-    /// One fate for all directories.
+    /// The outcome for all files.
+    pub data: Option<WriteOutcome>,
+    /// The outcome for all directories.
     pub entries: Option<Entries>,
 }
 
@@ -133,28 +133,28 @@ impl Plan {
     pub fn lost() -> Plan {
         Plan {
             seed: 0,
-            data: Some(Fate::Lost),
+            data: Some(WriteOutcome::Lost),
             entries: Some(Entries::Lost),
         }
     }
 }
 
-/// What a cut did.
+/// The effects of a power cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CutReport {
+pub struct PowerCutReport {
     /// Files with unsynced changes.
     pub files_dirty: usize,
-    /// Of them, those that do not hold after the cut what readers saw before it.
+    /// Of them, those whose contents the power cut changed.
     pub files_changed: usize,
     /// Unsynced changes of directories.
     pub entries_pending: usize,
-    /// Of them, those that the cut undid.
+    /// Of them, those that the power cut undid.
     pub entries_lost: usize,
-    /// Syncs that a rule ignored since the cut before.
+    /// Syncs that a rule ignored since the previous power cut.
     pub syncs_ignored: u64,
 }
 
-/// What one inode is.
+/// One inode.
 #[derive(Clone, Debug)]
 enum Node {
     File(Content),
@@ -170,7 +170,7 @@ struct EntryChange {
     names: Vec<(u64, String, Option<u64>)>,
 }
 
-/// What `stat` tells of an inode.
+/// The result of `stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
     /// The inode.
@@ -181,22 +181,22 @@ pub struct Stat {
     pub directory: bool,
 }
 
-/// The whole disk.
+/// All files and directories.
 #[derive(Clone, Debug)]
 pub struct Disk {
     nodes: BTreeMap<u64, Node>,
     /// Where each inode was last seen: for paths in rules and counts only.
-    places: BTreeMap<u64, (u64, String)>,
+    locations: BTreeMap<u64, (u64, String)>,
     pending: Vec<EntryChange>,
     next: u64,
     rules: Vec<Rule>,
-    /// A rule has frozen the disk: what is asked for from now on is not done.
+    /// A rule has frozen the disk: it executes no further operation.
     frozen: bool,
-    heard: BTreeMap<(SyncKind, String), u64>,
+    sync_counts: BTreeMap<(SyncKind, String), u64>,
     ignored: u64,
     operations: u64,
     /// Bytes that are left; `None`: more than enough.
-    room: Option<u64>,
+    free_bytes: Option<u64>,
 }
 
 impl Default for Disk {
@@ -207,27 +207,27 @@ impl Default for Disk {
         };
         Disk {
             nodes: BTreeMap::from([(ROOT, root)]),
-            places: BTreeMap::new(),
+            locations: BTreeMap::new(),
             pending: Vec::new(),
             next: ROOT + 1,
             rules: Vec::new(),
             frozen: false,
-            heard: BTreeMap::new(),
+            sync_counts: BTreeMap::new(),
             ignored: 0,
             operations: 0,
-            room: None,
+            free_bytes: None,
         }
     }
 }
 
 impl Disk {
     /// The inode of a name.
-    pub fn lookup(&self, directory: u64, name: &str) -> Result<Stat, Refused> {
+    pub fn lookup(&self, directory: u64, name: &str) -> Result<Stat, OsError> {
         self.stat(*self.entries(directory)?.get(name).ok_or(libc::ENOENT)?)
     }
 
-    /// What an inode is.
-    pub fn stat(&self, ino: u64) -> Result<Stat, Refused> {
+    /// The attributes of an inode.
+    pub fn stat(&self, ino: u64) -> Result<Stat, OsError> {
         Ok(match self.nodes.get(&ino).ok_or(libc::ENOENT)? {
             Node::File(content) => Stat {
                 ino,
@@ -243,7 +243,7 @@ impl Disk {
     }
 
     /// Names and inodes of a directory.
-    pub fn entries(&self, directory: u64) -> Result<&BTreeMap<String, u64>, Refused> {
+    pub fn entries(&self, directory: u64) -> Result<&BTreeMap<String, u64>, OsError> {
         match self.nodes.get(&directory).ok_or(libc::ENOENT)? {
             Node::Directory { now, .. } => Ok(now),
             Node::File(_) => Err(libc::ENOTDIR),
@@ -251,14 +251,14 @@ impl Disk {
     }
 
     /// Reads of a file.
-    pub fn read(&self, ino: u64, offset: u64, wanted: usize) -> Result<Vec<u8>, Refused> {
+    pub fn read(&self, ino: u64, offset: u64, bytes_max: usize) -> Result<Vec<u8>, OsError> {
         match self.nodes.get(&ino).ok_or(libc::ENOENT)? {
-            Node::File(content) => Ok(content.now().read(offset, wanted)),
+            Node::File(content) => Ok(content.now().read(offset, bytes_max)),
             Node::Directory { .. } => Err(libc::EISDIR),
         }
     }
 
-    fn content(&mut self, ino: u64) -> Result<&mut Content, Refused> {
+    fn content(&mut self, ino: u64) -> Result<&mut Content, OsError> {
         self.operations += 1;
         match self.nodes.get_mut(&ino).ok_or(libc::ENOENT)? {
             Node::File(content) => Ok(content),
@@ -267,23 +267,23 @@ impl Disk {
     }
 
     /// From now on files grow by so many bytes at most.
-    pub fn set_room(&mut self, bytes: Option<u64>) {
-        self.room = bytes;
+    pub fn set_free_bytes(&mut self, bytes: Option<u64>) {
+        self.free_bytes = bytes;
     }
 
-    /// The room in which a file may reach `length`; an error if there is none for a byte of it.
-    fn room_up_to(&self, ino: u64, length: u64) -> Result<u64, Refused> {
+    /// The length up to `length` that the free space lets a file reach; an error if it must grow and the disk is full.
+    fn reachable_length(&self, ino: u64, length: u64) -> Result<u64, OsError> {
         let now = self.stat(ino)?.length;
-        match self.room {
+        match self.free_bytes {
             Some(0) if length > now => Err(libc::ENOSPC),
-            Some(room) => Ok(length.min(now + room)),
+            Some(free_bytes) => Ok(length.min(now + free_bytes)),
             None => Ok(length),
         }
     }
 
-    /// A volatile write of as much as has room; how much that is.
-    pub fn write(&mut self, ino: u64, offset: u64, bytes: &[u8]) -> Result<usize, Refused> {
-        let end = self.room_up_to(ino, offset + bytes.len() as u64)?;
+    /// A volatile write of as many bytes as fit; returns their number.
+    pub fn write(&mut self, ino: u64, offset: u64, bytes: &[u8]) -> Result<usize, OsError> {
+        let end = self.reachable_length(ino, offset + bytes.len() as u64)?;
         let fits = end
             .checked_sub(offset)
             .filter(|fits| *fits > 0 || bytes.is_empty());
@@ -291,20 +291,22 @@ impl Disk {
         let before = self.stat(ino)?.length;
         self.content(ino)?.write(offset, &bytes[..fits]);
         let grown = self.stat(ino)?.length - before;
-        self.room = self.room.map(|room| room.saturating_sub(grown));
+        self.free_bytes = self
+            .free_bytes
+            .map(|free_bytes| free_bytes.saturating_sub(grown));
         Ok(fits)
     }
 
-    /// May a file have so many bytes without growing beyond the room?
-    pub fn allocate(&self, ino: u64, length: u64) -> Result<(), Refused> {
-        match self.room_up_to(ino, length)? < length {
+    /// Fails if the free space does not let a file reach `length`.
+    pub fn allocate(&self, ino: u64, length: u64) -> Result<(), OsError> {
+        match self.reachable_length(ino, length)? < length {
             true => Err(libc::ENOSPC),
             false => Ok(()),
         }
     }
 
     /// A volatile truncate or extension.
-    pub fn resize(&mut self, ino: u64, length: u64) -> Result<(), Refused> {
+    pub fn resize(&mut self, ino: u64, length: u64) -> Result<(), OsError> {
         let content = self.content(ino)?;
         if content.now().len() != length {
             content.resize(length);
@@ -321,7 +323,7 @@ impl Disk {
             match target {
                 Some(ino) => {
                     now.insert(name.clone(), *ino);
-                    self.places.insert(*ino, (*directory, name.clone()));
+                    self.locations.insert(*ino, (*directory, name.clone()));
                 }
                 None => drop(now.remove(name)),
             }
@@ -335,11 +337,11 @@ impl Disk {
         directory: u64,
         name: &str,
         is_directory: bool,
-    ) -> Result<Stat, Refused> {
+    ) -> Result<Stat, OsError> {
         if self.entries(directory)?.contains_key(name) {
             return Err(libc::EEXIST);
         }
-        if self.room == Some(0) {
+        if self.free_bytes == Some(0) {
             return Err(libc::ENOSPC);
         }
         let ino = self.next;
@@ -363,7 +365,7 @@ impl Disk {
         directory: u64,
         name: &str,
         is_directory: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), OsError> {
         let stat = self.lookup(directory, name)?;
         match (stat.directory, is_directory) {
             (true, false) => return Err(libc::EISDIR),
@@ -382,7 +384,7 @@ impl Disk {
         name: &str,
         to: u64,
         new_name: &str,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), OsError> {
         let moved = self.lookup(from, name)?;
         match self.lookup(to, new_name) {
             Ok(replaced) if replaced.ino == moved.ino => return Ok(()),
@@ -392,7 +394,7 @@ impl Disk {
                 return Err(libc::ENOTEMPTY);
             }
             Ok(_) | Err(libc::ENOENT) => {}
-            Err(refused) => return Err(refused),
+            Err(errno) => return Err(errno),
         }
         self.change(vec![
             (from, name.to_owned(), None),
@@ -420,7 +422,7 @@ impl Disk {
     pub fn path(&self, ino: u64) -> String {
         let mut parts = Vec::new();
         let mut at = ino;
-        while let Some((parent, name)) = self.places.get(&at) {
+        while let Some((parent, name)) = self.locations.get(&at) {
             parts.push(name.as_str());
             at = *parent;
         }
@@ -428,9 +430,9 @@ impl Disk {
         parts.join("/")
     }
 
-    /// Syncs that were asked for, by kind and path: done or ignored.
+    /// The number of requested syncs, done or ignored, by kind and path.
     pub fn syncs(&self) -> &BTreeMap<(SyncKind, String), u64> {
-        &self.heard
+        &self.sync_counts
     }
 
     /// Syncs that a rule ignored.
@@ -438,12 +440,12 @@ impl Disk {
         self.ignored
     }
 
-    /// Changes and syncs so far: what a cut can be placed by.
+    /// The number of changes and syncs so far, by which a test times a power cut.
     pub fn operations(&self) -> u64 {
         self.operations
     }
 
-    fn hears(&mut self, kind: SyncKind, ino: u64) -> bool {
+    fn should_sync(&mut self, kind: SyncKind, ino: u64) -> bool {
         self.operations += 1;
         let path = self.path(ino);
         let (mut ignored, mut frozen) = (false, false);
@@ -459,8 +461,8 @@ impl Disk {
             if !rule.entry.as_ref().is_none_or(is_unsynced) {
                 continue;
             }
-            let nth = rule.heard;
-            rule.heard += 1;
+            let nth = rule.matched;
+            rule.matched += 1;
             match rule.what {
                 Missing::Every => ignored = true,
                 Missing::These { nth: first, count } => {
@@ -470,15 +472,15 @@ impl Disk {
                 Missing::Freeze(from) => frozen |= nth >= from,
             }
         }
-        *self.heard.entry((kind, path)).or_insert(0) += 1;
+        *self.sync_counts.entry((kind, path)).or_insert(0) += 1;
         self.frozen |= frozen;
         self.ignored += u64::from(ignored && !frozen);
         !ignored && !frozen
     }
 
     /// `fsync` or `fdatasync` of a file: its bytes and length, not its name.
-    pub fn sync_file(&mut self, ino: u64) -> Result<(), Refused> {
-        if !self.hears(SyncKind::File, ino) {
+    pub fn sync_file(&mut self, ino: u64) -> Result<(), OsError> {
+        if !self.should_sync(SyncKind::File, ino) {
             return Ok(());
         }
         match self.nodes.get_mut(&ino).ok_or(libc::ENOENT)? {
@@ -489,8 +491,8 @@ impl Disk {
     }
 
     /// `fsync` of a directory: its names, not what they name.
-    pub fn sync_directory(&mut self, ino: u64) -> Result<(), Refused> {
-        if !self.hears(SyncKind::Directory, ino) {
+    pub fn sync_directory(&mut self, ino: u64) -> Result<(), OsError> {
+        if !self.should_sync(SyncKind::Directory, ino) {
             return Ok(());
         }
         // A rename between directories drags along what it depends on: earlier changes of the same names.
@@ -506,15 +508,15 @@ impl Disk {
                 names.extend(change.names.iter().map(|(d, n, _)| (*d, n.clone())));
             }
         }
-        let mut rest = Vec::new();
+        let mut unsynced = Vec::new();
         for (change, chosen) in std::mem::take(&mut self.pending).into_iter().zip(chosen) {
             if chosen {
                 self.settle(&change)
             } else {
-                rest.push(change)
+                unsynced.push(change)
             }
         }
-        self.pending = rest;
+        self.pending = unsynced;
         Ok(())
     }
 
@@ -542,12 +544,12 @@ impl Disk {
         }
     }
 
-    /// What a machine finds that comes back after the power was cut now.
-    pub fn after_cut(&self, plan: Plan) -> (Disk, CutReport) {
-        let mut report = CutReport {
+    /// The disk after a power cut at this moment.
+    pub fn after_power_cut(&self, plan: Plan) -> (Disk, PowerCutReport) {
+        let mut report = PowerCutReport {
             entries_pending: self.pending.len(),
             syncs_ignored: self.ignored,
-            ..CutReport::default()
+            ..PowerCutReport::default()
         };
         let mut left = self.clone();
         left.pending.clear();
@@ -588,31 +590,31 @@ impl Disk {
                 Node::File(content) if content.pending() == 0 => {}
                 Node::File(content) => {
                     report.files_dirty += 1;
-                    let image = struck(content, plan, *ino);
+                    let image = surviving_content(content, plan, *ino);
                     report.files_changed += usize::from(image != *content.now());
                     *content = Content::settled(image);
                 }
             }
         }
         left.sweep();
-        left.heard.clear();
+        left.sync_counts.clear();
         left.ignored = 0;
         left.frozen = false;
         left.rules.retain(|rule| rule.what == Missing::Every);
         (left, report)
     }
 
-    /// Forgets what no name leads to, and learns the places of the rest.
+    /// Drops unreachable inodes, and records the locations of the others.
     fn sweep(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut open = vec![ROOT];
-        self.places.clear();
+        self.locations.clear();
         while let Some(directory) = open.pop() {
             let Some(Node::Directory { now, .. }) = self.nodes.get(&directory) else {
                 continue;
             };
             for (name, ino) in now.clone() {
-                self.places.insert(ino, (directory, name));
+                self.locations.insert(ino, (directory, name));
                 if reached.insert(ino) {
                     open.push(ino);
                 }
@@ -622,43 +624,43 @@ impl Disk {
     }
 }
 
-/// What is left of one file.
-fn struck(content: &Content, plan: Plan, ino: u64) -> Sparse {
+/// The contents of one file after a power cut.
+fn surviving_content(content: &Content, plan: Plan, ino: u64) -> Sparse {
     let seed = plan.seed;
-    let fate = plan.data.unwrap_or_else(|| match draw(seed, &[4]) % 4 {
-        0 => Fate::Lost,
+    let outcome = plan.data.unwrap_or_else(|| match draw(seed, &[4]) % 4 {
+        0 => WriteOutcome::Lost,
         _ => match draw(seed, &[5, ino]) % 4 {
-            0 => Fate::Lost,
-            1 => Fate::Kept,
-            2 => Fate::TornBySector,
-            _ => Fate::TornByPage,
+            0 => WriteOutcome::Lost,
+            1 => WriteOutcome::Kept,
+            2 => WriteOutcome::TornBySector,
+            _ => WriteOutcome::TornByPage,
         },
     });
     let length = |n: usize| draw(seed, &[6, ino]) as usize % (n + 1);
-    match fate {
-        Fate::Lost => content.durable().clone(),
-        Fate::Kept => content.now().clone(),
-        Fate::TornBySector => {
+    match outcome {
+        WriteOutcome::Lost => content.durable().clone(),
+        WriteOutcome::Kept => content.now().clone(),
+        WriteOutcome::TornBySector => {
             content.torn(|s, n| draw(seed, &[7, ino, s]) as usize % (n + 1), length)
         }
-        Fate::TornByPage => content.torn(
+        WriteOutcome::TornByPage => content.torn(
             |s, n| draw(seed, &[8, ino, s / (PAGE / SECTOR)]) as usize % (n + 1),
             length,
         ),
-        Fate::Hollow => content.torn(|_, _| 0, |n| n),
-        Fate::FirstPages(pages) => {
+        WriteOutcome::Hollow => content.torn(|_, _| 0, |n| n),
+        WriteOutcome::FirstPages(pages) => {
             let mut image = content.now().clone();
             image.resize(image.len().min(pages * PAGE));
             image
         }
-        Fate::Untruncated => content.untruncated(),
+        WriteOutcome::Untruncated => content.untruncated(),
     }
 }
 
-/// A number that depends on the seed and on what it is about, and on nothing else.
-fn draw(seed: u64, about: &[u64]) -> u64 {
+/// A number that depends only on the seed and the subject.
+fn draw(seed: u64, subject: &[u64]) -> u64 {
     let mut state = seed ^ 0x9e37_79b9_7f4a_7c15;
-    for word in about {
+    for word in subject {
         state = state
             .wrapping_add(*word)
             .wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -696,8 +698,8 @@ mod tests {
         .expect("read")
     }
 
-    fn cut(disk: &Disk) -> Disk {
-        disk.after_cut(Plan::lost()).0
+    fn power_cut(disk: &Disk) -> Disk {
+        disk.after_power_cut(Plan::lost()).0
     }
 
     #[test]
@@ -705,9 +707,9 @@ mod tests {
         let mut disk = Disk::default();
         let ino = file(&mut disk, "a", b"x");
         disk.sync_file(ino).expect("sync");
-        assert_eq!(names(&cut(&disk)), Vec::<&str>::new());
+        assert_eq!(names(&power_cut(&disk)), Vec::<&str>::new());
         disk.sync_directory(ROOT).expect("sync");
-        assert_eq!(bytes(&cut(&disk), "a"), b"x");
+        assert_eq!(bytes(&power_cut(&disk), "a"), b"x");
     }
 
     #[test]
@@ -715,7 +717,7 @@ mod tests {
         let mut disk = Disk::default();
         file(&mut disk, "a", b"x");
         disk.sync_directory(ROOT).expect("sync");
-        assert_eq!(bytes(&cut(&disk), "a"), b"");
+        assert_eq!(bytes(&power_cut(&disk), "a"), b"");
     }
 
     #[test]
@@ -726,11 +728,15 @@ mod tests {
         disk.sync_directory(ROOT).expect("sync");
         file(&mut disk, "a.tmp", b"new");
         disk.rename(ROOT, "a.tmp", ROOT, "a").expect("rename");
-        assert_eq!(bytes(&cut(&disk), "a"), b"old", "the rename was not synced");
+        assert_eq!(
+            bytes(&power_cut(&disk), "a"),
+            b"old",
+            "the rename was not synced"
+        );
         let mut early = disk.clone();
         early.sync_directory(ROOT).expect("sync");
         assert_eq!(
-            bytes(&cut(&early), "a"),
+            bytes(&power_cut(&early), "a"),
             b"",
             "the bytes were not synced before the rename"
         );
@@ -738,7 +744,7 @@ mod tests {
         disk.sync_file(new).expect("sync");
         disk.sync_directory(ROOT).expect("sync");
         assert_eq!(
-            (names(&cut(&disk)), bytes(&cut(&disk), "a")),
+            (names(&power_cut(&disk)), bytes(&power_cut(&disk), "a")),
             (vec!["a"], b"new".to_vec())
         );
     }
@@ -751,9 +757,9 @@ mod tests {
         disk.sync_directory(ROOT).expect("sync");
         disk.remove(ROOT, "a", false).expect("unlink");
         assert_eq!(names(&disk), Vec::<&str>::new());
-        assert_eq!(bytes(&cut(&disk), "a"), b"x");
+        assert_eq!(bytes(&power_cut(&disk), "a"), b"x");
         disk.sync_directory(ROOT).expect("sync");
-        assert_eq!(names(&cut(&disk)), Vec::<&str>::new());
+        assert_eq!(names(&power_cut(&disk)), Vec::<&str>::new());
     }
 
     #[test]
@@ -763,9 +769,9 @@ mod tests {
         let ino = disk.create(directory, "f", false).expect("create").ino;
         disk.sync_file(ino).expect("sync");
         disk.sync_directory(directory).expect("sync");
-        assert_eq!(names(&cut(&disk)), Vec::<&str>::new());
+        assert_eq!(names(&power_cut(&disk)), Vec::<&str>::new());
         disk.sync_directory(ROOT).expect("sync");
-        let after = cut(&disk);
+        let after = power_cut(&disk);
         assert!(
             after
                 .lookup(after.lookup(ROOT, "d").expect("d").ino, "f")
@@ -776,7 +782,7 @@ mod tests {
         disk.remove(directory, "f", false).expect("unlink");
         disk.remove(ROOT, "d", true).expect("rmdir");
         disk.sync_directory(ROOT).expect("sync");
-        assert_eq!(names(&cut(&disk)), Vec::<&str>::new());
+        assert_eq!(names(&power_cut(&disk)), Vec::<&str>::new());
     }
 
     #[test]
@@ -787,7 +793,7 @@ mod tests {
         let ino = disk.create(directory, "f", false).expect("create").ino;
         disk.rename(directory, "f", ROOT, "g").expect("rename");
         disk.sync_directory(ROOT).expect("sync");
-        let after = cut(&disk);
+        let after = power_cut(&disk);
         assert_eq!(after.lookup(ROOT, "g").map(|s| s.ino), Ok(ino));
         assert_eq!(after.lookup(directory, "f"), Err(libc::ENOENT));
     }
@@ -798,12 +804,12 @@ mod tests {
         file(&mut disk, "a", b"x");
         disk.create(ROOT, "d", true).expect("mkdir");
         disk.sync_all();
-        let (after, report) = disk.after_cut(Plan::lost());
+        let (after, report) = disk.after_power_cut(Plan::lost());
         assert_eq!(
             (names(&after), bytes(&after, "a")),
             (vec!["a", "d"], b"x".to_vec())
         );
-        assert_eq!(report, CutReport::default());
+        assert_eq!(report, PowerCutReport::default());
     }
 
     #[test]
@@ -818,7 +824,7 @@ mod tests {
             disk.sync_file(ino).expect("sync");
         }
         disk.sync_directory(ROOT).expect("sync");
-        let after = cut(&disk);
+        let after = power_cut(&disk);
         assert_eq!(
             (bytes(&after, "0.log"), bytes(&after, "0.index")),
             (b"".to_vec(), b"y".to_vec())
@@ -829,7 +835,7 @@ mod tests {
         deaf.add_rule(Rule::new(SyncKind::Directory, "", Missing::Every));
         file(&mut deaf, "a", b"x");
         deaf.sync_directory(ROOT).expect("sync");
-        assert_eq!(names(&cut(&deaf)), Vec::<&str>::new());
+        assert_eq!(names(&power_cut(&deaf)), Vec::<&str>::new());
     }
 
     #[test]
@@ -846,7 +852,7 @@ mod tests {
         }
         disk.sync_file(ino).expect("answered by nobody");
         assert!(disk.is_frozen(), "what would do its work comes too late");
-        let (mut after, report) = disk.after_cut(Plan::lost());
+        let (mut after, report) = disk.after_power_cut(Plan::lost());
         assert_eq!(
             (bytes(&after, "a"), report.syncs_ignored),
             (b"1".to_vec(), 1)
@@ -863,31 +869,31 @@ mod tests {
     }
 
     #[test]
-    fn chosen_ruin_is_as_chosen() {
+    fn a_plan_selects_the_damage() {
         let mut disk = Disk::default();
         let ino = file(&mut disk, "a", &[1; 5000]);
         file(&mut disk, "b", b"x");
-        let fate = |disk: &Disk, fate, entries| {
+        let outcome = |disk: &Disk, outcome, entries| {
             let plan = Plan {
                 seed: 0,
-                data: Some(fate),
+                data: Some(outcome),
                 entries: Some(entries),
             };
-            disk.after_cut(plan).0
+            disk.after_power_cut(plan).0
         };
-        let hollow = fate(&disk, Fate::Hollow, Entries::Only("a"));
+        let hollow = outcome(&disk, WriteOutcome::Hollow, Entries::Only("a"));
         assert_eq!(
             (names(&hollow), bytes(&hollow, "a")),
             (vec!["a"], vec![0; 5000])
         );
-        let begun = fate(&disk, Fate::FirstPages(1), Entries::Kept);
+        let begun = outcome(&disk, WriteOutcome::FirstPages(1), Entries::Kept);
         assert_eq!(
             (bytes(&begun, "a"), bytes(&begun, "b")),
             (vec![1; 4096], b"x".to_vec())
         );
         disk.resize(ino, 10).expect("truncate");
         disk.write(ino, 10, &[2; 5]).expect("write");
-        let back = fate(&disk, Fate::Untruncated, Entries::Kept);
+        let back = outcome(&disk, WriteOutcome::Untruncated, Entries::Kept);
         assert_eq!(
             bytes(&back, "a"),
             [1; 5000],
@@ -895,7 +901,7 @@ mod tests {
         );
     }
 
-    /// Every state that a name may be found in after a cut, over many seeds.
+    /// Every state that a name may be found in after a power cut, over many seeds.
     fn outcomes(
         disk: &Disk,
         entries: Option<Entries>,
@@ -904,9 +910,9 @@ mod tests {
         (0..200)
             .map(|seed| {
                 see(&disk
-                    .after_cut(Plan {
+                    .after_power_cut(Plan {
                         seed,
-                        data: Some(Fate::Kept),
+                        data: Some(WriteOutcome::Kept),
                         entries,
                     })
                     .0)
@@ -948,10 +954,10 @@ mod tests {
         disk.write(ino, 0, &[2; 8192]).expect("write");
         let mut seen: BTreeSet<usize> = BTreeSet::new();
         for seed in 0..100 {
-            let (after, report) = disk.after_cut(Plan::drawn(seed));
+            let (after, report) = disk.after_power_cut(Plan::drawn(seed));
             assert_eq!(
                 after.read(ino, 0, 8192),
-                disk.after_cut(Plan::drawn(seed)).0.read(ino, 0, 8192),
+                disk.after_power_cut(Plan::drawn(seed)).0.read(ino, 0, 8192),
                 "the same seed, the same ruin"
             );
             let found = after.read(ino, 0, 8192).expect("read");
@@ -976,15 +982,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_disk_is_durable_as_it_is() {
+    fn a_second_power_cut_changes_nothing() {
         let mut disk = Disk::default();
         let ino = file(&mut disk, "a", &[1; 700]);
         disk.sync_directory(ROOT).expect("sync");
         disk.resize(ino, 600).expect("resize");
-        let (after, _) = disk.after_cut(Plan::drawn(5));
-        let (again, report) = after.after_cut(Plan::lost());
+        let (after, _) = disk.after_power_cut(Plan::drawn(5));
+        let (again, report) = after.after_power_cut(Plan::lost());
         assert_eq!(bytes(&after, "a"), bytes(&again, "a"));
-        assert_eq!(report, CutReport::default());
+        assert_eq!(report, PowerCutReport::default());
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! The disk model served to the kernel through FUSE, and the power switch.
 //!
-//! Every write reaches the model when the system call returns (no write-back cache), except through shared memory maps, which the
-//! kernel writes back at their sync, unmap or leisure, as it does anywhere. `syncfs` is not passed on to FUSE by the kernel, so that
-//! here it makes nothing durable. After a cut the kernel's caches are gone too: the file system is mounted anew.
+//! Every write reaches the model when the system call returns (no write-back cache), except through shared memory maps, which the kernel writes
+//! back on sync, on unmap or at any time. The kernel does not pass `syncfs` on to FUSE, so here it makes nothing durable. A power cut remounts
+//! the file system, which drops the kernel's caches too.
 
-use super::disk::{CutReport, Disk, Missing, Plan, ROOT, Rule, Stat, SyncKind};
+use super::disk::{Disk, Missing, Plan, PowerCutReport, ROOT, Rule, Stat, SyncKind};
 use fuser::{
     BackgroundSession, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-/// Nobody else changes this file system: what the kernel knows stays true.
+/// Only the kernel changes this file system, so its cache never goes stale.
 const FOREVER: Duration = Duration::from_secs(86_400);
 
 struct Shared {
@@ -28,15 +28,15 @@ struct Shared {
 
 struct State {
     disk: Disk,
-    /// No operation is answered once the disk has seen this many.
+    /// Operations block once the disk has seen this many.
     hold_at: Option<u64>,
     /// The power is off: nothing that still arrives counts.
     off: bool,
 }
 
 impl State {
-    /// Is an operation answered that comes only now?
-    fn answers(&self) -> bool {
+    /// Whether a new operation would run now.
+    fn is_responsive(&self) -> bool {
         let held = self.hold_at.is_some_and(|at| self.disk.operations() >= at);
         !held && !self.disk.is_frozen()
     }
@@ -52,7 +52,7 @@ pub struct CrashFs {
     shared: Arc<Shared>,
     session: Option<BackgroundSession>,
     directory: tempfile::TempDir,
-    cuts: u64,
+    power_cuts: u64,
 }
 
 impl CrashFs {
@@ -64,7 +64,7 @@ impl CrashFs {
             shared: shared(Disk::default()),
             session: None,
             directory,
-            cuts: 0,
+            power_cuts: 0,
         };
         fs.serve()?;
         Ok(fs)
@@ -90,7 +90,7 @@ impl CrashFs {
         self.shared.state()
     }
 
-    /// Ignores syncs from now on, across cuts.
+    /// Ignores syncs from now on, across power cuts.
     pub fn ignore(&self, kind: SyncKind, suffix: &str) {
         self.add_rule(Rule::new(kind, suffix, Missing::Every));
     }
@@ -105,7 +105,7 @@ impl CrashFs {
         self.state().disk.clear_rules();
     }
 
-    /// A file as a reader sees it, also while nothing is answered.
+    /// A file as a reader sees it, also while the disk is frozen.
     pub fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         let disk = &self.state().disk;
         let file = resolve(disk, path)?;
@@ -121,14 +121,14 @@ impl CrashFs {
         Ok(entries.keys().cloned().collect())
     }
 
-    /// Is nothing answered any more, by a hold or by a rule?
+    /// Whether operations block, because of a hold or a rule.
     pub fn is_frozen(&self) -> bool {
-        !self.state().answers()
+        !self.state().is_responsive()
     }
 
     /// From now on files grow by so many bytes at most; `None`: without end.
-    pub fn set_room(&self, bytes: Option<u64>) {
-        self.state().disk.set_room(bytes);
+    pub fn set_free_bytes(&self, bytes: Option<u64>) {
+        self.state().disk.set_free_bytes(bytes);
     }
 
     /// Makes everything durable that was written until now, for a start from known ground.
@@ -136,12 +136,12 @@ impl CrashFs {
         self.state().disk.sync_all();
     }
 
-    /// Syncs since the last cut, by kind and path.
+    /// Syncs since the last power cut, by kind and path.
     pub fn syncs(&self) -> BTreeMap<(SyncKind, String), u64> {
         self.state().disk.syncs().clone()
     }
 
-    /// Syncs that a rule ignored since the last cut.
+    /// Syncs that a rule ignored since the last power cut.
     pub fn ignored(&self) -> u64 {
         self.state().disk.ignored()
     }
@@ -151,7 +151,7 @@ impl CrashFs {
         self.state().disk.operations()
     }
 
-    /// Answers no operation any more once `more` further ones were done: a cut between any two operations.
+    /// Blocks all operations after `more` further ones, so that the power can fail between any two.
     pub fn hold_after(&self, more: u64) {
         let mut state = self.state();
         state.hold_at = Some(state.disk.operations() + more);
@@ -163,23 +163,23 @@ impl CrashFs {
         self.shared.changed.notify_all();
     }
 
-    /// Waits until the hold took effect; false after `patience`.
-    pub fn held(&self, patience: Duration) -> bool {
+    /// Waits until the hold takes effect; false after `timeout`.
+    pub fn held(&self, timeout: Duration) -> bool {
         let due = |state: &mut State| state.hold_at.is_none_or(|at| state.disk.operations() < at);
         match self
             .shared
             .changed
-            .wait_timeout_while(self.state(), patience, due)
+            .wait_timeout_while(self.state(), timeout, due)
         {
             Ok((_, waited)) => !waited.timed_out(),
             Err(poisoned) => panic!("a thread of the file system died: {poisoned}"),
         }
     }
 
-    /// The power fails and comes back. `kill` ends whoever uses the file system, with SIGKILL, and reaps it; it runs after the
-    /// moment of the cut is fixed if operations are held, else before.
-    pub fn power_cut(&mut self, plan: Plan, kill: impl FnOnce()) -> io::Result<CutReport> {
-        // A held operation is answered with an error, but the killed process never returns from the call to see it.
+    /// The power fails and comes back. `kill` must SIGKILL and reap the processes that use the file system. If operations are held, the disk's
+    /// state is fixed before it runs, else after.
+    pub fn power_cut(&mut self, plan: Plan, kill: impl FnOnce()) -> io::Result<PowerCutReport> {
+        // A held operation fails, but the killed process never returns from the call to see it.
         if self.state().holds() {
             let frozen = std::thread::spawn({
                 let shared = self.shared.clone();
@@ -198,18 +198,18 @@ impl CrashFs {
             let mut state = self.state();
             state.off = true;
             self.shared.changed.notify_all();
-            state.disk.after_cut(plan)
+            state.disk.after_power_cut(plan)
         };
         self.unmount()?;
         self.shared = shared(disk);
-        self.cuts += 1;
+        self.power_cuts += 1;
         self.serve()?;
         Ok(report)
     }
 
     /// How often the power failed.
-    pub fn cuts(&self) -> u64 {
-        self.cuts
+    pub fn power_cuts(&self) -> u64 {
+        self.power_cuts
     }
 
     fn unmount(&mut self) -> io::Result<()> {
@@ -259,14 +259,14 @@ impl Shared {
             .expect("no thread of the file system panics with the lock")
     }
 
-    /// Waits until operations are answered, or the power is off.
+    /// Waits until operations run again, or the power is off.
     fn awaited<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        if state.answers() {
+        if state.is_responsive() {
             return state;
         }
         self.changed.notify_all();
         self.changed
-            .wait_while(state, |state| !state.off && !state.answers())
+            .wait_while(state, |state| !state.off && !state.is_responsive())
             .expect("no thread of the file system panics with the lock")
     }
 
@@ -280,7 +280,7 @@ impl Shared {
         if state.holds() {
             self.changed.notify_all();
         }
-        // What froze the disk is not done itself.
+        // The operation that froze the disk does not complete either.
         if state.disk.is_frozen() && self.awaited(state).off {
             return Err(Errno::EIO);
         }
@@ -330,20 +330,20 @@ fn text(name: &OsStr) -> Result<&str, i32> {
 fn empty(reply: ReplyEmpty, result: Result<(), Errno>) {
     match result {
         Ok(()) => reply.ok(),
-        Err(refused) => reply.error(refused),
+        Err(errno) => reply.error(errno),
     }
 }
 
 fn entry(reply: ReplyEntry, result: Result<Stat, Errno>) {
     match result {
         Ok(stat) => reply.entry(&FOREVER, &attributes(stat), Generation(0)),
-        Err(refused) => reply.error(refused),
+        Err(errno) => reply.error(errno),
     }
 }
 
 impl Filesystem for Served {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Larger requests and whole-file reads; the write-back cache stays off, or the model would not see writes.
+        // Larger requests and read-ahead; the write-back cache stays off, or the model would not see writes.
         let _ = config.set_max_write(1 << 20);
         let _ = config.set_max_readahead(1 << 20);
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
@@ -360,7 +360,7 @@ impl Filesystem for Served {
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.0.with(|disk| disk.stat(ino.0)) {
             Ok(stat) => reply.attr(&FOREVER, &attributes(stat)),
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
         }
     }
 
@@ -390,7 +390,7 @@ impl Filesystem for Served {
         });
         match result {
             Ok(stat) => reply.attr(&FOREVER, &attributes(stat)),
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
         }
     }
 
@@ -445,7 +445,7 @@ impl Filesystem for Served {
                 FileHandle(0),
                 FopenFlags::empty(),
             ),
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
         }
     }
 
@@ -502,7 +502,7 @@ impl Filesystem for Served {
     ) {
         match self.0.with(|disk| disk.read(ino.0, offset, size as usize)) {
             Ok(bytes) => reply.data(&bytes),
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
         }
     }
 
@@ -520,7 +520,7 @@ impl Filesystem for Served {
     ) {
         match self.0.with(|disk| disk.write(ino.0, offset, bytes)) {
             Ok(written) => reply.written(written as u32),
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
         }
     }
 
@@ -575,7 +575,7 @@ impl Filesystem for Served {
                 .collect::<Vec<_>>())
         });
         match listing {
-            Err(refused) => reply.error(refused),
+            Err(errno) => reply.error(errno),
             Ok(listing) => {
                 for (at, (ino, directory, name)) in
                     listing.into_iter().enumerate().skip(offset as usize)

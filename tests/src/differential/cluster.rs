@@ -7,24 +7,24 @@ use kafka_protocol::messages::{
     DescribeClusterRequest, InitProducerIdRequest, MetadataRequest, TransactionalId,
 };
 
-/// What the cluster says of itself.
+/// API versions and the description of the cluster.
 pub fn versions_and_cluster(pair: &mut Pair) {
     let keys: Vec<i16> = pair.advertised.keys().copied().collect();
     pair.every_version_fixed(
         "ApiVersions",
         |_, _| named(),
-        |answer| {
-            answer.api_keys.retain(|api| keys.contains(&api.api_key));
-            answer.api_keys.sort_by_key(|api| api.api_key);
+        |response| {
+            response.api_keys.retain(|api| keys.contains(&api.api_key));
+            response.api_keys.sort_by_key(|api| api.api_key);
             // Features that only the group and share coordinators serve.
-            answer.supported_features.retain(|f| {
+            response.supported_features.retain(|f| {
                 ["metadata.version", "kraft.version", "transaction.version"]
                     .contains(&f.name.as_str())
             });
-            answer
+            response
                 .supported_features
                 .sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
-            answer
+            response
                 .finalized_features
                 .sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
         },
@@ -34,8 +34,8 @@ pub fn versions_and_cluster(pair: &mut Pair) {
         DescribeClusterRequest::default().with_include_cluster_authorized_operations(true)
     });
     pair.every_version("DescribeCluster of controllers", |_, version| {
-        let asked = DescribeClusterRequest::default();
-        asked.with_endpoint_type(if version == 0 { 1 } else { 2 })
+        let request = DescribeClusterRequest::default();
+        request.with_endpoint_type(if version == 0 { 1 } else { 2 })
     });
     let of = |topics| {
         MetadataRequest::default()
@@ -52,7 +52,7 @@ pub fn versions_and_cluster(pair: &mut Pair) {
     });
     pair.every_version("Metadata of no topic", |_, _| of(Some(vec![])));
     pair.every_version("Metadata of one topic", |_, _| of(Some(topic("meta"))));
-    // Below version 4 asking creates.
+    // Below version 4, the request creates the topic.
     pair.every_version("Metadata of an unknown topic", |_, version| {
         of(Some(topic(if version < 4 { "meta" } else { "unknown" })))
     });
@@ -60,11 +60,11 @@ pub fn versions_and_cluster(pair: &mut Pair) {
         of(Some(topic(if version < 4 { "meta" } else { "a b" })))
     });
     pair.every_version("Metadata with operations", |_, version| {
-        let asked = of(Some(topic("meta")));
+        let request = of(Some(topic("meta")));
         if version >= 8 {
-            asked.with_include_topic_authorized_operations(true)
+            request.with_include_topic_authorized_operations(true)
         } else {
-            asked
+            request
         }
     });
     pair.every_version("Metadata by id", |side, version| {

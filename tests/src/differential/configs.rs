@@ -13,7 +13,7 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, ListConfigResourc
 use kafka_protocol::protocol::StrBytes;
 
 /// Configs in order, without those that the two setups give differently; `only` the names that the broker under test knows.
-fn comparable_configs(answer: &mut DescribeConfigsResponse, only: Option<&[String]>) {
+fn comparable_configs(response: &mut DescribeConfigsResponse, only: Option<&[String]>) {
     const FREE: &[&str] = &[
         "broker.heartbeat.interval.ms",
         "broker.session.timeout.ms",
@@ -22,7 +22,7 @@ fn comparable_configs(answer: &mut DescribeConfigsResponse, only: Option<&[Strin
         "advertised.listeners",
         "log.dirs",
     ];
-    for result in &mut answer.results {
+    for result in &mut response.results {
         result.configs.retain(|c| {
             !FREE.contains(&c.name.as_str())
                 && only.is_none_or(|only| only.iter().any(|n| n == c.name.as_str()))
@@ -36,7 +36,7 @@ fn comparable_configs(answer: &mut DescribeConfigsResponse, only: Option<&[Strin
     }
 }
 
-/// What can be configured.
+/// The configs and their defaults.
 pub fn configs_and_their_defaults(pair: &mut Pair) {
     pair.both(|side| {
         side.client().create_topic(
@@ -64,7 +64,7 @@ pub fn configs_and_their_defaults(pair: &mut Pair) {
             }
         }
     };
-    let all = |answer: &mut DescribeConfigsResponse| comparable_configs(answer, None);
+    let all = |response: &mut DescribeConfigsResponse| comparable_configs(response, None);
     pair.every_version_fixed("DescribeConfigs of a topic", of(2, "c", None, false), all);
     pair.every_version_fixed(
         "DescribeConfigs of a topic with synonyms and documentation",
@@ -137,7 +137,7 @@ pub fn configs_and_their_defaults(pair: &mut Pair) {
     pair.every_version_fixed(
         "DescribeConfigs of the broker",
         of(4, "1", None, true),
-        |answer| comparable_configs(answer, Some(&known)),
+        |response| comparable_configs(response, Some(&known)),
     );
     let repeated = |side: &Side, version: i16| {
         let mut request = of(2, "c", None, true)(side, version);
@@ -152,7 +152,7 @@ pub fn configs_and_their_defaults(pair: &mut Pair) {
     pair.every_version_fixed(
         "a controller's of the broker",
         of(4, "1", None, true),
-        |answer| comparable_configs(answer, Some(&known)),
+        |response| comparable_configs(response, Some(&known)),
     );
 }
 
@@ -173,7 +173,7 @@ fn resources(pair: &mut Pair) {
     ]);
     pair.both(|side| {
         side.client().call(1, &alter)?;
-        // Kafka's broker learns of the change after its controller has answered.
+        // Kafka's broker learns of the change after its controller has responded.
         for _ in 0..1000 {
             let all = side
                 .client()

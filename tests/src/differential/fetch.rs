@@ -5,10 +5,9 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::VersionRange;
 
-/// Kafka cuts a fetch in the middle of a batch, which every client drops and asks for again; ours ends with the last whole batch and
-/// sends nothing for nothing.
-pub(super) fn whole_batches(answer: &mut FetchResponse) {
-    for part in answer
+/// Kafka may end a fetch in the middle of a batch, which every client drops and fetches again. Trialog ends with the last complete batch.
+pub(super) fn complete_batches(response: &mut FetchResponse) {
+    for part in response
         .responses
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions)
@@ -16,21 +15,21 @@ pub(super) fn whole_batches(answer: &mut FetchResponse) {
         let Some(records) = &mut part.records else {
             continue;
         };
-        let mut whole = 0;
-        while let Some(length) = records.get(whole + 8..whole + 12) {
+        let mut complete_len = 0;
+        while let Some(length) = records.get(complete_len + 8..complete_len + 12) {
             let size = 12 + u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
-            if whole + size > records.len() {
+            if complete_len + size > records.len() {
                 break;
             }
-            whole += size;
+            complete_len += size;
         }
-        records.truncate(whole);
+        records.truncate(complete_len);
     }
 }
 
-/// What a fetch asks, besides the defaults of [`FetchAsk::default`].
+/// The parameters of a fetch; see [`FetchParams::default`] for the defaults.
 #[derive(Clone)]
-pub(super) struct FetchAsk {
+pub(super) struct FetchParams {
     pub(super) topic: &'static str,
     pub(super) partition: i32,
     pub(super) offset: i64,
@@ -42,9 +41,9 @@ pub(super) struct FetchAsk {
     pub(super) isolation: i8,
 }
 
-impl Default for FetchAsk {
-    fn default() -> FetchAsk {
-        FetchAsk {
+impl Default for FetchParams {
+    fn default() -> FetchParams {
+        FetchParams {
             topic: "t",
             partition: 0,
             offset: 0,
@@ -58,28 +57,28 @@ impl Default for FetchAsk {
     }
 }
 
-pub(super) fn fetch(side: &Side, version: i16, ask: &FetchAsk) -> FetchRequest {
+pub(super) fn fetch(side: &Side, version: i16, params: &FetchParams) -> FetchRequest {
     let mut part = FetchPartition::default()
-        .with_partition(ask.partition)
-        .with_fetch_offset(ask.offset)
-        .with_partition_max_bytes(ask.partition_max_bytes);
+        .with_partition(params.partition)
+        .with_fetch_offset(params.offset)
+        .with_partition_max_bytes(params.partition_max_bytes);
     if version >= 9 {
-        part = part.with_current_leader_epoch(ask.epoch);
+        part = part.with_current_leader_epoch(params.epoch);
     }
     if version >= 12 {
-        part = part.with_last_fetched_epoch(ask.last_fetched_epoch);
+        part = part.with_last_fetched_epoch(params.last_fetched_epoch);
     }
     let topic = FetchTopic::default().with_partitions(vec![part]);
     let topic = if version >= 13 {
-        topic.with_topic_id(side.id(ask.topic))
+        topic.with_topic_id(side.id(params.topic))
     } else {
-        topic.with_topic(name(ask.topic))
+        topic.with_topic(name(params.topic))
     };
     let request = FetchRequest::default()
         .with_max_wait_ms(10)
         .with_min_bytes(1)
-        .with_max_bytes(ask.max_bytes)
-        .with_isolation_level(ask.isolation)
+        .with_max_bytes(params.max_bytes)
+        .with_isolation_level(params.isolation)
         .with_topics(vec![topic]);
     let request = if version <= 14 {
         request.with_replica_id(BrokerId(-1))
@@ -88,225 +87,237 @@ pub(super) fn fetch(side: &Side, version: i16, ask: &FetchAsk) -> FetchRequest {
     };
     if version >= 7 {
         request
-            .with_session_id(ask.session.0)
-            .with_session_epoch(ask.session.1)
+            .with_session_id(params.session.0)
+            .with_session_epoch(params.session.1)
     } else {
         request
     }
 }
 
-/// What consumers are told.
-pub fn fetch_answers(pair: &mut Pair) {
+/// Fetch responses to consumers.
+pub fn fetch_responses(pair: &mut Pair) {
     let sent = four_batches();
     pair.both(|side| records(side, &sent));
-    let ask = FetchAsk::default;
+    let defaults = FetchParams::default;
     let cases = [
-        ("from the start", ask()),
+        ("from the start", defaults()),
         (
             "from the middle of a batch",
-            FetchAsk { offset: 7, ..ask() },
+            FetchParams {
+                offset: 7,
+                ..defaults()
+            },
         ),
         (
             "from the end",
-            FetchAsk {
+            FetchParams {
                 offset: 20,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "after the end",
-            FetchAsk {
+            FetchParams {
                 offset: 21,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "before the start",
-            FetchAsk {
+            FetchParams {
                 offset: -1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an empty partition",
-            FetchAsk {
+            FetchParams {
                 partition: 1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown partition",
-            FetchAsk {
+            FetchParams {
                 partition: 9,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown topic",
-            FetchAsk {
+            FetchParams {
                 topic: "unknown",
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "a few bytes of the partition",
-            FetchAsk {
+            FetchParams {
                 partition_max_bytes: 300,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "one byte of the partition",
-            FetchAsk {
+            FetchParams {
                 partition_max_bytes: 1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "one byte in all",
-            FetchAsk {
+            FetchParams {
                 max_bytes: 1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "no bytes",
-            FetchAsk {
+            FetchParams {
                 max_bytes: 0,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "fewer bytes than none",
-            FetchAsk {
+            FetchParams {
                 max_bytes: -1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "fewer bytes of the partition than none",
-            FetchAsk {
+            FetchParams {
                 partition_max_bytes: -5,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "fewer bytes of the partition than none, from the end",
-            FetchAsk {
+            FetchParams {
                 offset: 20,
                 partition_max_bytes: -5,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "fewer bytes of the partition than none, after the end",
-            FetchAsk {
+            FetchParams {
                 offset: 21,
                 partition_max_bytes: -5,
-                ..ask()
+                ..defaults()
             },
         ),
-        ("with the leader's epoch", FetchAsk { epoch: 0, ..ask() }),
+        (
+            "with the leader's epoch",
+            FetchParams {
+                epoch: 0,
+                ..defaults()
+            },
+        ),
         (
             "with an epoch of the future",
-            FetchAsk { epoch: 5, ..ask() },
+            FetchParams {
+                epoch: 5,
+                ..defaults()
+            },
         ),
         (
             "with a last fetched epoch",
-            FetchAsk {
+            FetchParams {
                 offset: 5,
                 epoch: 0,
                 last_fetched_epoch: 0,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "with a diverging epoch",
-            FetchAsk {
+            FetchParams {
                 offset: 5,
                 epoch: 0,
                 last_fetched_epoch: 4,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "read committed",
-            FetchAsk {
+            FetchParams {
                 isolation: 1,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown isolation",
-            FetchAsk {
+            FetchParams {
                 isolation: 2,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown isolation in a new session",
-            FetchAsk {
+            FetchParams {
                 isolation: -1,
                 session: (0, 0),
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown isolation of an unknown topic",
-            FetchAsk {
+            FetchParams {
                 topic: "unknown",
                 isolation: 2,
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an unknown session",
-            FetchAsk {
+            FetchParams {
                 session: (77, 1),
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "a new session",
-            FetchAsk {
+            FetchParams {
                 session: (0, 0),
-                ..ask()
+                ..defaults()
             },
         ),
         (
             "an epoch without a session",
-            FetchAsk {
+            FetchParams {
                 session: (0, 3),
-                ..ask()
+                ..defaults()
             },
         ),
     ];
-    for (case, ask) in cases {
+    for (case, params) in cases {
         pair.every_version_fixed(
             &format!("Fetch, {case}"),
-            |side, version| fetch(side, version, &ask),
-            whole_batches,
+            |side, version| fetch(side, version, &params),
+            complete_batches,
         );
     }
     negative_sizes(pair);
 }
 
-/// The sizes and waits of whole requests that nothing can have.
+/// Negative sizes and wait times at the request level.
 fn negative_sizes(pair: &mut Pair) {
-    let ask = FetchAsk {
+    let params = FetchParams {
         offset: 20,
-        ..FetchAsk::default()
+        ..FetchParams::default()
     };
     pair.every_version("Fetch, fewer bytes than none at least", |side, version| {
-        fetch(side, version, &ask)
+        fetch(side, version, &params)
             .with_min_bytes(-1)
             .with_max_wait_ms(60_000)
     });
     pair.every_version("Fetch, a negative wait", |side, version| {
-        fetch(side, version, &ask).with_max_wait_ms(-1)
+        fetch(side, version, &params).with_max_wait_ms(-1)
     });
     let two = |side: &Side, version: i16| {
-        let mut request = fetch(side, version, &FetchAsk::default()).with_max_bytes(-1);
+        let mut request = fetch(side, version, &FetchParams::default()).with_max_bytes(-1);
         let first = request.topics[0].partitions[0].clone();
         request.topics[0].partitions.push(first.with_partition(2));
         request
@@ -314,11 +325,11 @@ fn negative_sizes(pair: &mut Pair) {
     pair.every_version_fixed(
         "Fetch of two partitions, fewer bytes than none",
         two,
-        whole_batches,
+        complete_batches,
     );
 }
 
-/// What a session says of partitions whose topic went away, and came back as another of the same name.
+/// Session responses for partitions whose topic was deleted, and recreated under the same name.
 pub fn sessions_over_topics_that_go(pair: &mut Pair) {
     let sent = four_batches();
     for version in 7..=18 {
@@ -326,9 +337,9 @@ pub fn sessions_over_topics_that_go(pair: &mut Pair) {
             min: version,
             max: version,
         };
-        let opening = FetchAsk {
+        let opening = FetchParams {
             session: (0, 0),
-            ..FetchAsk::default()
+            ..FetchParams::default()
         };
         pair.both(|side| records(side, &sent));
         pair.both(|side| {
@@ -337,25 +348,25 @@ pub fn sessions_over_topics_that_go(pair: &mut Pair) {
             assert!(side.session > 0, "a session was opened");
             Ok(())
         });
-        let mut asked = 0;
-        let mut ask = |pair: &mut Pair, case: &str| {
-            asked += 1;
+        let mut epoch = 0;
+        let mut fetch_next = |pair: &mut Pair, case: &str| {
+            epoch += 1;
             let next = |side: &Side, version| {
-                let ask = FetchAsk {
-                    session: (side.session, asked),
-                    ..FetchAsk::default()
+                let params = FetchParams {
+                    session: (side.session, epoch),
+                    ..FetchParams::default()
                 };
-                fetch(side, version, &ask).with_topics(Vec::new())
+                fetch(side, version, &params).with_topics(Vec::new())
             };
             pair.versions(&format!("Fetch in a session, {case}"), range, next, |_| {});
         };
-        ask(pair, "nothing new");
+        fetch_next(pair, "nothing new");
         pair.both(delete);
-        ask(pair, "the topic is deleted");
-        ask(pair, "the topic is still deleted");
+        fetch_next(pair, "the topic is deleted");
+        fetch_next(pair, "the topic is still deleted");
         pair.both(|side| records(side, &sent[..1]));
-        ask(pair, "the topic is another");
-        ask(pair, "the topic is still another");
+        fetch_next(pair, "the topic is another");
+        fetch_next(pair, "the topic is still another");
         pair.both(delete);
     }
 }
@@ -364,15 +375,15 @@ fn delete(side: &mut Side) -> std::io::Result<()> {
     let request = DeleteTopicsRequest::default()
         .with_timeout_ms(5000)
         .with_topic_names(vec![name("t")]);
-    let answer = side.client().call(5, &request)?;
-    assert_eq!(answer.responses[0].error_code, 0);
-    // Until the metadata says so the partitions may still answer.
+    let response = side.client().call(5, &request)?;
+    assert_eq!(response.responses[0].error_code, 0);
+    // The partitions may still be served until the metadata shows the deletion.
     while side
         .client()
         .metadata()?
         .topics
         .iter()
-        .any(|topic| topic.name.as_ref().is_some_and(|own| own.as_str() == "t"))
+        .any(|topic| topic.name.as_ref().is_some_and(|name| name.as_str() == "t"))
     {
         std::thread::sleep(std::time::Duration::from_millis(20));
     }

@@ -3,7 +3,7 @@
 use super::{Pair, Side};
 use std::io::{Read, Write};
 
-/// What a broker does with bytes that no client should send: the answer's bytes after the correlation id, or how it ended.
+/// Sends a malformed frame. Returns the response's bytes after the correlation id, or how the connection ended.
 fn raw(side: &mut Side, frame: &[u8]) -> Vec<u8> {
     side.reconnect();
     let stream = side.client().stream();
@@ -15,14 +15,14 @@ fn raw(side: &mut Side, frame: &[u8]) -> Vec<u8> {
     match stream.read_exact(&mut length) {
         Err(_) => b"closed".to_vec(),
         Ok(()) => {
-            let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-            stream.read_exact(&mut answer).expect("a whole frame");
-            answer
+            let mut response = vec![0; u32::from_be_bytes(length) as usize];
+            stream.read_exact(&mut response).expect("a whole frame");
+            response
         }
     }
 }
 
-/// What is done with frames that cannot be understood. A connection a frame: a broker may close it.
+/// Frames that cannot be decoded. Each gets its own connection, because a broker may close it.
 pub fn unknown_versions_and_keys(pair: &mut Pair) {
     // Key, version, correlation id, client id.
     let frames: &[(&str, &[u8])] = &[
@@ -55,9 +55,9 @@ pub fn unknown_versions_and_keys(pair: &mut Pair) {
         ("an empty frame", b""),
     ];
     for (case, frame) in frames {
-        let (wanted, found) = (raw(&mut pair.kafka, frame), raw(&mut pair.ours, frame));
+        let (expected, found) = (raw(&mut pair.kafka, frame), raw(&mut pair.ours, frame));
         // Correlation id and error code; the ranges of ApiVersions are another test's.
-        let head = |answer: &[u8]| answer[..answer.len().min(6)].to_vec();
-        pair.note(case, &head(&wanted), &head(&found));
+        let head = |response: &[u8]| response[..response.len().min(6)].to_vec();
+        pair.note(case, &head(&expected), &head(&found));
     }
 }

@@ -1,4 +1,4 @@
-//! Groups of consumers: who may join, what members of either protocol are told, and what operators see.
+//! Consumer groups: who may join, the responses to members of either protocol, and the admin APIs.
 
 use super::{Pair, Side, comparable, name};
 use crate::client::text;
@@ -102,8 +102,8 @@ fn beat(of: &str, member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
         .with_subscribed_topic_names(Some(vec![name("t")]))
 }
 
-/// What is refused, whoever asks for it.
-pub fn refusals_of_groups(pair: &mut Pair) {
+/// Requests that are rejected for any member.
+pub fn group_rejections(pair: &mut Pair) {
     pair.both(prepare);
     let none: &[&str] = &[];
     for (case, request) in [
@@ -177,50 +177,52 @@ pub fn refusals_of_groups(pair: &mut Pair) {
     }
 }
 
-/// One side of a story: what it was asked, and what it answered.
-struct Teller<'a> {
+/// One broker's responses in a scenario, each with the name of its case.
+struct Transcript<'a> {
     side: &'a mut Side,
-    told: Vec<(String, Vec<String>)>,
+    responses: Vec<(String, Vec<String>)>,
 }
 
-impl Teller<'_> {
-    fn ask<R: Request>(&mut self, case: &str, version: i16, request: &R) -> R::Response
+impl Transcript<'_> {
+    fn call<R: Request>(&mut self, case: &str, version: i16, request: &R) -> R::Response
     where
         R::Response: Debug,
     {
-        let answer = self.side.client().call(version, request);
-        let answer = answer.unwrap_or_else(|error| panic!("{case}, version {version}: {error}"));
-        let text = comparable(&format!("{answer:#?}"));
-        self.told.push((format!("{case}, version {version}"), text));
-        answer
+        let response = self.side.client().call(version, request);
+        let response =
+            response.unwrap_or_else(|error| panic!("{case}, version {version}: {error}"));
+        let text = comparable(&format!("{response:#?}"));
+        self.responses
+            .push((format!("{case}, version {version}"), text));
+        response
     }
 
     fn describe(&mut self, of: &str) {
         let request = DescribeGroupsRequest::default().with_groups(vec![group(of)]);
-        self.ask("DescribeGroups", 6, &request);
+        self.call("DescribeGroups", 6, &request);
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group(of)]);
-        self.ask("ConsumerGroupDescribe", 1, &request);
+        self.call("ConsumerGroupDescribe", 1, &request);
     }
 
     /// Joins, and with the id that it is given if it needs one.
     fn join(&mut self, case: &str, version: i16, of: &str) -> (String, i32) {
-        let mut answer = self.ask(case, version, &join(of, "", &["range", "other"]));
-        if answer.error_code == MEMBER_ID_REQUIRED {
-            let request = join(of, &answer.member_id, &["range", "other"]);
-            answer = self.ask(case, version, &request);
+        let mut response = self.call(case, version, &join(of, "", &["range", "other"]));
+        if response.error_code == MEMBER_ID_REQUIRED {
+            let request = join(of, &response.member_id, &["range", "other"]);
+            response = self.call(case, version, &request);
         }
-        (answer.member_id.to_string(), answer.generation_id)
+        (response.member_id.to_string(), response.generation_id)
     }
 
     fn sync(&mut self, version: i16, of: &str, (member, generation): &(String, i32)) {
-        let share = SyncGroupRequestAssignment::default()
+        let assignment = SyncGroupRequestAssignment::default()
             .with_member_id(text(member))
             .with_assignment(Bytes::from_static(ASSIGNMENT));
         let request = SyncGroupRequest::default()
             .with_group_id(group(of))
             .with_member_id(text(member))
             .with_generation_id(*generation)
-            .with_assignments(vec![share]);
+            .with_assignments(vec![assignment]);
         let request = if version < 5 {
             request
         } else {
@@ -228,23 +230,23 @@ impl Teller<'_> {
                 .with_protocol_type(Some(text("consumer")))
                 .with_protocol_name(Some(text("range")))
         };
-        self.ask("SyncGroup", version, &request);
+        self.call("SyncGroup", version, &request);
     }
 }
 
 impl Pair {
-    /// Tells the same story to both, in which requests depend on answers.
-    fn story(&mut self, tell: impl Fn(&mut Teller)) {
-        let [wanted, found] = [&mut self.kafka, &mut self.ours].map(|side| {
-            let told = Vec::new();
-            let mut teller = Teller { side, told };
-            tell(&mut teller);
-            teller.told
+    /// Runs the same scenario on both brokers. Its requests may depend on earlier responses.
+    fn scenario(&mut self, play: impl Fn(&mut Transcript)) {
+        let [expected, found] = [&mut self.kafka, &mut self.ours].map(|side| {
+            let responses = Vec::new();
+            let mut transcript = Transcript { side, responses };
+            play(&mut transcript);
+            transcript.responses
         });
-        for ((case, wanted), (_, found)) in wanted.iter().zip(&found) {
+        for ((case, expected), (_, found)) in expected.iter().zip(&found) {
             self.compared += 1;
-            if wanted != found {
-                let difference = super::first_differences(wanted, found);
+            if expected != found {
+                let difference = super::first_differences(expected, found);
                 self.differences.push(format!("{case}:{difference}"));
             }
         }
@@ -252,26 +254,26 @@ impl Pair {
 }
 
 /// A member of the classic protocol comes, stays and goes, in every version.
-pub fn life_of_a_classic_group(pair: &mut Pair) {
+pub fn classic_group_lifecycle(pair: &mut Pair) {
     pair.both(prepare);
     for version in 0..=9 {
-        pair.story(|teller| {
+        pair.scenario(|transcript| {
             let of = format!("life-{version}");
-            let member = teller.join("JoinGroup", version, &of);
+            let member = transcript.join("JoinGroup", version, &of);
             let (id, generation) = &member;
-            teller.describe(&of);
+            transcript.describe(&of);
             let beats = version.min(4);
-            teller.ask("Heartbeat", beats, &heartbeat(&of, id, *generation));
-            teller.sync(version.min(5), &of, &member);
-            teller.ask("Heartbeat", beats, &heartbeat(&of, id, generation - 1));
-            teller.ask("JoinGroup by others", version, &join(&of, "", &["x"]));
-            teller.describe(&of);
+            transcript.call("Heartbeat", beats, &heartbeat(&of, id, *generation));
+            transcript.sync(version.min(5), &of, &member);
+            transcript.call("Heartbeat", beats, &heartbeat(&of, id, generation - 1));
+            transcript.call("JoinGroup by others", version, &join(&of, "", &["x"]));
+            transcript.describe(&of);
             let leaves = version.min(5);
-            teller.ask("LeaveGroup", leaves, &leave(leaves, &of, id));
-            teller.ask("LeaveGroup again", leaves, &leave(leaves, &of, id));
-            teller.describe(&of);
+            transcript.call("LeaveGroup", leaves, &leave(leaves, &of, id));
+            transcript.call("LeaveGroup again", leaves, &leave(leaves, &of, id));
+            transcript.describe(&of);
             let delete = DeleteGroupsRequest::default().with_groups_names(vec![group(&of)]);
-            teller.ask("DeleteGroups", 2, &delete);
+            transcript.call("DeleteGroups", 2, &delete);
         });
     }
     pair.every_version("ListGroups", |_, _| ListGroupsRequest::default());
@@ -280,13 +282,13 @@ pub fn life_of_a_classic_group(pair: &mut Pair) {
 /// A group moves to the consumer protocol and back while a member stays.
 pub fn migration_of_a_group(pair: &mut Pair) {
     pair.both(prepare);
-    pair.story(|teller| {
+    pair.scenario(|transcript| {
         let of = "moves";
-        let member = teller.join("JoinGroup", 9, of);
-        teller.sync(5, of, &member);
+        let member = transcript.join("JoinGroup", 9, of);
+        transcript.sync(5, of, &member);
         let (id, generation) = &member;
-        teller.ask("a consumer joins", 1, &beat(of, "m", 0));
-        teller.describe(of);
+        transcript.call("a consumer joins", 1, &beat(of, "m", 0));
+        transcript.describe(of);
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(name("t"))
@@ -296,17 +298,17 @@ pub fn migration_of_a_group(pair: &mut Pair) {
             .with_member_id(text(id))
             .with_generation_id_or_member_epoch(*generation)
             .with_topics(vec![topic]);
-        teller.ask("OffsetCommit", 8, &commit);
-        teller.ask("Heartbeat", 4, &heartbeat(of, id, *generation));
-        let again = teller.ask("JoinGroup again", 9, &join(of, id, &["range", "other"]));
+        transcript.call("OffsetCommit", 8, &commit);
+        transcript.call("Heartbeat", 4, &heartbeat(of, id, *generation));
+        let again = transcript.call("JoinGroup again", 9, &join(of, id, &["range", "other"]));
         let member = (id.clone(), again.generation_id);
-        teller.sync(5, of, &member);
-        teller.ask("the consumer goes on", 1, &beat(of, "m", 3));
-        teller.describe(of);
-        teller.ask("the consumer leaves", 1, &beat(of, "m", -1));
-        teller.describe(of);
-        let member = teller.ask("JoinGroup after all", 9, &join(of, id, &["other"]));
-        teller.sync(5, of, &(id.clone(), member.generation_id));
-        teller.describe(of);
+        transcript.sync(5, of, &member);
+        transcript.call("the consumer goes on", 1, &beat(of, "m", 3));
+        transcript.describe(of);
+        transcript.call("the consumer leaves", 1, &beat(of, "m", -1));
+        transcript.describe(of);
+        let member = transcript.call("JoinGroup after all", 9, &join(of, id, &["other"]));
+        transcript.sync(5, of, &(id.clone(), member.generation_id));
+        transcript.describe(of);
     });
 }

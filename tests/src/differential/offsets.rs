@@ -1,6 +1,6 @@
 //! ListOffsets, OffsetForLeaderEpoch and DeleteRecords.
 
-use super::fetch::{FetchAsk, fetch};
+use super::fetch::{FetchParams, fetch};
 use super::{Pair, Side, four_batches, name, records};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -11,7 +11,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 };
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
-/// Where logs begin and end, and what is cut off.
+/// Where logs and their epochs begin and end, and deletion of records.
 pub fn offsets_and_epochs(pair: &mut Pair) {
     let sent = four_batches();
     pair.both(|side| records(side, &sent));
@@ -63,10 +63,10 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
     pair.every_version("ListOffsets with an epoch of the future", at("t", 0, 3, -1));
     pair.every_version("ListOffsets with an impossible epoch", at("t", 0, -2, -1));
 
-    let asked = at("t", 0, -1, -1);
+    let base_request = at("t", 0, -1, -1);
     let level = |level| {
         move |side: &Side, version: i16| {
-            let request = asked(side, version);
+            let request = base_request(side, version);
             if version >= 2 {
                 request.with_isolation_level(level)
             } else {
@@ -87,24 +87,24 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
                 .with_topics(topics.collect())
         }
     };
-    // Kafka's answer is in the order of a hash.
+    // Kafka's response is in hash order.
     pair.every_version_fixed(
         "ListOffsets of a topic in two places",
         twice(&[0, 1]),
-        |answer| {
-            for topic in &mut answer.topics {
+        |response| {
+            for topic in &mut response.topics {
                 topic.partitions.sort_by_key(|part| part.partition_index);
             }
         },
     );
     pair.every_version("ListOffsets of a partition twice", twice(&[0, 0]));
 
-    let epoch = |topic: &'static str, partition, current, asked| {
+    let epoch = |topic: &'static str, partition, current, leader_epoch| {
         move |_: &Side, version: i16| {
             let part = OffsetForLeaderPartition::default()
                 .with_partition(partition)
                 .with_current_leader_epoch(current)
-                .with_leader_epoch(asked);
+                .with_leader_epoch(leader_epoch);
             let topic = OffsetForLeaderTopic::default()
                 .with_topic(name(topic))
                 .with_partitions(vec![part]);
@@ -170,7 +170,8 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
     pair.every_version(
         "OffsetForLeaderEpoch of a partition twice",
         |side, version| {
-            let topics = [0, 5].map(|asked| epoch("t", 0, -1, asked)(side, version).topics);
+            let topics =
+                [0, 5].map(|leader_epoch| epoch("t", 0, -1, leader_epoch)(side, version).topics);
             epoch("t", 0, -1, 0)(side, version).with_topics(topics.concat())
         },
     );
@@ -184,9 +185,9 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
         fetch(
             side,
             version,
-            &FetchAsk {
+            &FetchParams {
                 offset: 3,
-                ..FetchAsk::default()
+                ..FetchParams::default()
             },
         )
     });
@@ -194,9 +195,9 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
         fetch(
             side,
             version,
-            &FetchAsk {
+            &FetchParams {
                 offset: 7,
-                ..FetchAsk::default()
+                ..FetchParams::default()
             },
         )
     });
@@ -207,8 +208,8 @@ pub fn offsets_and_epochs(pair: &mut Pair) {
     pair.every_version_fixed(
         "ListOffsets of the largest time of an emptied partition",
         at("t", 0, -1, -3),
-        |answer| {
-            let topics = answer.topics.iter_mut();
+        |response| {
+            let topics = response.topics.iter_mut();
             for part in topics.flat_map(|topic| &mut topic.partitions) {
                 assert!(part.offset < 20, "below the log's start");
                 (part.timestamp, part.offset, part.leader_epoch) = (-1, -1, -1);

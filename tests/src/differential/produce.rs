@@ -1,4 +1,4 @@
-//! Produce: what is refused and how, offsets, idempotent producers.
+//! Produce: rejections and their errors, offsets, idempotent producers.
 
 use super::{Pair, Side, name};
 use crate::client::{PLAIN, Producer, batch, text, transactional_batch};
@@ -30,9 +30,9 @@ pub(super) fn produce(
         .with_topic_data(vec![named])
 }
 
-/// Where Kafka sends an error without a word, ours says why: clients show the message to whoever must act on it.
-fn says_why(answer: &mut ProduceResponse) {
-    for part in answer
+/// Where Kafka sends an error without a message, Trialog gives the reason, which clients show to the user.
+fn says_why(response: &mut ProduceResponse) {
+    for part in response
         .responses
         .iter_mut()
         .flat_map(|topic| &mut topic.partition_responses)
@@ -59,7 +59,7 @@ fn transactions(pair: &mut Pair) {
     };
     let plain = batch(&[b"v".to_vec()], producer, Compression::None);
     let transactional = transactional_batch(&[b"v".to_vec()], producer);
-    let ask = |id: Option<&'static str>, records: [&Bytes; 2]| {
+    let request_for = |id: Option<&'static str>, records: [&Bytes; 2]| {
         let records = records.map(Bytes::clone);
         move |side: &Side, version: i16| {
             let [first, second] = records.clone();
@@ -82,11 +82,11 @@ fn transactions(pair: &mut Pair) {
     for (case, id, records) in cases {
         pair.every_version_fixed(
             &format!("Produce, a transaction {case}"),
-            ask(id, records),
-            |answer| {
-                says_why(answer);
-                // Kafka's answer is in the order of a hash.
-                for topic in &mut answer.responses {
+            request_for(id, records),
+            |response| {
+                says_why(response);
+                // Kafka's response is in hash order.
+                for topic in &mut response.responses {
                     topic.partition_responses.sort_by_key(|part| part.index);
                 }
             },
@@ -94,7 +94,7 @@ fn transactions(pair: &mut Pair) {
     }
 }
 
-/// What producers are told.
+/// Produce responses: errors and offsets.
 pub fn produce_errors_and_offsets(pair: &mut Pair) {
     pair.both(|side| {
         side.client().create_topic("p", 2, &[])?;
@@ -194,23 +194,29 @@ pub fn produce_errors_and_offsets(pair: &mut Pair) {
         Compression::Lz4,
         Compression::Zstd,
     ] {
-        let whole = batch(&vec![vec![b'z'; 100]; 20], PLAIN, codec);
+        let intact = batch(&vec![vec![b'z'; 100]; 20], PLAIN, codec);
         pair.every_version(&format!("Produce, {codec:?}"), |side, version| {
-            produce(side, version, "p", 0, -1, Some(whole.clone()))
+            produce(side, version, "p", 0, -1, Some(intact.clone()))
         });
     }
     transactions(pair);
     pair.every_version_fixed(
         "Produce, a topic in three places, one of them empty",
         |side, version| {
-            let ask = |partition| produce(side, version, "p", partition, -1, Some(good.clone()));
-            let mut topics = [ask(0).topic_data, ask(1).topic_data, ask(0).topic_data].concat();
+            let request_for =
+                |partition| produce(side, version, "p", partition, -1, Some(good.clone()));
+            let mut topics = [
+                request_for(0).topic_data,
+                request_for(1).topic_data,
+                request_for(0).topic_data,
+            ]
+            .concat();
             topics[2].partition_data.clear();
-            ask(0).with_topic_data(topics)
+            request_for(0).with_topic_data(topics)
         },
-        |answer| {
-            // Kafka's answer is in the order of a hash.
-            for topic in &mut answer.responses {
+        |response| {
+            // Kafka's response is in hash order.
+            for topic in &mut response.responses {
                 topic.partition_responses.sort_by_key(|part| part.index);
             }
         },

@@ -35,11 +35,11 @@ fn assigned(topic: &str, assignments: &[(i32, &[i32])]) -> CreatableTopic {
 }
 
 /// Brings topics and their configs into one order.
-fn in_order(answer: &mut CreateTopicsResponse) {
-    answer
+fn in_order(response: &mut CreateTopicsResponse) {
+    response
         .topics
         .sort_by(|a, b| a.name.0.as_str().cmp(b.name.0.as_str()));
-    for topic in &mut answer.topics {
+    for topic in &mut response.topics {
         if let Some(configs) = &mut topic.configs {
             configs.sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
         }
@@ -192,13 +192,13 @@ pub fn creating_and_deleting_topics(pair: &mut Pair) {
         grown("there", 3, Some(vec![to(&[9])]))
     });
     let doomed = |topic: &str, version: i16| {
-        let asked = DeleteTopicsRequest::default().with_timeout_ms(5000);
+        let request = DeleteTopicsRequest::default().with_timeout_ms(5000);
         if version >= 6 {
-            asked.with_topics(vec![
+            request.with_topics(vec![
                 DeleteTopicState::default().with_name(Some(name(topic))),
             ])
         } else {
-            asked.with_topic_names(vec![name(topic)])
+            request.with_topic_names(vec![name(topic)])
         }
     };
     pair.every_version("DeleteTopics of an unknown topic", |_, version| {

@@ -1,6 +1,6 @@
 //! Transactions in the log: what readers see of them, what is known of their producers, and the markers that end them.
 
-use super::fetch::{FetchAsk, fetch, whole_batches};
+use super::fetch::{FetchParams, complete_batches, fetch};
 use super::produce::produce;
 use super::{Pair, Side, name};
 use crate::client::{Producer, text, transactional_batch};
@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 
 /// Up to this version of Produce both take batches of transactions that no coordinator knows of.
 const UNVERIFIED: i16 = 11;
-/// What that takes.
+/// The broker properties that these cases need.
 pub const PROPERTIES: &[(&str, &str)] = &[("transaction.partition.verification.enable", "false")];
 
 /// Sends a part of a transaction to `t-0`.
@@ -29,14 +29,14 @@ fn part(pair: &mut Pair, id: i64, epoch: i16, sequence: i32) {
     };
     let records = transactional_batch(&vec![vec![b'v'; 20]; 2], producer);
     let id = || Some(TransactionalId(text("tx")));
-    let ask = |side: &Side, version: i16| {
+    let request_for = |side: &Side, version: i16| {
         produce(side, version, "t", 0, -1, Some(records.clone())).with_transactional_id(id())
     };
     pair.both(|side| {
-        let request = ask(side, UNVERIFIED);
-        let answer = side.client().call(UNVERIFIED, &request)?;
-        let told = &answer.responses[0].partition_responses[0];
-        assert_eq!(told.error_code, 0, "{told:?}");
+        let request = request_for(side, UNVERIFIED);
+        let response = side.client().call(UNVERIFIED, &request)?;
+        let produced = &response.responses[0].partition_responses[0];
+        assert_eq!(produced.error_code, 0, "{produced:?}");
         Ok(())
     });
 }
@@ -61,9 +61,9 @@ fn marker(
 }
 
 /// Kafka also names aborted transactions that began behind the records, up to an entry of its index.
-fn among_the_records(answer: &mut FetchResponse) {
-    whole_batches(answer);
-    let topics = answer.responses.iter_mut();
+fn among_the_records(response: &mut FetchResponse) {
+    complete_batches(response);
+    let topics = response.responses.iter_mut();
     for part in topics.flat_map(|topic| &mut topic.partitions) {
         let next = next_offset(part.records.as_ref());
         if let Some(aborted) = &mut part.aborted_transactions {
@@ -94,15 +94,15 @@ fn readers(pair: &mut Pair, when: &str) {
     for isolation in [0, 1] {
         for offset in 0..=12 {
             for partition_max_bytes in [150, 1 << 20] {
-                let ask = FetchAsk {
+                let params = FetchParams {
                     offset,
                     isolation,
                     partition_max_bytes,
-                    ..FetchAsk::default()
+                    ..FetchParams::default()
                 };
                 pair.every_version_fixed(
                     &format!("Fetch from {offset}, isolation {isolation}, {when}"),
-                    |side, version| fetch(side, version, &ask),
+                    |side, version| fetch(side, version, &params),
                     among_the_records,
                 );
             }
@@ -135,13 +135,14 @@ fn readers(pair: &mut Pair, when: &str) {
     pair.every_version_fixed(
         &format!("DescribeProducers, {when}"),
         |_, _| DescribeProducersRequest::default().with_topics(topics.to_vec()),
-        |answer| {
-            answer.topics.sort_by_key(|topic| topic.name.to_string());
-            for part in answer.topics.iter_mut().flat_map(|t| &mut t.partitions) {
+        |response| {
+            response.topics.sort_by_key(|topic| topic.name.to_string());
+            for part in response.topics.iter_mut().flat_map(|t| &mut t.partitions) {
                 // In the order of a hash; the times of markers are the broker's own.
-                part.active_producers.sort_by_key(|own| own.producer_id.0);
-                for own in &mut part.active_producers {
-                    own.last_timestamp = 0;
+                part.active_producers
+                    .sort_by_key(|state| state.producer_id.0);
+                for state in &mut part.active_producers {
+                    state.last_timestamp = 0;
                 }
             }
         },

@@ -143,10 +143,10 @@ pub(super) fn closing(text: &str) -> Option<usize> {
 }
 
 /// Where `wanted` stands outside all brackets.
-pub(super) fn at_depth_zero(text: &str, wanted: &str) -> Option<usize> {
+pub(super) fn at_depth_zero(text: &str, expected: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {
-        if depth == 0 && text[at..].starts_with(wanted) {
+        if depth == 0 && text[at..].starts_with(expected) {
             return Some(at);
         }
         match c {

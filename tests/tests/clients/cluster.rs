@@ -20,11 +20,11 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, TopicName};
 use trialog_tests::broker::{self, java, root, run};
 use trialog_tests::client::{Client, text};
-use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 
 fn tool(class: &str, to: &[&str], arguments: &[&str]) -> String {
     let mut command = java(&format!("org.apache.kafka.tools.{class}"));
-    run(command.args(to).args(arguments), PATIENCE)
+    run(command.args(to).args(arguments), TIMEOUT)
 }
 
 pub fn topic_command(bootstrap: &str, arguments: &[&str]) -> String {
@@ -75,7 +75,8 @@ fn javas_tools_see_one_cluster_through_every_node() {
     for at in 0..NODES {
         until("a node knows of the changes", || {
             let topics = cluster.topics(at);
-            !topics.contains_key("two") && topics.get("one").is_some_and(|own| own.len() == 6)
+            !topics.contains_key("two")
+                && topics.get("one").is_some_and(|leaders| leaders.len() == 6)
         });
         assert_eq!(listed(at), ["one", "three"].map(str::to_owned).into());
     }
@@ -85,7 +86,10 @@ fn javas_tools_see_one_cluster_through_every_node() {
     });
     cluster.kill_all();
     let dump = |files: &[PathBuf]| {
-        let files: Vec<String> = files.iter().map(|own| own.display().to_string()).collect();
+        let files: Vec<String> = files
+            .iter()
+            .map(|file| file.display().to_string())
+            .collect();
         let files = files.join(",");
         tool(
             "DumpLogSegments",
@@ -105,7 +109,7 @@ fn javas_tools_see_one_cluster_through_every_node() {
 /// Creates topics of one partition, one after the other and through one node after the other, and gives each two more.
 struct Author<'a> {
     bootstraps: &'a [String],
-    /// So many topics are whole: both changes were acknowledged.
+    /// The number of complete topics: both changes were acknowledged.
     done: AtomicUsize,
     stops: AtomicBool,
 }
@@ -126,10 +130,10 @@ impl Author<'_> {
             let creation = CreateTopicsRequest::default()
                 .with_topics(vec![topic])
                 .with_timeout_ms(30_000);
-            // TOPIC_ALREADY_EXISTS: an attempt was carried out whose answer was lost.
+            // TOPIC_ALREADY_EXISTS: an earlier attempt succeeded, but its response was lost.
             self.insist(nth, 36, |client| {
-                let answer = client.call(7, &creation)?;
-                Ok(answer.topics[0].error_code)
+                let response = client.call(7, &creation)?;
+                Ok(response.topics[0].error_code)
             });
             let topic = CreatePartitionsTopic::default()
                 .with_name(name)
@@ -140,18 +144,18 @@ impl Author<'_> {
                 .with_timeout_ms(30_000);
             // INVALID_PARTITIONS: it has three already.
             self.insist(nth + 1, 37, |client| {
-                let answer = client.call(3, &growth)?;
-                Ok(answer.results[0].error_code)
+                let response = client.call(3, &growth)?;
+                Ok(response.results[0].error_code)
             });
             self.done.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Asks one node after the other until one has done it, or says by this code that it was done before.
-    fn insist(&self, first: usize, done: i16, ask: impl Fn(&mut Client) -> io::Result<i16>) {
-        let end = Instant::now() + PATIENCE;
+    /// Tries one node after the other until one succeeds, or returns the code `done`, which means that an earlier attempt did.
+    fn insist(&self, first: usize, done: i16, attempt: impl Fn(&mut Client) -> io::Result<i16>) {
+        let end = Instant::now() + TIMEOUT;
         for node in self.bootstraps.iter().cycle().skip(first % NODES) {
-            let code = Client::connect(node).and_then(|mut client| ask(&mut client));
+            let code = Client::connect(node).and_then(|mut client| attempt(&mut client));
             if code.as_ref().is_ok_and(|code| [0, done].contains(code)) {
                 return;
             }
@@ -168,7 +172,7 @@ impl Author<'_> {
     }
 }
 
-/// Tells the author to stop, also when the test has failed.
+/// Stops the author, also when the test has failed.
 struct Deadline<'a>(&'a AtomicBool);
 
 impl Drop for Deadline<'_> {
@@ -211,7 +215,9 @@ fn topics_are_made_while_nodes_die_and_none_is_forgotten() {
             || {
                 let topics = cluster.topics(at);
                 let led = topics.values().flatten().all(|leader| *leader > 0);
-                let counts = topics.into_iter().map(|(name, own)| (name, own.len()));
+                let counts = topics
+                    .into_iter()
+                    .map(|(name, leaders)| (name, leaders.len()));
                 led && counts.collect::<BTreeMap<String, usize>>() == made
             },
         );
@@ -225,7 +231,7 @@ fn groups_and_producers_work_on_all_nodes() {
     let python = |script: &str, arguments: &[&str]| {
         let mut command = Command::new(root().join(".cache/python/bin/python"));
         command.arg(root().join("tests/python").join(script));
-        run(command.arg(&bootstrap).args(arguments), PATIENCE)
+        run(command.arg(&bootstrap).args(arguments), TIMEOUT)
     };
     python("groups.py", &[]);
     python("roundtrip.py", &[broker::full_or_smoke("50000", "1000")]);

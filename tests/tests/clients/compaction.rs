@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use trialog_tests::broker::{Broker, Kind, Setup, binary, free_port, run};
 use trialog_tests::cli::Process;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::compaction::{
     self, EAGER_CLEANER, closed_bytes, closed_segments, survivors, wait_until_clean,
 };
@@ -54,7 +54,7 @@ fn consume(node: &Broker) -> Vec<Record> {
         let (key, value) = rest.split_once(':')?;
         Some((offset.parse().ok()?, key.to_owned(), value.to_owned()))
     };
-    let output = run(&mut kcat(node, arguments), PATIENCE);
+    let output = run(&mut kcat(node, arguments), TIMEOUT);
     output
         .lines()
         .map(|line| record(line).expect(line))
@@ -124,7 +124,7 @@ fn assert_pass_is_reported(node: &Broker, address: &str, clean_end: i64, sizes: 
 
 fn assert_replays_without_keys(recordings: &Path) {
     let mut replay = Command::new(binary());
-    run(replay.args(["sim", "replay"]).arg(recordings), PATIENCE);
+    run(replay.args(["sim", "replay"]).arg(recordings), TIMEOUT);
     for entry in fs::read_dir(recordings).expect("the recordings") {
         let path = entry.expect("an entry").path();
         let recording = fs::read(&path).expect("a recording");

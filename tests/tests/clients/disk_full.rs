@@ -8,7 +8,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch, text};
-use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::links::Links;
 
@@ -71,7 +71,7 @@ fn fill_disk_of_controller(reserve: u64) {
         command
             .args(["status", "-b", &cluster.bootstraps()[via]])
             .args(flags);
-        let (exit, text, _) = finish(&mut command, PATIENCE);
+        let (exit, text, _) = finish(&mut command, TIMEOUT);
         (exit.code(), text)
     };
     write_all(0);
@@ -79,14 +79,14 @@ fn fill_disk_of_controller(reserve: u64) {
     let id = json["active_controller"].as_i64().expect("a controller") as i32;
     let (full, other) = (id as usize - 1, id as usize % NODES);
 
-    disks[full].set_room(Some(0));
+    disks[full].set_free_bytes(Some(0));
     let led = cluster.topics(full)[TOPIC]
         .iter()
         .position(|leader| *leader == id);
     let led = led.expect("each node leads a partition") as i32;
     assert_eq!(write(full, led), Some(KAFKA_STORAGE_ERROR));
     // This file system does not account for the reserve file that the node deletes.
-    disks[full].set_room(Some(reserve));
+    disks[full].set_free_bytes(Some(reserve));
     write_all(other);
     assert!(!cluster.topics(other)[TOPIC].contains(&id));
     let (code, text) = status(other, &[]);
@@ -108,7 +108,7 @@ fn fill_disk_of_controller(reserve: u64) {
         );
     }
 
-    disks[full].set_room(None);
+    disks[full].set_free_bytes(None);
     until("the node is back in every ISR", || {
         status(other, &[]).0 == Some(0)
     });

@@ -1,4 +1,4 @@
-//! Consumers that subscribe share a topic and go on where they left off: every client family, and the tools that look after groups.
+//! Subscribed consumers share a topic and resume from their commits: every client family, and the group tools.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use trialog_tests::broker::{self, Broker, Setup, java, root, run};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Members come one after the other, and nobody waits for more of them.
+/// Members join one after the other, so the first rebalance need not wait for more.
 const PROMPT: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms", "0")];
 
 /// Produces `count` numbers, `from` on, one after the other into each partition.
@@ -30,7 +30,7 @@ fn produce(broker: &Broker, topic: &str, from: usize, count: usize) {
         topic,
         "-l",
     ]);
-    run(command.arg(file.path()), PATIENCE);
+    run(command.arg(file.path()), TIMEOUT);
 }
 
 fn numbers(lines: &str) -> BTreeSet<usize> {
@@ -54,7 +54,7 @@ fn kcat_goes_on_where_it_left_off() {
             "-X",
             "auto.offset.reset=earliest",
         ]);
-        numbers(&run(command.args(["-q", "-e", "-G", "g", "t"]), PATIENCE))
+        numbers(&run(command.args(["-q", "-e", "-G", "g", "t"]), TIMEOUT))
     };
     produce(&broker, "t", 0, 300);
     assert_eq!(read(), (0..300).collect());
@@ -74,7 +74,7 @@ fn javas_console_consumer_goes_on_where_it_left_off() {
             command.args(["--group", protocol, "--from-beginning"]);
             command.args(["--command-property", &format!("group.protocol={protocol}")]);
             command.args(["--max-messages", &count.to_string()]);
-            numbers(&run(&mut command, PATIENCE))
+            numbers(&run(&mut command, TIMEOUT))
         };
         let mut seen = read(200);
         assert_eq!(seen.len(), 200, "{protocol}");
@@ -83,7 +83,7 @@ fn javas_console_consumer_goes_on_where_it_left_off() {
     }
 }
 
-/// A `VerifiableConsumer`, which tells what happens to it in lines of JSON.
+/// A `VerifiableConsumer`, which reports its events as lines of JSON.
 struct Member {
     child: Child,
     events: Arc<Mutex<Vec<Value>>>,
@@ -101,11 +101,11 @@ impl Member {
             .expect("Java is there");
         let out = BufReader::new(child.stdout.take().expect("a pipe"));
         let events = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&events);
+        let received = Arc::clone(&events);
         std::thread::spawn(move || {
             let lines = out.lines().map_while(Result::ok);
             for event in lines.filter_map(|line| serde_json::from_str(&line).ok()) {
-                heard.lock().expect("no panic").push(event);
+                received.lock().expect("no panic").push(event);
             }
         });
         Member { child, events }
@@ -137,7 +137,7 @@ impl Member {
         events.iter().filter_map(|e| e["count"].as_u64()).sum()
     }
 
-    /// Asks it to leave, and waits until it has.
+    /// Makes it leave the group, and waits until it has.
     fn leave(&mut self) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
@@ -153,7 +153,7 @@ impl Drop for Member {
 }
 
 fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < end, "it never came that {what}");
         std::thread::sleep(Duration::from_millis(20));
@@ -163,7 +163,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 fn groups(broker: &Broker, arguments: &[&str]) -> String {
     let mut command = java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand");
     command.args(["--bootstrap-server", &broker.bootstrap()]);
-    run(command.args(arguments), PATIENCE)
+    run(command.args(arguments), TIMEOUT)
 }
 
 /// Two members share a topic, one leaves, and the other reads on; no record comes twice or is missing.
@@ -234,7 +234,7 @@ fn groups_are_listed_described_reset_and_deleted() {
     let reset = [&reset[..], &["--to-offset", "4", "--execute"]].concat();
     let mut command = java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand");
     command.args(["--bootstrap-server", &broker.bootstrap()]);
-    let (_, out, why) = broker::finish(command.args(&reset), PATIENCE);
+    let (_, out, why) = broker::finish(command.args(&reset), TIMEOUT);
     assert!((out + &why).contains("inactive"), "a member is there");
     member.leave();
     groups(&broker, &reset);
@@ -259,7 +259,7 @@ fn properties_change_at_once_and_survive_a_restart() {
         let mut command = java("org.apache.kafka.tools.ConfigCommand");
         command.args(["--bootstrap-server", &broker.bootstrap()]);
         command.args(["--entity-type", case.0, "--entity-name", case.1]);
-        run(command.args(change), PATIENCE)
+        run(command.args(change), TIMEOUT)
     };
     for case in cases {
         let set = format!("{}={}", case.2, case.3);
@@ -269,8 +269,8 @@ fn properties_change_at_once_and_survive_a_restart() {
     broker = setup.start();
     for case in cases {
         let set = format!("{}={}", case.2, case.3);
-        let told = configs(&broker, case, &["--describe"]);
-        assert!(told.contains(&set), "{case:?}: {told}");
+        let described = configs(&broker, case, &["--describe"]);
+        assert!(described.contains(&set), "{case:?}: {described}");
     }
 }
 
@@ -279,5 +279,5 @@ fn kafka_python_shares_and_goes_on() {
     let (_home, broker) = Setup::serve_with(broker::target(), PROMPT);
     let mut command = Command::new(root().join(".cache/python/bin/python"));
     command.arg(root().join("tests/python/groups.py"));
-    run(command.arg(broker.bootstrap()), PATIENCE);
+    run(command.arg(broker.bootstrap()), TIMEOUT);
 }

@@ -14,17 +14,17 @@ use trialog_tests::crashfs::{CrashFs, Plan};
 
 use super::rdkafka::produce;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: usize = 4;
 /// The unread records at the start of each round: more than the members can read before its fault.
 const BACKLOG: usize = 3_000;
 /// A member's pause after each commit. It bounds the group's rate on a fast machine.
 const COMMIT_PAUSE: Duration = Duration::from_millis(40);
 
-/// What the members were told.
+/// The records that the members read, and their acknowledged commits.
 #[derive(Default)]
 struct Ledger {
-    /// Partition and offset of each record that somebody read.
+    /// The partition and offset of each record that a member read.
     seen: BTreeSet<(i32, i64)>,
     /// The greatest commit of each partition that was acknowledged.
     committed: [i64; PARTITIONS],
@@ -53,19 +53,20 @@ fn consumer(bootstrap: &str) -> BaseConsumer {
     config.create().expect("a consumer")
 }
 
-fn place(partition: i32, offset: i64) -> TopicPartitionList {
-    let mut place = TopicPartitionList::new();
-    let added = place.add_partition_offset("t", partition, Offset::Offset(offset));
+fn offset_list(partition: i32, offset: i64) -> TopicPartitionList {
+    let mut offset_list = TopicPartitionList::new();
+    let added = offset_list.add_partition_offset("t", partition, Offset::Offset(offset));
     added.expect("an offset");
-    place
+    offset_list
 }
 
 /// Joins, reads and commits for a while, leaves, and comes again.
 fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) {
-    for life in 0.. {
+    for incarnation in 0.. {
         let consumer = consumer(bootstrap);
         consumer.subscribe(&["t"]).expect("a subscription");
-        let end = Instant::now() + Duration::from_millis(1_500 + (nth * 7 + life * 5) % 11 * 150);
+        let end =
+            Instant::now() + Duration::from_millis(1_500 + (nth * 7 + incarnation * 5) % 11 * 150);
         let mut unsaved = 0;
         while Instant::now() < end || ledger.lock().expect("no panic").is_draining {
             if over.load(Relaxed) {
@@ -84,7 +85,7 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
             unsaved = 0;
             // A commit that fails was fenced or met a dead node, and promises nothing.
             if consumer
-                .commit(&place(partition, next), CommitMode::Sync)
+                .commit(&offset_list(partition, next), CommitMode::Sync)
                 .is_ok()
             {
                 let mut ledger = ledger.lock().expect("no panic");
@@ -97,13 +98,13 @@ fn member(bootstrap: &str, nth: u64, ledger: &Mutex<Ledger>, over: &AtomicBool) 
     }
 }
 
-fn judge(broker: &Broker, ledger: &Ledger, round: usize) {
-    let mut asked = TopicPartitionList::new();
+fn check_commits(broker: &Broker, ledger: &Ledger, round: usize) {
+    let mut requested = TopicPartitionList::new();
     for partition in 0..PARTITIONS {
-        asked.add_partition("t", partition as i32);
+        requested.add_partition("t", partition as i32);
     }
-    let told = consumer(&broker.bootstrap()).committed_offsets(asked, PATIENCE);
-    for element in told.expect("committed offsets").elements() {
+    let response = consumer(&broker.bootstrap()).committed_offsets(requested, TIMEOUT);
+    for element in response.expect("committed offsets").elements() {
         let partition = element.partition() as usize;
         let kept = match element.offset() {
             Offset::Offset(offset) => offset,
@@ -117,19 +118,19 @@ fn judge(broker: &Broker, ledger: &Ledger, round: usize) {
     }
 }
 
-/// `strike` ends the running broker; each round starts it again.
-fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broker)) {
+/// `crash` ends the running broker; each round starts it again.
+fn rounds(setup: &Setup, rounds: usize, mut crash: impl FnMut(usize, &mut Broker)) {
     let mut running = setup.start();
     let created = running.client().create_topic("t", PARTITIONS as i32, &[]);
     created.expect("a topic");
     let shared = Arc::new((Mutex::new(Ledger::default()), AtomicBool::new(false)));
     for nth in 0..3 {
         let (bootstrap, shared) = (setup.bootstrap(), shared.clone());
-        // Nobody waits for the members: a commit to a node that is gone may take for ever.
+        // The threads are not joined: a commit to a dead node may block forever.
         std::thread::spawn(move || member(&bootstrap, nth, &shared.0, &shared.1));
     }
     let (ledger, over) = &*shared;
-    // They end when the judge panics, too.
+    // They also end when a check panics.
     let _end = End(over);
     let seen = || ledger.lock().expect("no panic").seen.len();
     let mut produced = 0;
@@ -139,7 +140,7 @@ fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broke
         produce(&setup.bootstrap(), "t", PARTITIONS, count, &[]);
         produced += count;
         let before = ledger.lock().expect("no panic").commits;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while ledger.lock().expect("no panic").commits < before + 5 {
             assert!(
                 Instant::now() < until,
@@ -149,14 +150,14 @@ fn rounds(setup: &Setup, rounds: usize, mut strike: impl FnMut(usize, &mut Broke
             std::thread::sleep(Duration::from_millis(5));
         }
         std::thread::sleep(Duration::from_millis(round as u64 * 271 % 900));
-        strike(round, &mut running);
-        // Nothing that the dead node acknowledged is on its way any more once the new one answers.
+        crash(round, &mut running);
+        // No acknowledgement of the dead node is still in flight once the new one responds.
         running = setup.start();
         let ledger = ledger.lock().expect("no panic");
-        judge(&running, &ledger, round);
+        check_commits(&running, &ledger, round);
     }
     ledger.lock().expect("no panic").is_draining = true;
-    let until = Instant::now() + 2 * PATIENCE;
+    let until = Instant::now() + 2 * TIMEOUT;
     while seen() < produced {
         assert!(Instant::now() < until, "{} of {produced} were read", seen());
         std::thread::sleep(Duration::from_millis(20));
@@ -188,7 +189,7 @@ fn a_group_survives_power_cuts() {
     let setup = Setup::new(broker::target(), home.path(), &fs.path().join("data"));
     setup.format();
     rounds(&setup, broker::full_or_smoke(20, 3), |round, running| {
-        let cut = fs.power_cut(Plan::drawn(round as u64), || running.kill());
-        cut.expect("the file system comes back");
+        let report = fs.power_cut(Plan::drawn(round as u64), || running.kill());
+        report.expect("the file system comes back");
     });
 }

@@ -104,7 +104,7 @@ fn verifiable_producer_and_console_consumer() {
         looked_at,
         held[looked_at],
     );
-    let wanted: Vec<String> = client
+    let expected: Vec<String> = client
         .read_all("verifiable", looked_at as i32)
         .expect("read a partition")
         .iter()
@@ -112,7 +112,7 @@ fn verifiable_producer_and_console_consumer() {
             String::from_utf8_lossy(record.value.as_deref().unwrap_or_default()).into_owned()
         })
         .collect();
-    assert_eq!(seen, wanted);
+    assert_eq!(seen, expected);
 }
 
 #[test]

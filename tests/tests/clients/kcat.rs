@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use trialog_tests::broker::{self, Broker, Setup, run};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn kcat(broker: &Broker, arguments: &[&str]) -> Command {
     let mut command = Command::new("kcat");
@@ -29,7 +29,7 @@ fn lists_produces_and_consumes() {
     let mut client = broker.client();
     client.create_topic("kcat", 3, &[]).expect("a topic");
     let listing: serde_json::Value =
-        serde_json::from_str(&run(&mut kcat(&broker, &["-L", "-J"]), PATIENCE))
+        serde_json::from_str(&run(&mut kcat(&broker, &["-L", "-J"]), TIMEOUT))
             .expect("kcat -L -J prints JSON");
     assert_eq!(listing["brokers"][0]["name"], broker.bootstrap());
     let topic = listing["topics"]
@@ -39,9 +39,7 @@ fn lists_produces_and_consumes() {
         .find(|t| t["topic"] == "kcat")
         .expect("our topic");
     assert_eq!(topic["partitions"].as_array().expect("partitions").len(), 3);
-    assert!(
-        run(&mut kcat(&broker, &["-L"]), PATIENCE).contains("topic \"kcat\" with 3 partitions")
-    );
+    assert!(run(&mut kcat(&broker, &["-L"]), TIMEOUT).contains("topic \"kcat\" with 3 partitions"));
 
     let count = broker::full_or_smoke(200_000, 2_000);
     let (file, text) = lines(count);
@@ -51,7 +49,7 @@ fn lists_produces_and_consumes() {
             &broker,
             &["-P", "-t", "kcat", "-p", "1", "-K", ":", "-l", &path],
         ),
-        PATIENCE,
+        TIMEOUT,
     );
     let seen = run(
         &mut kcat(
@@ -70,7 +68,7 @@ fn lists_produces_and_consumes() {
                 ":",
             ],
         ),
-        PATIENCE,
+        TIMEOUT,
     );
     assert!(
         seen == text,
@@ -85,7 +83,7 @@ fn lists_produces_and_consumes() {
                 "-C", "-t", "kcat", "-p", "1", "-o", "-5", "-e", "-q", "-f", "%o\n",
             ],
         ),
-        PATIENCE,
+        TIMEOUT,
     );
     assert_eq!(
         tail.lines().collect::<Vec<_>>(),
@@ -93,7 +91,7 @@ fn lists_produces_and_consumes() {
             .map(|n| n.to_string())
             .collect::<Vec<_>>()
     );
-    let end = run(&mut kcat(&broker, &["-Q", "-t", "kcat:1:-1"]), PATIENCE);
+    let end = run(&mut kcat(&broker, &["-Q", "-t", "kcat:1:-1"]), TIMEOUT);
     assert!(end.contains(&format!("offset {count}")), "{end}");
 }
 
@@ -113,7 +111,7 @@ fn every_codec_comes_back() {
                     "-P", "-t", &topic, "-p", "0", "-K", ":", "-z", codec, "-l", &path,
                 ],
             ),
-            PATIENCE,
+            TIMEOUT,
         );
         let seen = run(
             &mut kcat(
@@ -132,7 +130,7 @@ fn every_codec_comes_back() {
                     ":",
                 ],
             ),
-            PATIENCE,
+            TIMEOUT,
         );
         assert!(
             seen == text,
@@ -145,7 +143,7 @@ fn every_codec_comes_back() {
     }
 }
 
-/// What `trialog dev` suggests to its user is done as it stands there.
+/// Runs the commands that `trialog dev` suggests, as printed.
 #[test]
 fn dev_suggests_commands_that_work() {
     let mut dev = Command::new(broker::binary())
@@ -159,9 +157,9 @@ fn dev_suggests_commands_that_work() {
     let suggested = lines.skip_while(|line| !line.ends_with("Try:")).skip(1);
     let seen: Vec<String> = suggested
         .take(2)
-        // A consumer would go on for ever.
+        // A consumer would run forever.
         .map(|line| line.trim().replace(" consume ", " consume -n 1 "))
-        .map(|line| run(Command::new("sh").args(["-c", &line]), PATIENCE))
+        .map(|line| run(Command::new("sh").args(["-c", &line]), TIMEOUT))
         .collect();
     let pid = rustix::process::Pid::from_child(&dev);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("our child");

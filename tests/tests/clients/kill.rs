@@ -44,7 +44,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
             "round {round} acknowledged nothing: the kill proved nothing"
         );
         running = setup.start();
-        let verdict = loads.judge_last(&mut running.client());
+        let verdict = loads.check_last(&mut running.client());
         assert!(verdict.complaints.is_empty(), "round {round}: {verdict:#?}");
         println!(
             "round {round}: {} acknowledged, {} found, served again in {:?}",
@@ -67,7 +67,7 @@ fn kill_repeatedly(with_driver: fn(Setup) -> Setup, rounds: u64) {
         assert!(status.success(), "{status}");
     }
     running = setup.start();
-    let verdict = loads.judge_all(&mut running.client());
+    let verdict = loads.check_all(&mut running.client());
     assert!(verdict.complaints.is_empty(), "{verdict:#?}");
     println!(
         "{} acknowledged, {} found, {} lost",

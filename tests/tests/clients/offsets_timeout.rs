@@ -39,7 +39,7 @@ fn fetch(client: &mut Client, group: &str, require_stable: bool) -> Result<i64, 
 }
 
 #[test]
-fn commits_time_out_and_reads_continue_while_a_follower_is_cut_off() {
+fn commits_time_out_and_reads_continue_while_a_follower_is_isolated() {
     let disk = tempfile::tempdir().expect("a directory");
     let mut links = Links::default();
     let properties = [
@@ -71,7 +71,7 @@ fn commits_time_out_and_reads_continue_while_a_follower_is_cut_off() {
         commit(client, "a", 5) == 0 && commit(client, "b", 7) == 0
     });
 
-    links.cut_off(coordinator % 3 + 1);
+    links.isolate(coordinator % 3 + 1);
     assert_eq!(commit(client, "a", 6), COORDINATOR_NOT_AVAILABLE);
     assert_eq!(commit(client, "new", 1), COORDINATOR_NOT_AVAILABLE);
     assert_eq!(fetch(client, "a", false), Ok(5));

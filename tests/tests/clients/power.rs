@@ -1,45 +1,45 @@
 //! Power cuts of the real broker under acks=all load, on a file system that forgets what was not synced.
 //!
-//! A cut loses, tears or keeps everything unsynced, as the round's seed says, and strikes at any moment, between two chosen operations
-//! of the disk, after a clean stop or in the middle of one. Afterwards nothing that was acknowledged or read may be lost or change.
+//! A power cut loses, tears or keeps the unsynced changes, depending on the round's seed. It happens at any moment, between two chosen disk
+//! operations, after a clean stop or in the middle of one. Afterwards nothing that was acknowledged or read may be lost or changed.
 //!
-//! That this would notice a sync that is missing is shown for each sync by itself: the [table] says what breaks without it.
+//! Each sync is also omitted by itself, to show that the tests would notice: the [table] says what breaks without it.
 
+mod scenarios;
 mod stage;
-mod stories;
 mod table;
 
-use stage::{Stage, Told};
+use stage::{Checked, Stage};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use table::Sync;
 use trialog_tests::broker::{self, Broker, Kind, Setup};
-use trialog_tests::crashfs::{CrashFs, CutReport, Plan, SyncKind};
+use trialog_tests::crashfs::{CrashFs, Plan, PowerCutReport, SyncKind};
 use trialog_tests::load::{Load, Loads, Verdict};
 
-struct Ground {
+struct Fixture {
     fs: CrashFs,
     setup: Setup,
     // Declared last: dropped after the file system below it is unmounted.
     _home: tempfile::TempDir,
 }
 
-fn ground(kind: Kind) -> Ground {
+fn fixture(kind: Kind) -> Fixture {
     let home = tempfile::tempdir().expect("a home");
     let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
     let setup =
         Setup::new(kind, home.path(), &fs.path().join("data")).with("log.segment.bytes", "1048576");
     setup.format();
-    Ground {
+    Fixture {
         fs,
         setup,
         _home: home,
     }
 }
 
-/// How a round ends.
+/// When the power fails in a round.
 #[derive(Clone, Copy, Debug)]
-enum Strike {
+enum Trigger {
     /// After so long.
     After(Duration),
     /// After so many further changes and syncs of the disk.
@@ -50,53 +50,53 @@ enum Strike {
     Stopping(u64),
 }
 
-/// Two of three strike under load.
-fn strike(seed: u64) -> Strike {
+/// Two of three power cuts happen under load.
+fn trigger(seed: u64) -> Trigger {
     match seed % 6 {
-        0 | 4 => Strike::After(Duration::from_millis(100 + seed * 137 % 700)),
-        1 | 5 => Strike::Between(40 + seed * 7919 % 400),
-        2 => Strike::Stopped,
-        _ => Strike::Stopping(seed * 7919 % 160),
+        0 | 4 => Trigger::After(Duration::from_millis(100 + seed * 137 % 700)),
+        1 | 5 => Trigger::Between(40 + seed * 7919 % 400),
+        2 => Trigger::Stopped,
+        _ => Trigger::Stopping(seed * 7919 % 160),
     }
 }
 
-/// Of so many rounds 50 strike under load.
+/// Of these rounds, 50 end under load.
 const ROUNDS: u64 = 74;
 /// The slowest machine acknowledges something within it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One round of load that a cut ends.
+/// One round of load that a power cut ends.
 fn round(
-    ground: &mut Ground,
+    fixture: &mut Fixture,
     running: &mut Broker,
     load: &Load,
-    strike: Strike,
+    trigger: Trigger,
     plan: Plan,
-) -> Result<CutReport, String> {
-    let fs = &mut ground.fs;
+) -> Result<PowerCutReport, String> {
+    let fs = &mut fixture.fs;
     let mut stopped = Ok(());
     let before = load.acknowledged();
-    let report = load.run(&ground.setup.bootstrap(), || {
-        // A cut before anything was promised proves nothing.
-        let until = Instant::now() + PATIENCE;
+    let report = load.run(&fixture.setup.bootstrap(), || {
+        // A power cut before the first acknowledgement proves nothing.
+        let until = Instant::now() + TIMEOUT;
         while load.acknowledged() == before && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));
         }
-        match strike {
-            Strike::After(time) => std::thread::sleep(time),
-            Strike::Between(operations) => {
+        match trigger {
+            Trigger::After(time) => std::thread::sleep(time),
+            Trigger::Between(operations) => {
                 std::thread::sleep(Duration::from_millis(150));
                 fs.hold_after(operations);
-                fs.held(Duration::from_secs(3)); // an idle disk is cut where it stands
+                fs.held(Duration::from_secs(3)); // an idle disk loses power in its current state
             }
-            Strike::Stopped => {
+            Trigger::Stopped => {
                 std::thread::sleep(Duration::from_millis(300));
                 let (status, _) = running.stop();
                 if !status.success() {
                     stopped = Err(format!("the clean stop ended with {status}"));
                 }
             }
-            Strike::Stopping(operations) => {
+            Trigger::Stopping(operations) => {
                 std::thread::sleep(Duration::from_millis(300));
                 running.begin_stop();
                 fs.hold_after(operations);
@@ -109,10 +109,10 @@ fn round(
     stopped.map(|()| report)
 }
 
-/// Rounds of cuts; stops at the first round with a complaint and returns its verdict, else the verdict on all of them, or why the
-/// broker did not come back.
+/// Runs rounds of power cuts. Returns the verdict of the first round with a complaint, else the verdict on all of them, or why the broker did
+/// not come back.
 fn rounds(
-    ground: &mut Ground,
+    fixture: &mut Fixture,
     running: Broker,
     loads: &mut Loads,
     seeds: std::ops::Range<u64>,
@@ -121,28 +121,28 @@ fn rounds(
     let mut running = running;
     for seed in seeds {
         // Apache Kafka syncs neither what its format tool wrote nor the names of new partition directories.
-        let settles = ground.setup.kind() == Kind::Kafka && loads.begin_topic();
+        let settles = fixture.setup.kind() == Kind::Kafka && loads.begin_topic();
         let load = loads
             .next(&mut running.client())
             .map_err(|why| format!("seed {seed}: {why}"))?;
         if settles {
-            ground.fs.settle();
+            fixture.fs.settle();
         }
         let before = load.acknowledged();
-        let strike = strike(seed);
-        let report = round(ground, &mut running, load, strike, plan(seed))
+        let trigger = trigger(seed);
+        let report = round(fixture, &mut running, load, trigger, plan(seed))
             .map_err(|why| format!("seed {seed}: {why}"))?;
         let acknowledged = load.acknowledged() - before;
         if acknowledged == 0 {
             return Err(format!("seed {seed}: nothing was acknowledged"));
         }
-        running = ground
+        running = fixture
             .setup
             .try_start(Duration::from_secs(30))
             .map_err(|why| format!("seed {seed}, {report:?}: {why}"))?;
-        let last = loads.judge_last(&mut running.client());
+        let last = loads.check_last(&mut running.client());
         println!(
-            "seed {seed}, {strike:?}: {acknowledged} acknowledged, {} in all, {} found, {} lost, {report:?}, served again in {:?}",
+            "seed {seed}, {trigger:?}: {acknowledged} acknowledged, {} in all, {} found, {} lost, {report:?}, served again in {:?}",
             last.acknowledged,
             last.found,
             last.lost,
@@ -152,21 +152,21 @@ fn rounds(
             return Ok(last);
         }
     }
-    Ok(loads.judge_all(&mut running.client()))
+    Ok(loads.check_all(&mut running.client()))
 }
 
 #[test]
 fn acknowledged_records_survive_power_cuts() {
-    let mut ground = ground(broker::target());
+    let mut fixture = fixture(broker::target());
     let configs: &[(&str, &str)] = if broker::target() == Kind::Kafka {
         &[("flush.messages", "1")]
     } else {
         &[]
     };
-    let running = ground.setup.start();
+    let running = fixture.setup.start();
     let mut loads = Loads::new("power", 4, configs);
     let verdict = rounds(
-        &mut ground,
+        &mut fixture,
         running,
         &mut loads,
         0..broker::full_or_smoke(ROUNDS, 4),
@@ -183,21 +183,21 @@ fn acknowledged_records_survive_power_cuts() {
 
 #[test]
 fn acknowledged_records_survive_power_cuts_with_the_second_driver() {
-    let mut ground = ground(Kind::Trialog);
-    ground.setup = ground.setup.with_second_driver();
-    let running = ground.setup.start();
+    let mut fixture = fixture(Kind::Trialog);
+    fixture.setup = fixture.setup.with_second_driver();
+    let running = fixture.setup.start();
     let mut loads = Loads::new("power", 4, &[]);
-    let verdict = rounds(&mut ground, running, &mut loads, 0..2, Plan::drawn).unwrap();
+    let verdict = rounds(&mut fixture, running, &mut loads, 0..2, Plan::drawn).unwrap();
     assert!(verdict.complaints.is_empty(), "{verdict:#?}");
 }
 
 /// The proof that the file system bites: Apache Kafka at its defaults acknowledges what only the page cache has.
 #[test]
 fn apache_kafka_at_its_defaults_loses_what_it_acknowledged() {
-    let mut ground = ground(Kind::Kafka);
-    let running = ground.setup.start();
+    let mut fixture = fixture(Kind::Kafka);
+    let running = fixture.setup.start();
     let mut loads = Loads::new("power", 2, &[]);
-    let verdict = rounds(&mut ground, running, &mut loads, 0..1, |_| Plan::lost())
+    let verdict = rounds(&mut fixture, running, &mut loads, 0..1, |_| Plan::lost())
         .unwrap_or_else(|why| panic!("{why}"));
     assert!(
         verdict.lost > 0 && verdict.lost as f64 > 0.9 * verdict.acknowledged as f64,
@@ -205,15 +205,15 @@ fn apache_kafka_at_its_defaults_loses_what_it_acknowledged() {
     );
 }
 
-/// Plays a story with a sync missing: what it tells, how many syncs were not done, and what was synced.
+/// Runs a scenario with a sync omitted. Returns its result, the number of omitted syncs, and the paths that were synced.
 fn play(
-    story: fn(&mut Stage) -> Told,
+    scenario: fn(&mut Stage) -> Checked,
     missing: Option<&Sync>,
-) -> (Told, u64, BTreeSet<(SyncKind, String)>) {
+) -> (Checked, u64, BTreeSet<(SyncKind, String)>) {
     let mut stage = Stage::new(missing.map(Sync::rule));
-    let told = story(&mut stage);
-    stage.cut(Plan::lost());
-    (told, stage.missed(), std::mem::take(&mut stage.heard))
+    let result = scenario(&mut stage);
+    stage.power_cut(Plan::lost());
+    (result, stage.missed(), std::mem::take(&mut stage.synced))
 }
 
 /// A complaint on one line: what it says first, and last, which of a broker's log is why it ended.
@@ -237,25 +237,25 @@ fn every_sync_is_needed() {
     let (mut failures, mut well): (Vec<String>, Vec<usize>) = Default::default();
     let mut synced = BTreeSet::new();
     for sync in table::SYNCS.iter().filter(chosen) {
-        if !well.contains(&(sync.story as usize)) {
-            well.push(sync.story as usize);
+        if !well.contains(&(sync.scenario as usize)) {
+            well.push(sync.scenario as usize);
             // A client may time out on a busy machine. The damage that the sync prevents gets no second attempt.
-            let (told, _, heard) = match play(sync.story, None) {
-                (Err(why), ..) if !why.contains(sync.shows) => play(sync.story, None),
+            let (result, _, synced_paths) = match play(sync.scenario, None) {
+                (Err(why), ..) if !why.contains(sync.shows) => play(sync.scenario, None),
                 well => well,
             };
             synced.extend(
-                heard
+                synced_paths
                     .into_iter()
                     .map(|(kind, path)| (kind, table::of(&path))),
             );
-            if let Err(why) = told {
+            if let Err(why) = result {
                 failures.push(format!("{}, and no sync is missing: {why}", sync.site));
             }
         }
         // One run with the damage proves that the sync is needed. On a busy machine, a run may miss the sync or time out before it.
         let mut misses = Vec::new();
-        let damage = (0..5).find_map(|_| match play(sync.story, Some(sync)) {
+        let damage = (0..5).find_map(|_| match play(sync.scenario, Some(sync)) {
             (Err(why), 1.., _) if why.contains(sync.shows) => Some(why),
             (result, ignored, _) => {
                 misses.push(format!(
@@ -287,14 +287,14 @@ fn every_sync_is_needed() {
 
 /// Wherever the power fails while a directory is formatted: it is formatted, or can be.
 #[test]
-fn a_format_is_whole_or_can_be_repeated() {
-    let mut whole = 0;
+fn a_format_completes_or_can_be_repeated() {
+    let mut completed = 0;
     for operations in (0..=24).step_by(broker::full_or_smoke(1, 6)) {
         let mut stage = Stage::new(None);
         stage.fs.hold_after(operations);
-        stage.cut_when_frozen(Plan::drawn(operations), |_| (), |setup| setup.try_format());
+        stage.power_cut_when_frozen(Plan::drawn(operations), |_| (), |setup| setup.try_format());
         let formatted = stage.names("").iter().any(|name| name == "meta.properties");
-        whole += u32::from(formatted);
+        completed += u32::from(formatted);
         let served = match formatted {
             true => stage.start(),
             false => stage.begin(),
@@ -302,5 +302,5 @@ fn a_format_is_whole_or_can_be_repeated() {
         let made = served.and_then(|()| stage.topic(stage::TOPIC, &[]));
         made.unwrap_or_else(|why| panic!("after {operations} operations: {why}"));
     }
-    assert!(whole > 0);
+    assert!(completed > 0);
 }

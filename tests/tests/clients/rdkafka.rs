@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use trialog_tests::broker::{self, Setup};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn value(n: usize) -> String {
     format!("value {n} {}", "y".repeat(n % 120))
@@ -48,9 +48,7 @@ pub fn produce(
             record = back;
         }
     }
-    producer
-        .flush(PATIENCE)
-        .expect("everything is acknowledged");
+    producer.flush(TIMEOUT).expect("everything is acknowledged");
     assert_eq!(producer.in_flight_count(), 0);
 }
 
@@ -72,7 +70,7 @@ fn consume(bootstrap: &str, topic: &str, partitions: usize, count: usize) -> Vec
     let mut seen = vec![Vec::new(); partitions];
     for n in 0..count {
         let message = consumer
-            .poll(PATIENCE)
+            .poll(TIMEOUT)
             .unwrap_or_else(|| panic!("only {n} of {count} records came"))
             .expect("no error");
         let held = &mut seen[message.partition() as usize];
@@ -80,13 +78,13 @@ fn consume(bootstrap: &str, topic: &str, partitions: usize, count: usize) -> Vec
         held.push(String::from_utf8(message.payload().expect("a value").to_vec()).expect("text"));
     }
     let (low, high) = consumer
-        .fetch_watermarks(topic, 0, PATIENCE)
+        .fetch_watermarks(topic, 0, TIMEOUT)
         .expect("watermarks");
     assert_eq!((low, high), (0, seen[0].len() as i64));
     seen
 }
 
-fn wanted(partitions: usize, count: usize) -> Vec<Vec<String>> {
+fn expected(partitions: usize, count: usize) -> Vec<Vec<String>> {
     (0..partitions)
         .map(|p| (p..count).step_by(partitions).map(value).collect())
         .collect()
@@ -110,7 +108,7 @@ fn produces_and_assigns() {
             &[("enable.idempotence", idempotence), ("linger.ms", "5")],
         );
         assert!(
-            consume(&broker.bootstrap(), &topic, 4, count) == wanted(4, count),
+            consume(&broker.bootstrap(), &topic, 4, count) == expected(4, count),
             "idempotence {idempotence}"
         );
     }
@@ -133,13 +131,13 @@ fn every_codec_comes_back() {
             &[("compression.codec", codec), ("linger.ms", "5")],
         );
         assert!(
-            consume(&broker.bootstrap(), codec, 1, count) == wanted(1, count),
+            consume(&broker.bootstrap(), codec, 1, count) == expected(1, count),
             "{codec}"
         );
     }
 }
 
-/// Two members share a topic by either protocol; one leaves, and the other goes on from its commits.
+/// Two members share a topic by either protocol; one leaves, and the other resumes from its commits.
 #[test]
 fn members_share_a_topic() {
     // A client that ends may take its word of leaving along: then it is missed soon.
@@ -181,7 +179,7 @@ fn members_share_a_topic() {
             seen.len()
         };
         let (first, second) = (member(), member());
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while (has(&first), has(&second)) != (2, 2) {
             assert!(Instant::now() < until, "{protocol}: nobody shares");
             read(&first);
@@ -189,10 +187,10 @@ fn members_share_a_topic() {
         }
         drop(first);
         while read(&second) < 400 || has(&second) < 4 {
-            let (seen, own) = (read(&second), has(&second));
+            let (seen, assigned) = (read(&second), has(&second));
             assert!(
                 Instant::now() < until,
-                "{protocol}: {seen} records, {own} partitions"
+                "{protocol}: {seen} records, {assigned} partitions"
             );
         }
     }

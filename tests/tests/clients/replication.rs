@@ -1,8 +1,8 @@
-//! Partitions with a replica on each of three nodes, under Java's producer and a group of Java's consumers: nodes die, hang, are cut off and are
-//! restarted, and in the end all lose their power at once. Nothing that was acknowledged is lost, nothing stands twice or out of order, and
-//! the group reads every record.
+//! Partitions with a replica on each of three nodes, under Java's producer and a group of Java's consumers. Nodes die, hang, are isolated and
+//! are restarted, and in the end all lose power at once. No acknowledged record is lost, duplicated or reordered, and the group reads every
+//! record.
 
-mod told;
+mod verifiable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use trialog_tests::broker::{binary, finish, full_or_smoke};
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
 
-use self::told::{Group, Member, Place, Producer};
+use self::verifiable::{Group, Member, Position, Producer};
 use super::cluster::topic_command;
 
 const PARTITIONS: i32 = 3;
@@ -29,20 +29,20 @@ const QUICK: [(&str, &str); 5] = [
     ("min.insync.replicas", "2"),
 ];
 
-/// What happens to a node while the two others go on.
+/// The fault of one node, while the two others keep running.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// kill -9
     Kill,
-    /// It hangs, and goes on where it was.
+    /// It hangs, then resumes.
     Pause,
     /// Clients reach it, the other nodes do not.
-    CutOff,
+    Isolate,
     /// It stops cleanly.
     Stop,
 }
 
-const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Pause, Fault::CutOff, Fault::Stop];
+const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Pause, Fault::Isolate, Fault::Stop];
 
 /// Both kinds of clients at work.
 struct Clients {
@@ -103,7 +103,7 @@ impl Clients {
 }
 
 /// One past the last offset of each partition.
-fn ends(records: &BTreeMap<Place, u64>) -> Vec<i64> {
+fn ends(records: &BTreeMap<Position, u64>) -> Vec<i64> {
     let end = |partition| {
         let last = records
             .range((partition, 0)..(partition + 1, 0))
@@ -113,24 +113,27 @@ fn ends(records: &BTreeMap<Place, u64>) -> Vec<i64> {
     (0..PARTITIONS).map(end).collect()
 }
 
-/// Are all replicas of the topic in sync, as every node tells it?
-fn is_whole(cluster: &Cluster) -> bool {
+/// Whether every node reports all replicas of the topic as in sync.
+fn is_fully_replicated(cluster: &Cluster) -> bool {
     cluster.bootstraps().iter().all(|node| {
         let metadata = Client::connect(node).and_then(|mut client| client.metadata());
         metadata.is_ok_and(|metadata| {
-            let own = |name: &str| name == "t";
+            let is_topic = |name: &str| name == "t";
             let mut topics = metadata.topics.iter();
-            let topic = topics.find(|topic| topic.name.as_ref().is_some_and(|name| own(&name.0)));
+            let topic =
+                topics.find(|topic| topic.name.as_ref().is_some_and(|name| is_topic(&name.0)));
             topic.is_some_and(|topic| {
                 let mut partitions = topic.partitions.iter();
-                partitions.all(|own| own.isr_nodes.len() == NODES && own.leader_id.0 > 0)
+                partitions.all(|partition| {
+                    partition.isr_nodes.len() == NODES && partition.leader_id.0 > 0
+                })
             })
         })
     })
 }
 
 /// Every record of the topic, from the leaders.
-fn everything(cluster: &Cluster) -> BTreeMap<Place, u64> {
+fn everything(cluster: &Cluster) -> BTreeMap<Position, u64> {
     let mut found = BTreeMap::new();
     let leaders = cluster.topics(0)["t"].clone();
     for (partition, leader) in (0..).zip(leaders) {
@@ -141,7 +144,7 @@ fn everything(cluster: &Cluster) -> BTreeMap<Place, u64> {
             let value = record.value.unwrap_or_default();
             let value = std::str::from_utf8(&value)
                 .ok()
-                .and_then(|own| own.parse().ok());
+                .and_then(|text| text.parse().ok());
             ((partition, record.offset), value.expect("a number"))
         }));
     }
@@ -163,29 +166,31 @@ fn run_under_faults(protocol: &str, faults: &[(usize, Fault)]) {
         match fault {
             Fault::Kill => cluster.kill(*at),
             Fault::Pause => cluster.signal(*at, Signal::STOP),
-            Fault::CutOff => links.cut_off(at + 1),
+            Fault::Isolate => links.isolate(at + 1),
             Fault::Stop => cluster.stop(*at),
         }
         match fault {
             // Java's consumer requests metadata only from brokers that it is connected to (`NetworkClient.leastLoadedNode`). If that is
             // the isolated leader alone, it gets stale metadata and empty fetches until the network heals, from Apache Kafka 4.4.0 too.
-            Fault::CutOff => drop(clients.await_writes()),
+            Fault::Isolate => drop(clients.await_writes()),
             Fault::Kill | Fault::Pause | Fault::Stop => clients.await_progress(),
         }
         note(&format!("they go on without node {}: {fault:?}", at + 1));
         match fault {
             Fault::Kill | Fault::Stop => cluster.restart(*at),
             Fault::Pause => cluster.signal(*at, Signal::CONT),
-            Fault::CutOff => links.heal(),
+            Fault::Isolate => links.heal(),
         }
-        until("every replica is in sync again", || is_whole(&cluster));
+        until("every replica is in sync again", || {
+            is_fully_replicated(&cluster)
+        });
         clients.await_progress();
         note("it is back");
     }
     disk.hold_after(100);
     disk.held(Duration::from_secs(3));
-    let cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
-    println!("{:?}", cut.expect("the file system comes back"));
+    let power_cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
+    println!("{:?}", power_cut.expect("the file system comes back"));
     cluster.start_all();
     clients.await_progress();
     note("they go on after the power cut");
@@ -194,11 +199,13 @@ fn run_under_faults(protocol: &str, faults: &[(usize, Fault)]) {
 
 fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
     clients.producer.stop();
-    until("every replica is in sync at the end", || is_whole(cluster));
+    until("every replica is in sync at the end", || {
+        is_fully_replicated(cluster)
+    });
 
     let found = everything(cluster);
-    for (place, value) in &clients.producer.acknowledged {
-        assert_eq!(found.get(place), Some(value), "{place:?}");
+    for (position, value) in &clients.producer.acknowledged {
+        assert_eq!(found.get(position), Some(value), "{position:?}");
     }
     let values: BTreeSet<u64> = found.values().copied().collect();
     assert_eq!(values.len(), found.len(), "a record stands twice");
@@ -219,7 +226,7 @@ fn assert_nothing_is_lost(cluster: &Cluster, mut clients: Clients) {
 }
 
 #[test]
-fn clients_lose_nothing_whatever_strikes_the_nodes() {
+fn clients_lose_nothing_under_node_faults() {
     let each = |at| FAULTS.map(|fault| (at, fault));
     let all: Vec<_> = (0..NODES).flat_map(each).collect();
     let one_each: Vec<_> = (0..NODES).cycle().zip(FAULTS).collect();
@@ -230,7 +237,7 @@ fn clients_lose_nothing_whatever_strikes_the_nodes() {
 }
 
 #[test]
-fn brokers_go_on_when_a_separate_controller_dies_with_one_of_them() {
+fn brokers_continue_when_a_separate_controller_dies_with_one_of_them() {
     let home = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_separate(3, &QUICK);
     let mut clients = Clients::start(&cluster, home.path(), "consumer");
@@ -241,7 +248,7 @@ fn brokers_go_on_when_a_separate_controller_dies_with_one_of_them() {
         "--bootstrap-server",
         &cluster.bootstraps()[0],
     ]);
-    let (_, status, _) = finish(&mut status, PATIENCE);
+    let (_, status, _) = finish(&mut status, TIMEOUT);
     let status: serde_json::Value = serde_json::from_str(&status).expect("an object");
     for at in 0..NODES + 3 {
         let node = &status["nodes"][at];
@@ -254,7 +261,9 @@ fn brokers_go_on_when_a_separate_controller_dies_with_one_of_them() {
     clients.await_progress();
     cluster.restart(active);
     cluster.restart(0);
-    until("every replica is in sync again", || is_whole(&cluster));
+    until("every replica is in sync again", || {
+        is_fully_replicated(&cluster)
+    });
     cluster.stop(1);
     clients.await_progress();
     cluster.kill_all();

@@ -13,7 +13,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
 use trialog_tests::broker::{self, Broker, Setup, full_or_smoke};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 
 const PARTITIONS: usize = 6;
 
@@ -56,7 +56,7 @@ impl Load {
             }
             thread::sleep(Duration::from_millis(25));
         }
-        producer.flush(PATIENCE).expect("acknowledgements");
+        producer.flush(TIMEOUT).expect("acknowledgements");
         count
     }
 
@@ -85,8 +85,8 @@ impl Load {
     }
 
     fn await_progress(&self) {
-        let wanted = self.received() + full_or_smoke(3000, 2) * PARTITIONS;
-        until("the group receives records", || self.received() >= wanted);
+        let target = self.received() + full_or_smoke(3000, 2) * PARTITIONS;
+        until("the group receives records", || self.received() >= target);
     }
 }
 
@@ -127,7 +127,7 @@ fn assert_members(cli: &Cli, ids: &[u64]) {
     until("the cluster is healthy", || {
         let mut command = std::process::Command::new(broker::binary());
         let (exit, out, _) =
-            broker::finish(command.args(["status", "--json", "-b", &cli.0]), PATIENCE);
+            broker::finish(command.args(["status", "--json", "-b", &cli.0]), TIMEOUT);
         status = serde_json::from_str(&out).unwrap_or_default();
         exit.success() && status["nodes"].as_array().map(Vec::len) == Some(ids.len())
     });

@@ -6,7 +6,7 @@ use std::process::Command;
 use kafka_protocol::records::Compression;
 use trialog_tests::broker::{binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch};
-use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
 use trialog_tests::links::Links;
 
@@ -32,7 +32,7 @@ fn the_active_controller_hands_over_everything_while_its_disk_is_stalled() {
     let run = |via: usize, arguments: &[&str]| {
         let mut command = Command::new(binary());
         command.args(arguments).args(["-b", &bootstraps[via]]);
-        let (exit, text, errors) = finish(&mut command, PATIENCE);
+        let (exit, text, errors) = finish(&mut command, TIMEOUT);
         (exit.code(), text + &errors)
     };
     let created = run(

@@ -1,4 +1,4 @@
-//! What librdkafka reports at the limits on producer ids, transactional ids and groups: tests/python/state_limits.py does the work.
+//! librdkafka's errors at the limits on producer ids, transactional ids and groups: tests/python/state_limits.py does the work.
 
 use std::process::Command;
 use std::time::Duration;

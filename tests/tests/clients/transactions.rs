@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{self, Broker, Setup, java, root, run};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{Cluster, NODES, PATIENCE, until};
+use trialog_tests::cluster::{Cluster, NODES, TIMEOUT, until};
 use trialog_tests::crashfs::{CrashFs, Plan};
 use trialog_tests::links::Links;
 
@@ -53,7 +53,7 @@ fn librdkafka_commits_aborts_and_is_fenced() {
         let producer: BaseProducer = config("transactional.id", "id")
             .create()
             .expect("a producer");
-        producer.init_transactions(PATIENCE).expect("an epoch");
+        producer.init_transactions(TIMEOUT).expect("an epoch");
         producer
     };
     let write = |producer: &BaseProducer, value: &str, offset| {
@@ -63,29 +63,29 @@ fn librdkafka_commits_aborts_and_is_fenced() {
             .send(record)
             .map_err(|(error, _)| error)
             .expect("queued");
-        producer.flush(PATIENCE).expect("acknowledged");
+        producer.flush(TIMEOUT).expect("acknowledged");
         let group = consumer.group_metadata().expect("a group");
         producer
-            .send_offsets_to_transaction(&offsets(offset), &group, PATIENCE)
+            .send_offsets_to_transaction(&offsets(offset), &group, TIMEOUT)
             .expect("accepted");
     };
     let committed = || {
         let fetched = consumer
-            .committed_offsets(offsets(0), PATIENCE)
+            .committed_offsets(offsets(0), TIMEOUT)
             .expect("stable offsets");
         fetched.elements()[0].offset()
     };
     let zombie = start();
     write(&zombie, "committed", 1);
-    zombie.commit_transaction(PATIENCE).expect("committed");
+    zombie.commit_transaction(TIMEOUT).expect("committed");
     write(&zombie, "aborted", 2);
-    zombie.abort_transaction(PATIENCE).expect("aborted");
+    zombie.abort_transaction(TIMEOUT).expect("aborted");
     write(&zombie, "fenced", 3);
     let successor = start();
-    assert!(zombie.commit_transaction(PATIENCE).is_err());
+    assert!(zombie.commit_transaction(TIMEOUT).is_err());
     assert_eq!(committed(), Offset::Offset(1));
     write(&successor, "last", 4);
-    successor.commit_transaction(PATIENCE).expect("committed");
+    successor.commit_transaction(TIMEOUT).expect("committed");
     assert_eq!(committed(), Offset::Offset(4));
     let read = Cli(broker.bootstrap()).text("consume t --read-committed --count 2");
     assert_eq!(read, "committed\nlast\n");
@@ -98,7 +98,7 @@ fn kafka_python_commits_aborts_and_is_fenced() {
     command
         .arg(root().join("tests/python/transactions.py"))
         .arg(broker.bootstrap());
-    assert_eq!(run(&mut command, PATIENCE), "read committed last\n");
+    assert_eq!(run(&mut command, TIMEOUT), "read committed last\n");
 }
 
 #[test]
@@ -224,8 +224,8 @@ fn kafka_streams_counts_exactly_through_kills_and_a_power_cut() {
                 cluster.restart(round);
             }
             NODES => {
-                let cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
-                cut.expect("the file system comes back");
+                let power_cut = disk.power_cut(Plan::lost(), || cluster.kill_all());
+                power_cut.expect("the file system comes back");
                 cluster.start_all();
             }
             _ => {

@@ -10,7 +10,7 @@ use trialog_core::wire::{
     StreamsGroupHeartbeatRequest,
 };
 use trialog_tests::broker::{Broker, Kind, Setup, finish};
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::guide;
 use trialog_tests::transactional::call;
 
@@ -69,7 +69,7 @@ fn check(kafka: &Broker, flags: &str) -> (Option<i32>, Vec<Value>) {
         "trialog cluster check --json -b {} {flags}",
         kafka.bootstrap()
     );
-    let (status, stdout, stderr) = finish(&mut guide::command(&line), PATIENCE);
+    let (status, stdout, stderr) = finish(&mut guide::command(&line), TIMEOUT);
     let report: Value = serde_json::from_str(&stdout).expect(&stderr);
     (
         status.code(),
@@ -144,7 +144,7 @@ fn the_commands_of_cluster_check_prepare_apache_kafka() {
         .with("node.id", "2")
         .with("controller.quorum.voters", &voters);
     trialog.format();
-    let rejection = trialog.try_start(PATIENCE).err().expect("the broker exits");
+    let rejection = trialog.try_start(TIMEOUT).err().expect("the broker exits");
     assert!(
         rejection.contains("downgrade --feature share.version=0 --feature streams.version=0"),
         "{rejection}"

@@ -110,12 +110,12 @@ fn kafkas_classes_read_what_we_write_and_we_what_they_write() {
                 seen.entry(name).or_default().push(version);
             }
             Said::Default => {
-                answer(&mut to, written(&*(codec.default)(), version)).expect("the oracle listens")
+                respond(&mut to, written(&*(codec.default)(), version)).expect("the oracle listens")
             }
             Said::Framed(bytes) => {
                 let again = framed(schema, bytes, version)
                     .unwrap_or_else(|error| panic!("{class} {version} (seed {seed}): {error}"));
-                answer(&mut to, Some(again)).expect("the oracle listens");
+                respond(&mut to, Some(again)).expect("the oracle listens");
                 records += 1;
             }
             Said::Case {
@@ -125,8 +125,8 @@ fn kafkas_classes_read_what_we_write_and_we_what_they_write() {
                 let (message, left) = (codec.decode)(bytes, version)
                     .unwrap_or_else(|error| panic!("{class} {version} (seed {seed}): {error}"));
                 assert_eq!(left, 0, "{class} {version}");
-                answer(&mut to, written(&*message, version)).expect("the oracle listens");
-                answer(&mut to, written(&*message, other_version)).expect("the oracle listens");
+                respond(&mut to, written(&*message, version)).expect("the oracle listens");
+                respond(&mut to, written(&*message, other_version)).expect("the oracle listens");
             }
         }
         to.flush().expect("the oracle listens");
@@ -250,7 +250,7 @@ fn written(message: &dyn AnyMessage, version: i16) -> Option<Bytes> {
     message.encode(version).ok().map(|parts| parts.to_bytes())
 }
 
-fn answer(to: &mut impl Write, bytes: Option<Bytes>) -> io::Result<()> {
+fn respond(to: &mut impl Write, bytes: Option<Bytes>) -> io::Result<()> {
     match bytes {
         None => to.write_all(&(-1_i32).to_be_bytes()),
         Some(bytes) => {

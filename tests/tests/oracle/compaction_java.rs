@@ -14,7 +14,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use trialog_tests::broker::{self, Broker, Kind, Setup, java, run};
 use trialog_tests::client::text;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::compaction::{
     self, EAGER_CLEANER, closed_segments, survivors, wait_until_clean,
 };
@@ -37,7 +37,7 @@ fn log_compaction_tester_passes_with_every_codec() {
         tester.args(["--bootstrap-server", &bootstrap]);
         tester.args(["--compression-type", codec]);
         tester.args("--messages 400000 --duplicates 20 --percent-deletes 10 --sleep 10".split(' '));
-        let output = run(&mut tester, 3 * PATIENCE);
+        let output = run(&mut tester, 3 * TIMEOUT);
         assert!(
             output.contains("Data verification is completed"),
             "{codec}: {output}"
@@ -205,7 +205,7 @@ fn create_topics(kafka: &Broker) -> Vec<Topic> {
     let mut topic = create(TRANSACTIONS, "0");
     let producers = ["a", "b"].map(|id| idempotent_producer(kafka, "transactional.id", id));
     for producer in &producers {
-        producer.init_transactions(PATIENCE).expect("a producer id");
+        producer.init_transactions(TIMEOUT).expect("a producer id");
     }
     // The transactions of the two producers overlap, and a third of them abort.
     let (mut records, mut committed, mut markers) = ((0..).map(Record::new), 0, 0);
@@ -215,14 +215,14 @@ fn create_topics(kafka: &Broker) -> Vec<Topic> {
             for record in records.by_ref().take(8) {
                 record.send(producer, TRANSACTIONS);
             }
-            producer.flush(PATIENCE).expect("acknowledgements");
+            producer.flush(TIMEOUT).expect("acknowledgements");
         }
         for producer in &producers {
             markers += 1;
             if markers % 3 == 0 {
-                producer.abort_transaction(PATIENCE).expect("an abort");
+                producer.abort_transaction(TIMEOUT).expect("an abort");
             } else {
-                producer.commit_transaction(PATIENCE).expect("a commit");
+                producer.commit_transaction(TIMEOUT).expect("a commit");
                 committed += 8;
             }
         }
@@ -253,7 +253,7 @@ fn produce_and_clean(broker: &Broker, data: &Path, topics: &mut [Topic]) {
             record.send(&producer, topic.name);
             topic.history.push(record);
         }
-        producer.flush(PATIENCE).expect("acknowledgements");
+        producer.flush(TIMEOUT).expect("acknowledgements");
         compaction::enable(&mut broker.client(), topic.name);
         let previous_end = topic.clean_end;
         topic.clean_end = wait_until_clean(data, topic.name);
@@ -293,7 +293,7 @@ fn consume(broker: &Broker, topic: &str, isolation: &str) -> Vec<Record> {
     consumer.assign(&assignment).expect("an assignment");
     let mut records = Vec::new();
     loop {
-        match consumer.poll(PATIENCE).expect("the end of the partition") {
+        match consumer.poll(TIMEOUT).expect("the end of the partition") {
             Ok(message) => records.push(Record::decode(&message).expect("all fields")),
             Err(KafkaError::PartitionEOF(0)) => return records,
             Err(error) => panic!("{topic}: {error}"),
@@ -301,7 +301,7 @@ fn consume(broker: &Broker, topic: &str, isolation: &str) -> Vec<Record> {
     }
 }
 
-/// What clients can see of a topic.
+/// A topic as clients see it.
 struct Contents {
     topic: &'static str,
     /// The log start and end offsets.

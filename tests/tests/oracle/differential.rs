@@ -21,8 +21,8 @@ fn produce_errors_and_offsets() {
 }
 
 #[test]
-fn fetch_answers() {
-    compare(fetch::fetch_answers);
+fn fetch_responses() {
+    compare(fetch::fetch_responses);
 }
 
 #[test]
@@ -59,16 +59,16 @@ fn transactions_in_the_log() {
 }
 
 #[test]
-fn refusals_of_groups() {
-    compare_with(groups::PROPERTIES, groups::refusals_of_groups);
+fn group_rejections() {
+    compare_with(groups::PROPERTIES, groups::group_rejections);
 }
 
 #[test]
-fn life_of_a_classic_group() {
-    compare_with(groups::PROPERTIES, groups::life_of_a_classic_group);
+fn classic_group_lifecycle() {
+    compare_with(groups::PROPERTIES, groups::classic_group_lifecycle);
 }
 
-/// About one run in eight tells another epoch and assignment than Kafka's, and why is not known. So this shows that both can agree, not that
+/// About one run in eight returns another epoch and assignment than Kafka's, for an unknown reason. So this shows that both can agree, not that
 /// they always do.
 #[test]
 fn migration_of_a_group() {

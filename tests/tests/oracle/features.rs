@@ -5,7 +5,7 @@ use std::time::Duration;
 use trialog_tests::broker::{Kind, Setup};
 use trialog_tests::guide;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
@@ -21,9 +21,9 @@ fn the_command_in_the_guide_prepares_a_directory_of_kafka_4() {
     kafka.client().touch("t", 1).expect("a record");
     kafka.stop();
 
-    let refusal = as_trialog.try_start(PATIENCE).err().expect("a refusal");
+    let error = as_trialog.try_start(TIMEOUT).err().expect("a refusal");
     for level in command("HOST:PORT").split(" --feature ").skip(1) {
-        assert!(refusal.contains(level), "{level}: {refusal}");
+        assert!(error.contains(level), "{level}: {error}");
     }
 
     let mut kafka = as_kafka.start();

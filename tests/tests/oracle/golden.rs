@@ -25,8 +25,8 @@ fn expected(fixture: &str) -> String {
 }
 
 /// The first lines in which two contents differ.
-fn same(what: &str, wanted: &str, found: &str) {
-    if wanted == found {
+fn same(what: &str, expected: &str, found: &str) {
+    if expected == found {
         return;
     }
     let partition = |text: &str, at: usize| {
@@ -36,9 +36,9 @@ fn same(what: &str, wanted: &str, found: &str) {
             .filter(|line| !line.starts_with(' '));
         heads.last().unwrap_or_default().to_owned()
     };
-    let (wanted_lines, found_lines): (Vec<&str>, Vec<&str>) =
-        (wanted.lines().collect(), found.lines().collect());
-    let at = wanted_lines
+    let (expected_lines, found_lines): (Vec<&str>, Vec<&str>) =
+        (expected.lines().collect(), found.lines().collect());
+    let at = expected_lines
         .iter()
         .zip(&found_lines)
         .take_while(|(a, b)| a == b)
@@ -46,9 +46,9 @@ fn same(what: &str, wanted: &str, found: &str) {
     panic!(
         "{what}: line {} of {}, below {}\nwanted {:?}\nfound  {:?}",
         at + 1,
-        wanted_lines.len(),
-        partition(wanted, at),
-        wanted_lines.get(at),
+        expected_lines.len(),
+        partition(expected, at),
+        expected_lines.get(at),
         found_lines.get(at)
     );
 }
@@ -78,7 +78,7 @@ fn files(data: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_dump_tool_reads_apache_kafkas_own_files_and_notices_damage() {
+fn the_dump_tool_reads_apache_kafkas_files_and_detects_damage() {
     let Opened { home, .. } = opened("clean");
     let data = home.path().join("data");
     let sound = golden::dump_log_segments(&data);
@@ -141,7 +141,7 @@ fn rebuilds_missing_and_wrong_indexes() {
         same(&what, &expected("clean"), &content(&running));
         running.stop();
         if ours && clean {
-            // What was damaged is whole on disk again, for Apache Kafka's tool too.
+            // The damaged files are intact again, for Apache Kafka's tool too.
             let dump = golden::dump_log_segments(setup.data());
             assert_eq!(dump.faults, Vec::<String>::new(), "{what}");
         }
@@ -173,7 +173,7 @@ fn last_batches(records: &[Record]) -> Vec<(Producer, Vec<Vec<u8>>, i64)> {
     last
 }
 
-/// A duplicate is answered with its first offset, the next sequence is appended, a gap and an old epoch are refused.
+/// A duplicate gets its original offset, the next sequence is appended, and a gap and an old epoch are rejected.
 fn continues_producers(client: &mut Client) {
     let records = client.read_all("idempotent", 0).expect("read the topic");
     let last = last_batches(&records);

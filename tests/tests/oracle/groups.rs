@@ -1,4 +1,4 @@
-//! Groups across the border: what one broker committed, the other goes on from, and Apache Kafka's tool reads the records of both.
+//! Groups move between Trialog and Apache Kafka: each resumes from the other's commits, and Kafka's tool reads the records of both.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use trialog_tests::broker::{Broker, Kind, Setup, java, run};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn produce(broker: &Broker, lines: usize) {
     let file = tempfile::NamedTempFile::new().expect("a file");
@@ -14,7 +14,7 @@ fn produce(broker: &Broker, lines: usize) {
     std::fs::write(file.path(), text).expect("write it");
     let mut command = Command::new("kcat");
     command.args(["-b", &broker.bootstrap(), "-P", "-t", "t", "-l"]);
-    run(command.arg(file.path()), PATIENCE);
+    run(command.arg(file.path()), TIMEOUT);
 }
 
 /// Has a member of the group read so many records; it commits them.
@@ -34,13 +34,13 @@ fn read(broker: &Broker, protocol: &str, count: usize) -> usize {
             .args(["--command-property", "group.protocol=consumer"])
             .args(["--max-messages", &count]),
     };
-    let out = run(&mut command, PATIENCE);
+    let out = run(&mut command, TIMEOUT);
     out.lines()
         .map(|line| line.parse::<usize>().expect("a number"))
         .sum()
 }
 
-/// What Apache Kafka's tool says of every log of consumers' offsets.
+/// The output of Apache Kafka's dump tool for every log of `__consumer_offsets`.
 fn dump(data: &Path) -> String {
     let entries = std::fs::read_dir(data).expect("the data directory");
     let logs = entries.map(|entry| entry.expect("an entry").path());
@@ -52,12 +52,12 @@ fn dump(data: &Path) -> String {
     let mut command = java("org.apache.kafka.tools.DumpLogSegments");
     run(
         command.args(["--offsets-decoder", "--files", &files.join(",")]),
-        PATIENCE,
+        TIMEOUT,
     )
 }
 
 #[test]
-fn groups_go_on_with_the_other_broker() {
+fn groups_resume_on_the_other_broker() {
     let home = tempfile::tempdir().expect("a home");
     let data = home.path().join("data");
     let setup =
@@ -75,25 +75,25 @@ fn groups_go_on_with_the_other_broker() {
         produce(&broker, 100);
         for protocol in protocols {
             // Each round leaves forty to the next, which reads them first.
-            let wanted = match round {
+            let expected = match round {
                 0 => (0..60).sum::<usize>(),
                 _ => (60..100).chain(0..60).sum(),
             };
             let count = if round == 0 { 60 } else { 100 };
             assert_eq!(
                 read(&broker, protocol, count),
-                wanted,
+                expected,
                 "{kind:?}, {protocol}"
             );
         }
         broker.stop();
     }
-    let told = dump(&data);
+    let dumped = dump(&data);
     for protocol in protocols {
         assert!(
-            told.contains(&format!("\"group\":\"{protocol}\"")),
-            "{told}"
+            dumped.contains(&format!("\"group\":\"{protocol}\"")),
+            "{dumped}"
         );
     }
-    assert!(!told.contains("Failed to decode"), "{told}");
+    assert!(!dumped.contains("Failed to decode"), "{dumped}");
 }

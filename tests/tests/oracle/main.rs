@@ -1,4 +1,4 @@
-//! Apache Kafka as the judge: its classes read our bytes, its tools our files, and its broker answers the same requests.
+//! Apache Kafka as the oracle: its classes read our bytes, its tools our files, and its broker responds to the same requests.
 #![cfg(not(madsim))]
 
 mod authorization;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use trialog_tests::broker::{Kind, Setup, binary, run};
 
-/// What `trialog status --json` says of one node with a topic, without what differs between any two.
+/// The output of `trialog status --json` for one node with a topic, without the fields that differ between any two nodes.
 fn status_of(kind: Kind) -> Value {
     let (_home, broker) = Setup::serve(kind);
     broker.client().create_topic("t", 3, &[]).expect("a topic");

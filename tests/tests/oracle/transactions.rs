@@ -13,7 +13,7 @@ use trialog_tests::broker::{self, Broker, Kind, Setup, finish, java, run};
 use trialog_tests::client::text;
 use trialog_tests::golden;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "t";
 
 fn producer(bootstrap: &str, transactional_id: &str) -> BaseProducer {
@@ -23,7 +23,7 @@ fn producer(bootstrap: &str, transactional_id: &str) -> BaseProducer {
         .set("transaction.timeout.ms", "900000")
         .create()
         .expect("a producer");
-    producer.init_transactions(PATIENCE).expect("a producer id");
+    producer.init_transactions(TIMEOUT).expect("a producer id");
     producer
 }
 
@@ -33,7 +33,7 @@ fn begin(producer: &BaseProducer, values: &[String]) {
         let record = BaseRecord::<(), str>::to(TOPIC).partition(0).payload(value);
         producer.send(record).map_err(|(e, _)| e).expect("sent");
     }
-    producer.flush(PATIENCE).expect("acknowledged");
+    producer.flush(TIMEOUT).expect("acknowledged");
 }
 
 /// Transactions that were committed and aborted, in several segments, one that is open, and more behind it. Returns the committed
@@ -52,9 +52,9 @@ fn write(kafka: &Broker) -> [Vec<String>; 2] {
         let values: Vec<String> = (0..3).map(|part| format!("{n}.{part}")).collect();
         begin(&one, &values);
         if n % 3 == 0 {
-            one.abort_transaction(PATIENCE).expect("aborted");
+            one.abort_transaction(TIMEOUT).expect("aborted");
         } else {
-            one.commit_transaction(PATIENCE).expect("committed");
+            one.commit_transaction(TIMEOUT).expect("committed");
             committed[usize::from(n >= 8)].extend(values);
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -64,7 +64,7 @@ fn write(kafka: &Broker) -> [Vec<String>; 2] {
     committed
 }
 
-/// What a consumer reads from the beginning up to the end that it is told.
+/// The records that a consumer reads from the beginning to the reported end.
 fn consume(broker: &Broker, isolation: &str) -> Vec<String> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", broker.bootstrap())
@@ -79,7 +79,7 @@ fn consume(broker: &Broker, isolation: &str) -> Vec<String> {
     consumer.assign(&assignment).expect("assign");
     let mut seen = Vec::new();
     loop {
-        match consumer.poll(PATIENCE).expect("an end") {
+        match consumer.poll(TIMEOUT).expect("an end") {
             Ok(record) => {
                 let value = record.payload().expect("a value").to_vec();
                 seen.push(String::from_utf8(value).expect("text"));
@@ -93,7 +93,7 @@ fn consume(broker: &Broker, isolation: &str) -> Vec<String> {
 fn transactions_command(broker: &Broker, arguments: &[&str]) -> String {
     let mut command: Command = java("org.apache.kafka.tools.TransactionsCommand");
     command.args(["--bootstrap-server", &broker.bootstrap()]);
-    run(command.args(arguments), PATIENCE)
+    run(command.args(arguments), TIMEOUT)
 }
 
 fn dump_aborted(data: &Path) -> String {
@@ -104,7 +104,7 @@ fn dump_aborted(data: &Path) -> String {
         .collect();
     files.sort();
     let mut command = java("org.apache.kafka.tools.DumpLogSegments");
-    let (_, out, err) = finish(command.args(["--files", &files.join(",")]), PATIENCE);
+    let (_, out, err) = finish(command.args(["--files", &files.join(",")]), TIMEOUT);
     assert_eq!(err, "");
     out
 }
@@ -145,8 +145,8 @@ fn consumers_see_what_apache_kafka_shows_and_its_tools_end_what_hangs() {
         let start = row.split_whitespace().nth(5).expect("its start").to_owned();
         let abort = ["abort", "--start-offset", &start];
         transactions_command(&ours, &[&abort[..], &partition].concat());
-        let whole = [before, behind].concat();
-        assert_eq!(consume(&ours, "read_committed"), whole);
+        let all = [before, behind].concat();
+        assert_eq!(consume(&ours, "read_committed"), all);
         let producers =
             transactions_command(&ours, &[&["describe-producers"][..], &partition].concat());
         let rows = producers.lines().skip(1);
@@ -167,14 +167,10 @@ fn consumers_see_what_apache_kafka_shows_and_its_tools_end_what_hangs() {
         let mut kafka = as_kafka.start();
         assert_eq!(
             consume(&kafka, "read_committed"),
-            whole,
+            all,
             "through Apache Kafka"
         );
         kafka.stop();
-        assert_eq!(
-            consume(&setup.start(), "read_committed"),
-            whole,
-            "back again"
-        );
+        assert_eq!(consume(&setup.start(), "read_committed"), all, "back again");
     }
 }

@@ -6,7 +6,7 @@ use trialog_core::wire::describe_quorum_request::{PartitionData, TopicData};
 use trialog_core::wire::{DescribeQuorumRequest, ErrorCode, describe_quorum_response};
 use trialog_tests::broker::{Broker, Kind, Setup, finish, java};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 
 /// Each call picks new ports, so a voter that restarts with it must update its endpoint.
 fn controller(home: &Path, kind: Kind, id: i32) -> Setup {
@@ -30,7 +30,7 @@ fn tool(broker: &Broker, arguments: &[&str]) -> Option<String> {
     command
         .args(["--bootstrap-server", &broker.bootstrap()])
         .args(arguments);
-    let (status, out, err) = finish(&mut command, PATIENCE);
+    let (status, out, err) = finish(&mut command, TIMEOUT);
     println!("{arguments:?}: {out}{err}");
     status.success().then_some(out)
 }

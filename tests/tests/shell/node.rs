@@ -86,7 +86,7 @@ async fn serve(config: Config, volume: Volume, seed: u64) {
     panic!("nobody asked it to stop: {ended:?}");
 }
 
-/// One connection that asks and waits.
+/// One connection with one request at a time.
 struct Client {
     stream: TcpStream,
     correlation_id: i32,
@@ -105,11 +105,11 @@ impl Client {
         })
     }
 
-    /// The answer; `None` if the connection ends before it.
-    async fn ask<R: Request>(&mut self, version: i16, body: &R) -> Option<R::Response> {
+    /// Sends a request and returns the response; `None` if the connection ends first.
+    async fn call<R: Request>(&mut self, version: i16, body: &R) -> Option<R::Response> {
         self.correlation_id += 1;
         let frame = request_frame(version, self.correlation_id, None, body).expect("it fits");
-        let answered = async {
+        let receive = async {
             self.stream.write_all(&frame.to_bytes()).await.ok()?;
             self.stream.flush().await.ok()?;
             let mut length = [0; 4];
@@ -118,7 +118,7 @@ impl Client {
             self.stream.read_exact(&mut frame).await.ok()?;
             Some(Bytes::from(frame))
         };
-        let frame = timeout(Duration::from_secs(10), answered).await.ok()??;
+        let frame = timeout(Duration::from_secs(10), receive).await.ok()??;
         let (id, response) = decode_response::<R>(frame, version).expect("an answer");
         assert_eq!(id, self.correlation_id, "answers in order");
         Some(response)
@@ -142,8 +142,8 @@ impl Client {
             }],
             ..Default::default()
         };
-        let answer = self.ask(9, &body).await?;
-        Some(answer.responses[0].partition_responses[0].error_code.0)
+        let response = self.call(9, &body).await?;
+        Some(response.responses[0].partition_responses[0].error_code.0)
     }
 
     /// Bytes from `offset` on; `None` if they cannot be had now.
@@ -162,15 +162,15 @@ impl Client {
             }],
             ..Default::default()
         };
-        let answer = self.ask(11, &body).await?;
-        let partition = &answer.responses.first()?.partitions[0];
+        let response = self.call(11, &body).await?;
+        let partition = &response.responses.first()?.partitions[0];
         let fine = partition.error_code.0 == 0;
         let records = partition.records.as_ref().map(Parts::to_bytes);
         fine.then_some(records.unwrap_or_default())
     }
 }
 
-/// Produces every value until it is acknowledged, then reads all of them; tells how many connections it took.
+/// Produces every value until it is acknowledged, then reads all of them. Returns how many connections it took.
 async fn client() -> u32 {
     let mut connection: Option<Client> = None;
     let mut connections = 0;
@@ -192,7 +192,7 @@ async fn client() -> u32 {
                     ..Default::default()
                 };
                 // It exists from the second time on.
-                if open.ask(5, &body).await.is_none() {
+                if open.call(5, &body).await.is_none() {
                     connection = None;
                 }
             }
@@ -227,7 +227,7 @@ async fn client() -> u32 {
             found.push(u32::from_be_bytes(value.expect("4 bytes")));
         }
     }
-    // A value may be there twice: it was written, and its answer died with the connection.
+    // A value may be there twice: it was written, and its response was lost with the connection.
     assert!(found.is_sorted(), "{found:?}");
     found.dedup();
     assert_eq!(found, (0..VALUES).collect::<Vec<_>>());

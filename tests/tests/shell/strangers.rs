@@ -10,20 +10,20 @@ use tokio::time::{Instant, sleep, timeout};
 use trialog_net::frame_memory::FREE;
 
 use super::{
-    Kind, LIMIT, Operator, PORT, SERVER, Shared, answer, framed, judge_memory, machine, request,
-    server,
+    Kind, LIMIT, Operator, PORT, SERVER, Shared, check_memory, framed, machine, request,
+    response_to, server,
 };
 
 /// They would fill the memory of unfinished frames many times over.
 const CROWD: u32 = 24;
 /// Requests of each honest client.
 const REQUESTS: u32 = 12;
-/// A frame that has room, or needs none, is answered within this time.
+/// A frame that has a reservation, or needs none, gets its response within this time.
 const SMALL_WITHIN: Duration = Duration::from_secs(1);
 /// One that must wait for strangers to give way.
 const LARGE_WITHIN: Duration = Duration::from_secs(2);
-/// Strangers' requests are nobody's session.
-const NOBODY: u64 = 1 << 60;
+/// The session id in strangers' requests, which no client uses.
+const NO_SESSION: u64 = 1 << 60;
 
 /// One stranger after another, for ever.
 pub async fn stranger() {
@@ -40,21 +40,21 @@ pub async fn stranger() {
 /// Begins a frame, and never finishes it.
 async fn visit(stream: TcpStream) {
     let (mut reading, mut writing) = tokio::io::split(stream);
-    let (well_known, length, patience) = {
+    let (well_known, length, stay) = {
         let mut rng = thread_rng();
-        let patience = Duration::from_millis(rng.gen_range(0..15_000));
-        (rng.gen_bool(0.5), rng.gen_range(70_000..=LIMIT), patience)
+        let stay = Duration::from_millis(rng.gen_range(0..15_000));
+        (rng.gen_bool(0.5), rng.gen_range(70_000..=LIMIT), stay)
     };
-    let whole = |length: u32| {
-        let mut body = request(NOBODY, 0, Kind::Delay, 0);
+    let frame_of = |length: u32| {
+        let mut body = request(NO_SESSION, 0, Kind::Delay, 0);
         body.resize(length as usize, 0);
         framed(&body)
     };
-    if well_known && send(&mut writing, &whole(LIMIT)).await.is_none() {
-        // Who has sent a large frame is given a large buffer for the next.
+    if well_known && send(&mut writing, &frame_of(LIMIT)).await.is_none() {
+        // A peer that has sent a large frame gets a large buffer for the next.
         return;
     }
-    let frame = whole(length);
+    let frame = frame_of(length);
     let sent = match thread_rng().gen_range(0..4) {
         0 => thread_rng().gen_range(4..frame.len()),
         1 => frame.len() - 1,
@@ -83,7 +83,7 @@ async fn visit(stream: TcpStream) {
         }
     };
     // They stay so long; or they see that they are closed.
-    let _ = timeout(patience, hangs_on).await;
+    let _ = timeout(stay, hangs_on).await;
 }
 
 async fn send(to: &mut WriteHalf<TcpStream>, bytes: &[u8]) -> Option<()> {
@@ -96,22 +96,17 @@ async fn closed(from: &mut ReadHalf<TcpStream>) {
     while matches!(from.read(&mut scratch).await, Ok(n) if n > 0) {}
 }
 
-/// Sends frames of up to `most` bytes, each on a connection of its own; how long the slowest answer took.
-async fn honest(
-    name: u64,
-    least: usize,
-    most: usize,
-    within: Duration,
-) -> Result<Duration, String> {
+/// Sends frames of up to `most` bytes, each on its own connection. Returns the longest response time.
+async fn honest(name: u64, min: usize, most: usize, within: Duration) -> Result<Duration, String> {
     let mut slowest = Duration::ZERO;
     for number in 0..REQUESTS {
-        let length = thread_rng().gen_range(least..most);
+        let length = thread_rng().gen_range(min..most);
         let body = request(name, number, Kind::Delay, length - 13);
         let began = Instant::now();
-        let served = timeout(within, ask(&body)).await;
+        let served = timeout(within, call(&body)).await;
         let got = served.map_err(|_| format!("{length} bytes were not answered in {within:?}"))?;
         let got = got.ok_or_else(|| format!("closed over a frame of {length} bytes"))?;
-        if got != framed(&answer(&body)) {
+        if got != framed(&response_to(&body)) {
             return Err(format!("{length} bytes have another answer than theirs"));
         }
         slowest = slowest.max(began.elapsed());
@@ -121,7 +116,7 @@ async fn honest(
 }
 
 /// One request on a connection of its own.
-async fn ask(body: &[u8]) -> Option<Vec<u8>> {
+async fn call(body: &[u8]) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect((SERVER, PORT)).await.ok()?;
     stream.write_all(&framed(body)).await.ok()?;
     stream.flush().await.ok()?;
@@ -147,7 +142,7 @@ pub fn simulate(seed: u64) -> Result<String, String> {
         let large = honest_one.spawn(honest(2, FREE, LIMIT as usize, LARGE_WITHIN));
         let small = small.await.map_err(|error| error.to_string())??;
         let large = large.await.map_err(|error| error.to_string())??;
-        let held = judge_memory()?;
+        let held = check_memory()?;
         Ok(format!(
             "seed {seed}: small within {small:?}, large within {large:?}, {held} bytes held"
         ))

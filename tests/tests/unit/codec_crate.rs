@@ -39,7 +39,7 @@ fn what_the_schema_describes_can_be_read_and_written() {
     let mut cases = 0;
     for (codec, schema) in codec::all() {
         for version in codec.min..=codec.max {
-            let mut random = Random::about(SEED, codec.name, version);
+            let mut random = Random::for_subject(SEED, codec.name, version);
             for _ in 0..rounds() {
                 let written = random::message(&schema, version, &mut random);
                 let canonical = again(&codec, &Bytes::from(written.bytes), version);
@@ -66,7 +66,7 @@ fn the_public_crate_reads_and_writes_the_same() {
         let versions = codec.min.max(min)..=codec.max.min(max);
         apis += 1;
         for version in versions {
-            let mut random = Random::about(SEED + 1, codec.name, version);
+            let mut random = Random::for_subject(SEED + 1, codec.name, version);
             for _ in 0..rounds() {
                 let written = random::message(&schema, version, &mut random);
                 let ours = again(&codec, &Bytes::from(written.bytes), version);
@@ -135,7 +135,7 @@ fn the_public_crate_reads_and_writes_the_same_headers_and_records() {
             .unwrap_or_else(|| panic!("{name} is in the schema"));
         let mut cases = 0;
         for version in codec.min..=codec.max {
-            let mut random = Random::about(SEED + 2, codec.name, version);
+            let mut random = Random::for_subject(SEED + 2, codec.name, version);
             for _ in 0..rounds() {
                 let written = random::message(schema, version, &mut random);
                 let ours = again(codec, &Bytes::from(written.bytes), version);

@@ -11,8 +11,8 @@ use trialog_tests::codec::model::{Message, Type};
 use trialog_tests::codec::random::{self, Form, Length, Random, Written};
 use trialog_tests::codec::{self, Codec};
 
-/// What decoding a frame may occupy at its worst moment: arrays are limited to 64 KiB and 16 times the frame, and an
-/// array that grows holds its old and its new memory for a moment, together up to twice its content.
+/// The peak memory of decoding a frame: arrays are limited to 64 KiB and 16 times the frame, and a growing array briefly holds its old and its
+/// new memory, together up to twice its content.
 const PEAK_BASE: usize = 2 * 64 * 1024 + 4096;
 const PEAK_PER_FRAME_BYTE: usize = 2 * 16 + 2;
 
@@ -71,7 +71,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// Bytes that `work` held at its worst moment beyond what was held before, and all that it ever asked for.
+/// Runs `work`. Also returns its peak memory above the level before, and the total that it allocated, in bytes.
 fn measured<T>(work: impl FnOnce() -> T) -> (T, usize, usize) {
     MEMORY.set(Memory::default());
     let result = work();
@@ -88,13 +88,13 @@ fn frame(bytes: &[u8]) -> Bytes {
 
 type Outcome = Result<(), DecodeErrorKind>;
 
-/// Decodes, checks the peak, and tells what came of it and the bytes that it asked for.
+/// Decodes and checks the peak. Returns the outcome and the total bytes allocated.
 fn decode(codec: &Codec, frame: Bytes, version: i16) -> (Outcome, usize) {
     let (outcome, _, total) = decode_measured(codec, frame, version);
     (outcome, total)
 }
 
-/// Decodes, checks the peak, and tells it.
+/// Decodes and checks the peak. Returns the outcome and the peak.
 fn decode_for_peak(codec: &Codec, frame: Bytes, version: i16) -> (Outcome, usize) {
     let (outcome, peak, _) = decode_measured(codec, frame, version);
     (outcome, peak)
@@ -134,9 +134,9 @@ fn planted(written: &Written, length: &Length) -> Vec<u8> {
 
 #[test]
 fn a_count_of_7fffffff_costs_no_allocation_and_is_a_clean_error() {
-    let (mut places, mut first_places) = (0, 0);
+    let (mut sites, mut first_sites) = (0, 0);
     every_version(|codec, schema, version| {
-        let mut random = Random::about(7, codec.name, version);
+        let mut random = Random::for_subject(7, codec.name, version);
         for _ in 0..6 {
             let written = random::message(schema, version, &mut random);
             let (outcome, honest_total) = decode(codec, frame(&written.bytes), version);
@@ -144,7 +144,7 @@ fn a_count_of_7fffffff_costs_no_allocation_and_is_a_clean_error() {
             for (nth, length) in written.lengths.iter().enumerate() {
                 let bytes = planted(&written, length);
                 let (outcome, total) = decode(codec, frame(&bytes), version);
-                let place = format!(
+                let location = format!(
                     "{} {version}: {} at {}",
                     codec.name, length.field, length.at
                 );
@@ -152,26 +152,26 @@ fn a_count_of_7fffffff_costs_no_allocation_and_is_a_clean_error() {
                 let clean = [DecodeErrorKind::TooLong, DecodeErrorKind::Truncated];
                 assert!(
                     clean.iter().any(|kind| outcome == Err(*kind)),
-                    "{place}: {outcome:?}"
+                    "{location}: {outcome:?}"
                 );
                 // Up to the count everything is as in the honest message; the count itself adds nothing. (`dyn` message
                 // and all: an error returns before anything is boxed.)
                 assert!(
                     total <= honest_total,
-                    "{place}: {total} bytes, honest {honest_total}"
+                    "{location}: {total} bytes, honest {honest_total}"
                 );
                 if nth == 0 {
-                    assert_eq!(total, 0, "{place}");
-                    first_places += 1;
+                    assert_eq!(total, 0, "{location}");
+                    first_sites += 1;
                 }
-                places += 1;
+                sites += 1;
             }
         }
     });
-    println!("{places} counts and lengths, {first_places} of them the first of their message");
+    println!("{sites} counts and lengths, {first_sites} of them the first of their message");
     assert!(
-        places > 30_000 && first_places > 3_000,
-        "{places} {first_places}"
+        sites > 30_000 && first_sites > 3_000,
+        "{sites} {first_sites}"
     );
 }
 
@@ -179,11 +179,11 @@ fn a_count_of_7fffffff_costs_no_allocation_and_is_a_clean_error() {
 fn a_message_that_ends_too_early_is_an_error_wherever_it_ends() {
     let mut prefixes = 0;
     every_version(|codec, schema, version| {
-        let mut random = Random::about(8, codec.name, version);
+        let mut random = Random::for_subject(8, codec.name, version);
         let written = random::message(schema, version, &mut random);
-        let whole = frame(&written.bytes);
-        for end in 0..whole.len().min(600) {
-            let (outcome, _) = decode(codec, whole.slice(..end), version);
+        let complete = frame(&written.bytes);
+        for end in 0..complete.len().min(600) {
+            let (outcome, _) = decode(codec, complete.slice(..end), version);
             assert!(
                 matches!(
                     outcome,
@@ -191,7 +191,7 @@ fn a_message_that_ends_too_early_is_an_error_wherever_it_ends() {
                 ),
                 "{} {version} cut at {end} of {}: {outcome:?}",
                 codec.name,
-                whole.len()
+                complete.len()
             );
             prefixes += 1;
         }
@@ -203,7 +203,7 @@ fn a_message_that_ends_too_early_is_an_error_wherever_it_ends() {
 #[test]
 fn an_array_of_tiny_elements_costs_a_small_multiple_of_its_frame() {
     let frame_len = 1 << 16;
-    let (mut arrays, mut refused, mut worst) = (0, 0, (0.0, String::new()));
+    let (mut arrays, mut rejected, mut worst) = (0, 0, (0.0, String::new()));
     every_version(|codec, schema, version| {
         if ![schema.versions.min, schema.versions.max].contains(&version)
             && schema.flexible_from != Some(version)
@@ -222,27 +222,27 @@ fn an_array_of_tiny_elements_costs_a_small_multiple_of_its_frame() {
                 }
                 let bytes =
                     random::packed(schema, version, field, frame_len / (two - one), unknown);
-                let whole = frame(&bytes);
-                let (outcome, peak) = decode_for_peak(codec, whole, version);
-                let place = format!("{} {version} {}", codec.name, field.name);
+                let complete = frame(&bytes);
+                let (outcome, peak) = decode_for_peak(codec, complete, version);
+                let location = format!("{} {version} {}", codec.name, field.name);
                 match outcome {
                     Ok(()) => {}
-                    Err(DecodeErrorKind::TooMuchMemory) => refused += 1,
-                    Err(error) => panic!("{place}: {error:?}"),
+                    Err(DecodeErrorKind::TooMuchMemory) => rejected += 1,
+                    Err(error) => panic!("{location}: {error:?}"),
                 }
                 let cost = peak as f64 / bytes.len() as f64;
                 if cost > worst.0 {
-                    worst = (cost, place);
+                    worst = (cost, location);
                 }
                 arrays += 1;
             }
         }
     });
     println!(
-        "{arrays} arrays, {refused} refused; worst: {:.1} bytes of memory a byte of the frame, {}",
+        "{arrays} arrays, {rejected} refused; worst: {:.1} bytes of memory a byte of the frame, {}",
         worst.0, worst.1
     );
-    assert!(arrays > 700 && refused > 0, "{arrays} {refused}");
+    assert!(arrays > 700 && rejected > 0, "{arrays} {rejected}");
 }
 
 /// A fuzz entry: any bytes, as any message.
@@ -260,8 +260,8 @@ fn arbitrary_bytes_never_panic_and_cost_little() {
         });
 }
 
-/// A fuzz entry: honest messages with a few bytes changed, cut out or doubled. What can still be read must be written, and
-/// then be read as the same.
+/// A fuzz entry: valid messages with a few bytes changed, removed or doubled. A message that still decodes must encode, and then decode to the
+/// same value.
 #[test]
 fn damaged_messages_never_panic_and_cost_little() {
     let all = codec::all();
@@ -274,8 +274,8 @@ fn damaged_messages_never_panic_and_cost_little() {
             let mut random = Random::new(*seed);
             let version = codec.min + random.below((codec.max - codec.min + 1) as usize) as i16;
             let mut bytes = random::message(schema, version, &mut random).bytes;
-            for (place, how, value) in damages.iter().take(6) {
-                damage(&mut bytes, usize::from(*place), *how, *value);
+            for (position, how, value) in damages.iter().take(6) {
+                damage(&mut bytes, usize::from(*position), *how, *value);
             }
             let (outcome, _) = decode(codec, frame(&bytes), version);
             if outcome.is_ok() {
@@ -298,11 +298,11 @@ fn damaged_messages_never_panic_and_cost_little() {
     println!("{readable} were still readable");
 }
 
-fn damage(bytes: &mut Vec<u8>, place: usize, how: u8, value: u8) {
+fn damage(bytes: &mut Vec<u8>, position: usize, how: u8, value: u8) {
     if bytes.is_empty() {
         return;
     }
-    let at = place % bytes.len();
+    let at = position % bytes.len();
     match how % 5 {
         0 => bytes[at] = value,
         1 => bytes[at] ^= 1 << (value % 8),

@@ -1,4 +1,4 @@
-//! What users of Kafka's tools, kcat and rpk expect of `produce`, `consume`, `group` and `dev`.
+//! The behaviour that users of Kafka's tools, kcat and rpk expect of `produce`, `consume`, `group` and `dev`.
 
 use std::path::Path;
 use std::process::Command;

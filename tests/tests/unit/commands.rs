@@ -9,13 +9,13 @@ use kafka_protocol::records::Compression;
 use trialog_tests::broker::{Kind, Setup, binary, finish, root};
 use trialog_tests::client::{Client, PLAIN, batch};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `trialog` to its end in `home`: exit code, standard output, standard error.
 fn trialog(home: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(binary());
     command.args(arguments).current_dir(home);
-    let (status, out, err) = finish(&mut command, PATIENCE);
+    let (status, out, err) = finish(&mut command, TIMEOUT);
     (status.code().expect("no signal ended it"), out, err)
 }
 
@@ -95,7 +95,7 @@ fn the_end_of_the_terminal_is_a_stop() {
 
 /// As `nohup` starts it.
 #[test]
-fn a_node_that_was_told_to_outlive_its_terminal_does() {
+fn a_node_under_nohup_outlives_its_terminal() {
     let mut shell = Command::new("sh");
     shell.args(["-c", "trap '' HUP; exec \"$@\"", "sh"]);
     let (mut child, address, _) = dev_as(shell.arg(binary()).stderr(Stdio::null()), &[]);
@@ -110,7 +110,7 @@ fn a_node_that_was_told_to_outlive_its_terminal_does() {
 
 /// `2>&1 | tee`, and tee is gone; or `2>> file` on a full disk.
 #[test]
-fn nobody_has_to_read_what_a_node_says() {
+fn a_node_runs_without_a_reader_of_its_output() {
     let full = || std::fs::File::options().write(true).open("/dev/full");
     let (reader, closed) = std::io::pipe().expect("a pipe");
     drop(reader);
@@ -126,9 +126,9 @@ fn nobody_has_to_read_what_a_node_says() {
         signal(&child, rustix::process::Signal::TERM);
         assert_eq!(child.wait().expect("it ends").code(), Some(0));
     }
-    let mut refused = Command::new(binary());
-    refused.args(["start", "missing"]);
-    let status = refused.stderr(full().expect("a device")).status();
+    let mut rejected = Command::new(binary());
+    rejected.args(["start", "missing"]);
+    let status = rejected.stderr(full().expect("a device")).status();
     assert_eq!(status.expect("it ends").code(), Some(78));
 }
 
@@ -143,15 +143,16 @@ fn dev_is_a_quorum_of_itself_whatever_its_number() {
 }
 
 #[test]
-fn dev_keeps_the_data_that_it_was_told_to_keep() {
+fn dev_keeps_an_explicit_data_directory() {
     let home = tempfile::tempdir().expect("a home");
-    let place = home.path().join("kept/here");
-    let place = place.to_str().expect("text");
-    let formatted = || std::fs::read(Path::new(place).join("meta.properties")).expect("formatted");
+    let data_path = home.path().join("kept/here");
+    let data_path = data_path.to_str().expect("text");
+    let formatted =
+        || std::fs::read(Path::new(data_path).join("meta.properties")).expect("formatted");
     let mut before = None;
     for _ in 0..2 {
-        let (mut child, _, data) = dev(&["--data", place]);
-        assert_eq!(data, place);
+        let (mut child, _, data) = dev(&["--data", data_path]);
+        assert_eq!(data, data_path);
         signal(&child, rustix::process::Signal::TERM);
         assert_eq!(child.wait().expect("it ends").code(), Some(0));
         let now = formatted();
@@ -163,12 +164,16 @@ fn dev_keeps_the_data_that_it_was_told_to_keep() {
     }
 }
 
-/// A container's environment names a directory that is somebody else's data.
+/// A container's environment names a directory that holds another node's data.
 #[test]
 fn flags_of_dev_beat_the_environment_and_it_says_where_the_data_is() {
     let home = tempfile::tempdir().expect("a home");
-    let place = |name: &str| home.path().join(name).display().to_string();
-    let (mine, other, overridden) = (place("mine"), place("other"), place("overridden"));
+    let data_path = |name: &str| home.path().join(name).display().to_string();
+    let (mine, other, overridden) = (
+        data_path("mine"),
+        data_path("other"),
+        data_path("overridden"),
+    );
     let of_override = format!("log.dirs={overridden}");
     for (flags, want) in [
         (&["--data", &mine][..], &mine),
@@ -182,8 +187,11 @@ fn flags_of_dev_beat_the_environment_and_it_says_where_the_data_is() {
         let (mut child, address, data) = dev_as(trialog.stderr(Stdio::null()), flags);
         assert_eq!(&data, want, "{flags:?}");
         let mut client = Client::connect(&address).expect("it listens where --port said");
-        let told = client.metadata().expect("an answer").brokers.remove(0);
-        assert_eq!(format!("{}:{}", &*told.host, told.port), address);
+        let advertised = client.metadata().expect("an answer").brokers.remove(0);
+        assert_eq!(
+            format!("{}:{}", &*advertised.host, advertised.port),
+            address
+        );
         signal(&child, rustix::process::Signal::TERM);
         assert_eq!(child.wait().expect("it ends").code(), Some(0));
         assert!(
@@ -313,7 +321,7 @@ fn what_is_wrong_is_said_with_its_cause_and_what_to_do() {
         }
     }
     assert!(!home.join("a,b").exists(), "nothing was made");
-    formats_as_told(home);
+    formats_as_advised(home);
     let misspelt = ["-X", "log.retention.hour=1"];
     let (code, _, err) = trialog(
         home,
@@ -330,7 +338,7 @@ fn what_is_wrong_is_said_with_its_cause_and_what_to_do() {
 }
 
 /// A node that was not formatted says how, and that is what formats it.
-fn formats_as_told(home: &Path) {
+fn formats_as_advised(home: &Path) {
     let text = std::fs::read_to_string(home.join("server.properties")).expect("written");
     let (dynamic, port) = ("dynamic.properties", "127.0.0.1:19093");
     let lines = text.lines().map(|line| match line.split_once('=') {
@@ -345,11 +353,11 @@ fn formats_as_told(home: &Path) {
         let (code, _, err) = trialog(home, &["start", dynamic, "-X", dirs]);
         assert_eq!(code, 1);
         assert!(err.contains(unformatted), "{err}");
-        let told = err.split('`').nth(1).expect("a command");
-        assert!(told.contains("--standalone"), "{told}");
-        let words: Vec<&str> = told.split(' ').skip(1).collect();
+        let advised = err.split('`').nth(1).expect("a command");
+        assert!(advised.contains("--standalone"), "{advised}");
+        let words: Vec<&str> = advised.split(' ').skip(1).collect();
         let (code, _, err) = trialog(home, &words);
-        assert_eq!(code, 0, "{told}: {err}");
+        assert_eq!(code, 0, "{advised}: {err}");
         std::fs::remove_file(home.join("new/meta.properties")).expect("formatted");
     }
 }
@@ -362,7 +370,7 @@ fn a_node_starts_without_one_of_its_log_directories() {
 
 /// The metadata of a cluster before KIP-858 does not say in which directory a log lies. No empty one takes its place.
 #[test]
-fn a_log_that_may_be_in_a_missing_directory_is_not_begun_anew() {
+fn a_log_that_may_be_in_a_missing_directory_is_not_recreated() {
     without_one_directory(|setup| setup.with_feature("metadata.version=14"));
 }
 
@@ -415,7 +423,7 @@ fn without_one_directory(formatted: impl Fn(Setup) -> Setup) {
 
     std::fs::rename(&first, &away).expect("moved");
     std::fs::write(&first, "").expect("no directory");
-    let why = setup.try_start(PATIENCE).map(|_| ()).unwrap_err();
+    let why = setup.try_start(TIMEOUT).map(|_| ()).unwrap_err();
     assert!(why.contains("holds the metadata log and failed"), "{why}");
 }
 
@@ -428,11 +436,11 @@ fn help_is_found_both_ways() {
         &["sim"],
         &["sim", "run"],
     ] {
-        let (code, asked, err) = trialog(root(), &[&["help"], words].concat());
+        let (code, help_text, err) = trialog(root(), &[&["help"], words].concat());
         assert_eq!(code, 0, "{words:?}: {err}");
         let (_, flag, _) = trialog(root(), &[words, &["--help"]].concat());
-        assert!(asked.contains("Usage: trialog"), "{asked}");
-        assert_eq!(asked, flag, "{words:?}");
+        assert!(help_text.contains("Usage: trialog"), "{help_text}");
+        assert_eq!(help_text, flag, "{words:?}");
     }
 }
 
@@ -448,7 +456,7 @@ fn the_command_line_beats_the_environment_beats_the_file() {
         command
             .current_dir(home.path())
             .env("KAFKA_LOG_DIRS", "environment");
-        let (status, out, err) = finish(&mut command, PATIENCE);
+        let (status, out, err) = finish(&mut command, TIMEOUT);
         assert!(status.success(), "{err}");
         assert!(out.contains(&format!("Formatted {directory} ")), "{out}");
     };
@@ -496,16 +504,18 @@ fn a_listener_that_others_reach_is_warned_of() {
     let log = setup.start().log_tail();
     let warns = |name: &str| {
         let warning = format!("Listener {name}://");
-        let told = |line: &str| line.contains(&warning) && line.contains("reachable from other");
-        log.lines().any(|line| line.contains("WARN") && told(line))
+        let is_warning =
+            |line: &str| line.contains(&warning) && line.contains("reachable from other");
+        log.lines()
+            .any(|line| line.contains("WARN") && is_warning(line))
     };
     assert!(warns("PLAINTEXT"), "{log}");
     assert!(!warns("CONTROLLER"), "{log}");
 }
 
-/// Who searches for known bugs must see which are searched for unasked.
+/// The help shows which mutants are searched for by default.
 #[test]
-fn the_help_of_mutants_tells_them_apart() {
+fn the_help_of_mutants_shows_the_default_set() {
     let (code, help, err) = trialog(root(), &["sim", "mutants", "--help"]);
     assert_eq!(code, 0, "{err}");
     let (hunted, others) = help.split_once("Run the others").expect("two kinds");

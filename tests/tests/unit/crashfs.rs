@@ -1,4 +1,4 @@
-//! The crash file system through the kernel: what system calls make durable, and what a cut leaves of the rest.
+//! The crash file system through the kernel: which system calls make data durable, and what a power cut does to unsynced data.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -89,7 +89,7 @@ fn only_what_was_synced_survives() {
     drop(file);
     lose(&mut fs);
     assert_eq!(fs::read(fs.path().join("f")).expect("read"), vec![1; 5000]);
-    assert_eq!(fs.cuts(), 2);
+    assert_eq!(fs.power_cuts(), 2);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn shared_memory_maps_are_synced_with_their_file() {
         .expect("create");
     file.set_len(8192).expect("extend");
     sync_directory(&fs, "");
-    // In a process of its own: who waits for the write-back of a map holds up its whole address space, and here that is the file system's.
+    // In a separate process: waiting for the write-back of a map blocks the entire address space, which here also runs the file system.
     // SAFETY: the child makes system calls only, and uses a fresh shared map of an open file inside its bounds until it is unmapped.
     let child = unsafe {
         let child = libc::fork();
@@ -180,7 +180,7 @@ fn shared_memory_maps_are_synced_with_their_file() {
 }
 
 #[test]
-fn a_cut_strikes_between_two_operations() {
+fn power_fails_between_two_operations() {
     for held in 1..6 {
         let mut fs = mounted();
         let file = File::create(fs.path().join("f")).expect("create");
@@ -211,7 +211,7 @@ fn a_cut_strikes_between_two_operations() {
 }
 
 #[test]
-fn drawn_cuts_tear_files_differently() {
+fn drawn_power_cuts_tear_files_differently() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..12 {
         let mut fs = mounted();

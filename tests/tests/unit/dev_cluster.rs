@@ -1,4 +1,4 @@
-//! `trialog dev -n 3` as people use it: one command, three processes, and what other terminals tell it.
+//! `trialog dev -n 3` as people use it: one command, three processes, and commands from other terminals.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -14,7 +14,7 @@ use serde_json::Value;
 use trialog_tests::broker::{binary, finish};
 use trialog_tests::client::{Client, PLAIN, batch, text};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster that runs in a directory of its own.
 struct Cluster {
@@ -40,14 +40,15 @@ impl Cluster {
         command.stdout(Stdio::piped()).stderr(said);
         let mut process = command.spawn().expect("it starts");
         let mut lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
-        let mut told = |what: &str| {
+        let mut next_line = |what: &str| {
             let line = lines.next().expect("a line").expect("text");
-            let told = line.strip_prefix(what);
-            told.unwrap_or_else(|| panic!("no {what} in {line}"))
+            let suffix = line.strip_prefix(what);
+            suffix
+                .unwrap_or_else(|| panic!("no {what} in {line}"))
                 .to_owned()
         };
-        let addresses = told("bootstrap.servers=");
-        let data = told("Data: ").split(' ').next().map(str::to_owned);
+        let addresses = next_line("bootstrap.servers=");
+        let data = next_line("Data: ").split(' ').next().map(str::to_owned);
         Cluster {
             process,
             addresses: addresses.split(',').map(str::to_owned).collect(),
@@ -68,21 +69,21 @@ impl Cluster {
         assert!(out.contains(&format!("node {node} ")), "{out}");
     }
 
-    /// What `status` tells as soon as it ends with this code and tells that.
-    fn status_when(&self, code: i32, tells: impl Fn(&Value) -> bool) -> Value {
+    /// The output of `status`, once it exits with `code` and satisfies `condition`.
+    fn status_when(&self, code: i32, condition: impl Fn(&Value) -> bool) -> Value {
         let mut last = Value::Null;
         until("the status is as it should be", || {
             let (ended, out, err) = self.trialog(&["status", "--json"]);
             last = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{ended}: {out}{err}"));
-            ended == code && tells(&last)
+            ended == code && condition(&last)
         });
         last
     }
 
-    /// Does a node answer within half a second?
-    fn answers(&self, node: usize) -> bool {
+    /// Whether a node responds within half a second.
+    fn responds(&self, node: usize) -> bool {
         Client::connect(&self.addresses[node - 1]).is_ok_and(|mut client| {
-            client.patience(Duration::from_millis(500));
+            client.timeout(Duration::from_millis(500));
             client.metadata().is_ok()
         })
     }
@@ -108,12 +109,12 @@ fn create_topic(client: &mut Client) {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(30_000);
-    let answer = client.call(7, &request).expect("an answer");
-    assert_eq!(answer.topics[0].error_code, 0);
+    let response = client.call(7, &request).expect("an answer");
+    assert_eq!(response.topics[0].error_code, 0);
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < end, "it never came that {what}");
         std::thread::sleep(Duration::from_millis(20));
@@ -123,7 +124,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 fn trialog(home: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(binary());
     command.args(arguments).current_dir(home);
-    let (status, out, err) = finish(&mut command, PATIENCE);
+    let (status, out, err) = finish(&mut command, TIMEOUT);
     (status.code().expect("no signal ended it"), out, err)
 }
 
@@ -156,10 +157,10 @@ fn one_command_is_a_cluster_until_it_is_stopped() {
     assert!(!Path::new(&cluster.data).exists(), "its data is gone");
     let said = std::fs::read_to_string(cluster.home.path().join("said")).expect("text");
     for node in 1..=3 {
-        assert!(!cluster.answers(node), "{node} is gone");
+        assert!(!cluster.responds(node), "{node} is gone");
         let last = format!("node {node}: ");
-        let mut own = said.lines().filter(|line| line.starts_with(&last));
-        let last = own.next_back().expect("it speaks");
+        let mut node_lines = said.lines().filter(|line| line.starts_with(&last));
+        let last = node_lines.next_back().expect("it speaks");
         assert!(last.ends_with("Stopped: everything is synced."), "{said}");
     }
 }
@@ -167,32 +168,32 @@ fn one_command_is_a_cluster_until_it_is_stopped() {
 #[test]
 fn nodes_are_killed_paused_and_started_again_from_another_terminal() {
     let cluster = Cluster::start();
-    let refused = |arguments: &[&str], why: &str| {
+    let assert_rejected = |arguments: &[&str], why: &str| {
         let (code, out, err) = cluster.trialog(arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
         assert!(err.contains(why), "{err}");
     };
     cluster.dev("kill", "2");
-    assert!(!cluster.answers(2));
-    refused(&["dev", "kill", "2"], "node 2 is down");
-    refused(&["dev", "pause", "2"], "node 2 is down");
-    refused(&["dev", "kill", "4"], "the node ids are 1 to 3");
+    assert!(!cluster.responds(2));
+    assert_rejected(&["dev", "kill", "2"], "node 2 is down");
+    assert_rejected(&["dev", "pause", "2"], "node 2 is down");
+    assert_rejected(&["dev", "kill", "4"], "the node ids are 1 to 3");
     cluster.dev("restart", "2");
-    assert!(cluster.answers(2), "whoever restarts it waits for it");
+    assert!(cluster.responds(2), "whoever restarts it waits for it");
     cluster.dev("pause", "3");
-    assert!(!cluster.answers(3));
-    assert!(cluster.answers(1) && cluster.answers(2));
+    assert!(!cluster.responds(3));
+    assert!(cluster.responds(1) && cluster.responds(2));
     cluster.dev("resume", "3");
-    assert!(cluster.answers(3));
+    assert!(cluster.responds(3));
     cluster.dev("restart", "1");
-    assert!(cluster.answers(1), "a node that runs is restarted, too");
+    assert!(cluster.responds(1), "a node that runs is restarted, too");
 
     let elsewhere = tempfile::tempdir().expect("another directory");
     let (code, _, err) = trialog(elsewhere.path(), &["dev", "kill", "2"]);
     let here = elsewhere.path().display().to_string();
     assert!(code == 1 && err.contains(&here), "{code}: {err}");
     assert!(err.contains("trialog dev -n 3"), "{err}");
-    assert!(cluster.answers(2));
+    assert!(cluster.responds(2));
 }
 
 #[test]
@@ -221,11 +222,11 @@ fn an_added_broker_gets_replicas_and_is_remembered() {
 }
 
 #[test]
-fn status_tells_what_is_wrong_and_what_to_do() {
+fn status_reports_problems_and_remedies() {
     let cluster = Cluster::start();
     let mut client = Client::connect(&cluster.addresses[0]).expect("it listens");
     create_topic(&mut client);
-    // Whoever answers first may hear of the topic last.
+    // The first node to respond may be the last to learn of the topic.
     let all = cluster.status_when(0, |all| all["topics"][0]["partitions"] == 3);
     for (node, address) in cluster.addresses.iter().enumerate() {
         assert_eq!(all["nodes"][node]["address"], *address);
@@ -242,10 +243,10 @@ fn status_tells_what_is_wrong_and_what_to_do() {
     assert_eq!(all["topics"][0]["without_leader"], 1);
     until("people are told what to do", || {
         let (code, text, _) = cluster.trialog(&["status"]);
-        let told = |what: String| text.contains(&what);
+        let has_text = |what: String| text.contains(&what);
         code == 1
-            && told(format!("Node {killed} is down."))
-            && told(format!("Start node {killed}."))
+            && has_text(format!("Node {killed} is down."))
+            && has_text(format!("Start node {killed}."))
     });
 
     cluster.dev("kill", &active.to_string());

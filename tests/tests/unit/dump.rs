@@ -12,7 +12,7 @@ use trialog_core::wire::batch::{self, BatchOptions, RecordToWrite};
 use trialog_core::wire::{ConfigRecord, ErrorCode, MetadataRecord, message_set};
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
 use trialog_tests::cli::Cli;
-use trialog_tests::cluster::PATIENCE;
+use trialog_tests::cluster::TIMEOUT;
 use trialog_tests::transactional::Transactional;
 use trialog_tests::{compaction, golden};
 
@@ -21,7 +21,7 @@ const SEGMENT: &str = "00000000000000000000.log";
 /// The exit code, stdout and stderr.
 fn dump(path: &Path, flags: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(binary());
-    let (status, out, err) = finish(command.arg("dump").arg(path).args(flags), PATIENCE);
+    let (status, out, err) = finish(command.arg("dump").arg(path).args(flags), TIMEOUT);
     (status.code().expect("an exit code"), out, err)
 }
 

@@ -1,6 +1,6 @@
-//! Hostile peers of the real binary: bytes without sense, frames that never end, answers that nobody takes.
+//! Hostile peers of the real binary: garbage bytes, frames that never end, responses that are never read.
 //!
-//! Whatever they do, the broker lives, its memory is bounded, and an honest client is served.
+//! In every case the broker survives, its memory is bounded, and a well-behaved client is served.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -26,7 +26,7 @@ const SERVED: [i16; 29] = [
 /// Each of these tests measures: one at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// What a broker lives on while a test goes on: its home, and the machine.
+/// The resources of a broker during a test: its home directory, and the lock on the machine.
 type Home = (tempfile::TempDir, MutexGuard<'static, ()>);
 
 fn broker(properties: &[(&str, &str)]) -> (Home, Broker) {
@@ -62,7 +62,7 @@ fn write_some(stream: &mut TcpStream, bytes: &[u8], left: &mut usize) -> bool {
     true
 }
 
-/// Strangers that promise frames of `promised` bytes and never send the last; whoever is closed comes again.
+/// Strangers that declare frames of `declared` bytes and never send the last byte. They reconnect when they are closed.
 struct Crowd {
     over: Arc<AtomicBool>,
     closed: Arc<AtomicUsize>,
@@ -70,25 +70,25 @@ struct Crowd {
 }
 
 impl Crowd {
-    fn come(broker: &Broker, strangers: usize, promised: usize) -> Crowd {
+    fn come(broker: &Broker, strangers: usize, declared: usize) -> Crowd {
         let (over, closed) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
         let (is_over, was_closed) = (Arc::clone(&over), Arc::clone(&closed));
         let bootstrap = broker.bootstrap();
         // At first all but the end, later so much that it takes a place.
         let come = move |most: usize| {
             let mut stream = TcpStream::connect(&bootstrap).expect("a connection");
-            let length = u32::try_from(promised).expect("a length");
+            let length = u32::try_from(declared).expect("a length");
             stream.write_all(&length.to_be_bytes()).expect("a length");
             stream.set_nonblocking(true).expect("a socket option");
-            (stream, most.min(promised - 1))
+            (stream, most.min(declared - 1))
         };
         let running = std::thread::spawn(move || {
             let zeros = vec![0; 1 << 20];
-            let mut crowd: Vec<_> = (0..strangers).map(|_| come(promised)).collect();
+            let mut crowd: Vec<_> = (0..strangers).map(|_| come(declared)).collect();
             while !is_over.load(Ordering::Relaxed) {
                 for (stream, left) in &mut crowd {
-                    let lives = write_some(stream, &zeros, left) && !ended(stream);
-                    if !lives {
+                    let is_open = write_some(stream, &zeros, left) && !ended(stream);
+                    if !is_open {
                         was_closed.fetch_add(1, Ordering::Relaxed);
                         (*stream, *left) = come(256 * 1024);
                     }
@@ -121,14 +121,14 @@ fn ended(stream: &mut TcpStream) -> bool {
     }
 }
 
-/// What honest clients see beside `strangers` that promise `promised` bytes each.
-fn beside_a_crowd(strangers: usize, promised: usize) {
-    let limit = promised.max(1 << 20).to_string();
+/// Checks the service to well-behaved clients beside `strangers` that declare `declared` bytes each.
+fn beside_a_crowd(strangers: usize, declared: usize) {
+    let limit = declared.max(1 << 20).to_string();
     let (_home, broker) = broker(&[("socket.request.max.bytes", &limit)]);
     let mut client = broker.client();
     client.create_topic("honest", 1, &[]).expect("a topic");
     let before = broker.resident_bytes();
-    let crowd = Crowd::come(&broker, strangers, promised);
+    let crowd = Crowd::come(&broker, strangers, declared);
     let taken_now = || broker.resident_bytes().saturating_sub(before);
     let mut taken = 0;
     // Until they have filled most of it, and a moment longer.
@@ -141,7 +141,7 @@ fn beside_a_crowd(strangers: usize, promised: usize) {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    client.patience(Duration::from_secs(60));
+    client.timeout(Duration::from_secs(60));
     let mut slowest = [Duration::ZERO; 2];
     for _ in 0..5 {
         for (bytes, slowest) in [1, 900_000].into_iter().zip(&mut slowest) {
@@ -156,10 +156,10 @@ fn beside_a_crowd(strangers: usize, promised: usize) {
     let closed = crowd.leave();
     let [small, large] = slowest;
     println!(
-        "{strangers} strangers with {promised} bytes each: {} MiB, {closed} closed, small within {small:?}, large within {large:?}",
+        "{strangers} strangers with {declared} bytes each: {} MiB, {closed} closed, small within {small:?}, large within {large:?}",
         taken / MIB
     );
-    // What a connection and its task take comes on top.
+    // The memory of each connection and its task comes on top.
     let most = 300 * MIB + strangers as u64 * 24 * 1024;
     assert!(
         (150 * MIB..most).contains(&taken),
@@ -218,14 +218,14 @@ fn no_length_of_a_frame_is_a_trap() {
                 .set_read_timeout(Some(Duration::from_secs(20)))
                 .expect("a socket option");
             stream.write_all(&frame).expect("sent");
-            let answered = stream.read_exact(&mut [0; 8]);
-            assert!(answered.is_ok(), "{length} bytes: {answered:?}");
+            let received = stream.read_exact(&mut [0; 8]);
+            assert!(received.is_ok(), "{length} bytes: {received:?}");
         }
     }
 }
 
 #[test]
-fn answers_that_nobody_takes_are_bounded() {
+fn unread_responses_are_bounded() {
     let (_home, broker) = broker(&[]);
     let mut client = broker.client();
     for n in 0..40 {
@@ -254,7 +254,7 @@ fn bytes_without_sense_end_the_connection_and_nothing_else() {
     let ((home, _alone), mut broker) = broker(&[]);
     let mut random = Random::new(7);
     let rounds = broker::full_or_smoke(20_000, 600);
-    let (mut answered, mut closed) = (0, 0);
+    let (mut served, mut closed) = (0, 0);
     let requests: Vec<Message> = codec::schemas()
         .into_iter()
         .filter(|schema| schema.name.ends_with("Request"))
@@ -262,8 +262,8 @@ fn bytes_without_sense_end_the_connection_and_nothing_else() {
         .collect();
     for _ in 0..rounds {
         let mut stream = TcpStream::connect(broker.bootstrap()).expect("the broker lives");
-        let patience = Some(Duration::from_millis(20));
-        stream.set_read_timeout(patience).expect("a socket option");
+        let timeout = Some(Duration::from_millis(20));
+        stream.set_read_timeout(timeout).expect("a socket option");
         // A request as it may be, any of all; then some of its bytes are others.
         let schema = &requests[random.below(requests.len())];
         let versions = (schema.versions.max - schema.versions.min + 1) as usize;
@@ -291,25 +291,25 @@ fn bytes_without_sense_end_the_connection_and_nothing_else() {
         };
         let _ = stream.write_all(&length.to_be_bytes());
         let _ = stream.write_all(&body);
-        let mut answer = [0; 4];
-        match stream.read(&mut answer) {
+        let mut response = [0; 4];
+        match stream.read(&mut response) {
             Ok(0) => closed += 1,
-            Ok(_) => answered += 1,
+            Ok(_) => served += 1,
             // A reset is an end, too.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => closed += 1,
             Err(_) => {}
         }
     }
-    println!("{rounds} connections: {answered} answered, {closed} closed");
-    assert!(answered > rounds / 50 && closed > rounds / 5);
+    println!("{rounds} connections: {served} answered, {closed} closed");
+    assert!(served > rounds / 50 && closed > rounds / 5);
     assert!(broker.resident_bytes() < 100 * MIB);
     Client::metadata(&mut broker.client()).expect("an honest client is served");
     let (status, _) = broker.stop();
     assert!(status.success(), "{status}");
     let log = std::fs::read_to_string(home.path().join("broker.log")).expect("the log");
-    let told = log.matches("Closed connection").count();
+    let logged = log.matches("Closed connection").count();
     assert!(
-        (1..closed / 2).contains(&told),
-        "{told} lines about {closed} connections"
+        (1..closed / 2).contains(&logged),
+        "{logged} lines about {closed} connections"
     );
 }

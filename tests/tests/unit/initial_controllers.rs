@@ -79,7 +79,7 @@ fn discovery_does_not_format_over_logs() {
         .args(["--discover", &node.controllers(), "-c"])
         .arg(home.path().join("1/server.properties"));
     let (status, _, errors) =
-        trialog_tests::broker::finish(&mut format, trialog_tests::cluster::PATIENCE);
+        trialog_tests::broker::finish(&mut format, trialog_tests::cluster::TIMEOUT);
     assert!(
         status.code() == Some(1) && errors.contains("has logs but no meta.properties"),
         "{errors}"

@@ -1,4 +1,4 @@
-//! What can keep a node from joining its cluster: idle clients, a wrong cluster id, and a silent name server.
+//! Obstacles to a node joining its cluster: idle clients, a wrong cluster id, and a silent name server.
 
 use std::fs::{self, File};
 use std::net::{TcpStream, UdpSocket};

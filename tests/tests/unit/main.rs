@@ -1,4 +1,4 @@
-//! What needs nothing but this repository: the tree's own rules, the codec, the simulator, and the built binary as people and strangers use it.
+//! Tests that need only this repository: the tidy rules, the codec, the simulator, and the built binary under normal and hostile use.
 #![cfg(not(madsim))]
 
 mod access_control;

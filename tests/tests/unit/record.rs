@@ -1,4 +1,4 @@
-//! A real broker under load is recorded and killed; what it left is lived again, and asks for the same in every step.
+//! A real broker under load is recorded and killed. Its recording is replayed, and must produce the same effects in every step.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,7 +14,7 @@ const CANARY: &str = "__strimzi_canary";
 /// Every value of the load ends in dots: nothing else does.
 const PAYLOAD: &[u8] = b"..............................";
 
-/// Two lives, the first of which ends by kill -9; returns the directory of their recordings, and how many requests the first
+/// Records two incarnations, the first of which ends by kill -9. Returns the directory of the recordings, and how many requests the first
 /// acknowledged.
 fn recorded(home: &Path, arguments: &[&str]) -> (PathBuf, u64) {
     let recordings = home.join("recordings");
@@ -41,8 +41,8 @@ fn recorded(home: &Path, arguments: &[&str]) -> (PathBuf, u64) {
     });
     assert!(load.acknowledged() > 100, "a load: {}", load.acknowledged());
     let mut running = setup.start();
-    // What the second life reads is in its recording; tests/clients/kill.rs judges it.
-    load.judge(&mut running.client());
+    // This only adds reads to the second recording; tests/clients/kill.rs checks the records.
+    load.check(&mut running.client());
     let found = running.client().read_all(CANARY, 0).expect("records");
     assert_eq!(found.len(), 20);
     let (status, _) = running.stop();
@@ -50,8 +50,8 @@ fn recorded(home: &Path, arguments: &[&str]) -> (PathBuf, u64) {
     (recordings, load.requests())
 }
 
-/// Lives it all again: the same, and not just its beginning.
-fn lived_again(recordings: &Path, requests: u64) {
+/// Replays the recordings, and checks that they match to the end.
+fn assert_replays(recordings: &Path, requests: u64) {
     let (same, said) = replay(recordings);
     assert!(same, "{said}");
     println!("{said}");
@@ -93,24 +93,24 @@ fn holds_payload(recording: &[u8]) -> bool {
 fn a_killed_broker_is_lived_again_without_its_payloads() {
     let home = tempfile::tempdir().expect("a home");
     let (recordings, requests) = recorded(home.path(), &[]);
-    let lives = contents(&recordings);
-    assert_eq!(lives.len(), 2, "one recording a life");
-    for life in &lives {
-        assert!(!holds_payload(life), "clients' records are blanked out");
+    let files = contents(&recordings);
+    assert_eq!(files.len(), 2, "one recording a life");
+    for file in &files {
+        assert!(!holds_payload(file), "clients' records are blanked out");
     }
-    lived_again(&recordings, requests);
+    assert_replays(&recordings, requests);
 }
 
 #[test]
 fn a_killed_broker_is_lived_again_byte_for_byte() {
     let home = tempfile::tempdir().expect("a home");
     let (recordings, requests) = recorded(home.path(), &["--record-payloads"]);
-    assert!(contents(&recordings).iter().all(|life| holds_payload(life)));
-    lived_again(&recordings, requests);
+    assert!(contents(&recordings).iter().all(|file| holds_payload(file)));
+    assert_replays(&recordings, requests);
 }
 
 #[test]
-fn a_recording_that_was_tampered_with_is_told_apart() {
+fn a_tampered_recording_is_detected() {
     let home = tempfile::tempdir().expect("a home");
     let (recordings, _) = recorded(home.path(), &[]);
     let (same, _) = replay(&recordings);

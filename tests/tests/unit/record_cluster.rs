@@ -19,7 +19,7 @@ use kafka_protocol::records::Compression;
 use trialog_core::config::Config;
 use trialog_core::io::{DiskDone, Effects, Input};
 use trialog_core::node::Node;
-use trialog_core::work::Facts;
+use trialog_core::work::JobResult;
 use trialog_net::driver::Witness;
 use trialog_net::recorder::{Origin, Recorder, recordings, replay::replay};
 use trialog_sim::capture::{Incarnation, incarnations};
@@ -31,10 +31,10 @@ const SECRET: &str = "nobody-may-read-this";
 /// Every value of a simulated producer begins with these bytes.
 const SIMULATED_VALUE: &[u8] = b"trlg\0\0";
 
-fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
+fn contains(bytes: &[u8], needle: &[u8]) -> bool {
     bytes
-        .windows(wanted.len())
-        .any(|window| window[0] == wanted[0] && window == wanted)
+        .windows(needle.len())
+        .any(|window| window[0] == needle[0] && window == needle)
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn payload_paths(incarnation: &Incarnation) -> BTreeSet<&'static str> {
                 ..
             } => ("disk", &bytes[..]),
             Input::Worked {
-                facts: Facts::Unpacked(_),
+                result: JobResult::Unpacked(_),
                 ..
             } => {
                 paths.insert("group load");

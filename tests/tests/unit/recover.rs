@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
 use trialog_tests::cli::{Cli, Process};
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 
 const METADATA_LOG: &str = "__cluster_metadata-0";
 const JOINING: &str = "--no-initial-controllers";
@@ -53,7 +53,7 @@ fn dynamic_quorum(home: &Path) -> [Setup; 3] {
 
 fn start<const N: usize>(nodes: [&Setup; N]) -> [Broker; N] {
     thread::scope(|scope| {
-        let starts = nodes.map(|node| scope.spawn(move || node.try_start(PATIENCE)));
+        let starts = nodes.map(|node| scope.spawn(move || node.try_start(TIMEOUT)));
         starts.map(|start| start.join().unwrap().unwrap_or_else(|why| panic!("{why}")))
     })
 }
@@ -65,7 +65,7 @@ fn replace_disk(node: &Setup) {
 
 /// The exit code and the output of a command.
 fn trialog(arguments: &[&str]) -> (i32, String) {
-    let (status, out, err) = finish(Command::new(binary()).args(arguments), PATIENCE);
+    let (status, out, err) = finish(Command::new(binary()).args(arguments), TIMEOUT);
     (status.code().expect("an exit code"), out + &err)
 }
 
@@ -200,7 +200,7 @@ fn a_survivor_recovers_after_two_disks_are_lost() {
 }
 
 #[test]
-fn old_static_voters_keep_their_newer_metadata_until_they_are_told_to_join() {
+fn old_static_voters_keep_their_newer_metadata_until_they_are_made_to_join() {
     let home = tempfile::tempdir().unwrap();
     let nodes = with_static_voters([1, 2, 3].map(|id| node(home.path(), id)));
     nodes.iter().for_each(Setup::format);

@@ -1,4 +1,4 @@
-//! What a partition leader waits for, on real processes: its own sync, a joining follower, and the deletion on all live replicas.
+//! The waits of a partition leader, on real processes: for its own sync, a joining follower, and the deletion on all live replicas.
 
 use std::thread;
 use std::time::Duration;
@@ -81,13 +81,13 @@ fn delete_records_waits_for_a_live_follower_outside_the_isr() {
     until("node 2 has left the ISR", || isr_size(&mut client) == 1);
 
     let request = client.send(2, &deletion(end)).expect("sent");
-    client.patience(Duration::from_millis(700));
+    client.timeout(Duration::from_millis(700));
     assert!(
         client.stream().peek(&mut [0]).is_err(),
         "the leader responded while node 2 still had the record"
     );
     cluster.signal(1, Signal::CONT);
-    client.patience(Duration::from_secs(60));
+    client.timeout(Duration::from_secs(60));
     let response = client
         .receive::<DeleteRecordsRequest>(2, request)
         .expect("a response");

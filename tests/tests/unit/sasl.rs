@@ -41,8 +41,8 @@ fn error<T: std::fmt::Debug>(result: io::Result<T>) -> String {
     result.expect_err("a failure").to_string()
 }
 
-fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
-    bytes.windows(wanted.len()).any(|window| window == wanted)
+fn contains(bytes: &[u8], needle: &[u8]) -> bool {
+    bytes.windows(needle.len()).any(|window| window == needle)
 }
 
 #[test]

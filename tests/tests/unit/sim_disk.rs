@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use trialog_core::ids::DirId;
-use trialog_core::io::{DiskDone, DiskError, DiskOp, Room, Token};
+use trialog_core::io::{Component, DiskDone, DiskError, DiskOp, Token};
 use trialog_net::disk::files::FileDisk;
 use trialog_net::disk::memory::{MemoryDisk, Volume};
 use trialog_net::disk::{Backend, Disk, DiskOptions};
-use trialog_sim::disk::conformance::{BoundedDevice, CASES, Device, ROOM_CASES};
+use trialog_sim::disk::conformance::{BoundedDevice, CASES, Device, FULL_DISK_CASES};
 use trialog_tests::crashfs::CrashFs;
 
 const ROOT: DirId = DirId(0);
@@ -28,7 +28,7 @@ impl Device for Driven {
     fn run(&mut self, op: DiskOp) -> Result<DiskDone, DiskError> {
         self.next += 1;
         let token = Token {
-            room: Room::Log,
+            component: Component::Log,
             slot: self.next,
             generation: 0,
         };
@@ -37,14 +37,14 @@ impl Device for Driven {
             let mut done = Vec::new();
             disk.submit(&mut vec![(token, op)], &mut done);
             if done.is_empty() {
-                let answered = poll_fn(|cx| disk.poll(cx, &mut done));
-                tokio::time::timeout(Duration::from_secs(10), answered)
+                let completion = poll_fn(|cx| disk.poll(cx, &mut done));
+                tokio::time::timeout(Duration::from_secs(10), completion)
                     .await
                     .expect("every operation completes");
             }
             assert_eq!(done.len(), 1, "one completion");
-            let (answered, result) = done.remove(0);
-            assert_eq!(answered, token);
+            let (completed, result) = done.remove(0);
+            assert_eq!(completed, token);
             result
         })
     }
@@ -88,8 +88,8 @@ impl Device for Bounded {
 }
 
 impl BoundedDevice for Bounded {
-    fn set_room(&mut self, bytes: Option<u64>) {
-        self.fs.set_room(bytes);
+    fn set_free_bytes(&mut self, bytes: Option<u64>) {
+        self.fs.set_free_bytes(bytes);
     }
 }
 
@@ -124,7 +124,7 @@ fn files_in_memory_pass_it_too() {
 
 #[test]
 fn real_files_pass_the_suite_of_a_full_disk() {
-    for (name, case) in ROOM_CASES {
+    for (name, case) in FULL_DISK_CASES {
         println!("{name}");
         for backend in BACKENDS {
             let fs =

@@ -9,12 +9,12 @@ use kafka_protocol::records::Compression;
 use serde_json::Value;
 use trialog_core::mutant::Mutant;
 use trialog_sim::trace::{Kind, Rank};
-use trialog_sim::{About, Options, Plan, Template, run_plan, trace_plan};
+use trialog_sim::{Options, Plan, Subject, Template, run_plan, trace_plan};
 use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch, text};
 
 /// The first plan in which a mutant fails with a violation that is `wanted`.
-pub fn failing(mutant: Mutant, nodes: usize, wanted: fn(About) -> bool) -> Plan {
+pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Plan {
     let options = Options {
         nodes,
         mutant: Some(mutant),
@@ -24,7 +24,7 @@ pub fn failing(mutant: Mutant, nodes: usize, wanted: fn(About) -> bool) -> Plan 
     let fails = |plan: &Plan| {
         run_plan(plan)
             .violation
-            .is_some_and(|violation| wanted(violation.about))
+            .is_some_and(|violation| accepts(violation.subject))
     };
     (1..100)
         .map(|seed| options.plan(seed))
@@ -55,8 +55,8 @@ fn events(what: &str, options: &str) -> Vec<Value> {
 
 #[test]
 fn an_explanation_keeps_every_metadata_change_and_the_cause() {
-    let plan = failing(Mutant::CutToHighWatermark, 3, |about| {
-        matches!(about, About::Partition(..))
+    let plan = failing(Mutant::CutToHighWatermark, 3, |subject| {
+        matches!(subject, Subject::Partition(..))
     });
     let (report, trace) = trace_plan(&plan, Rank::Io);
     assert_eq!(report, run_plan(&plan), "tracing changed the run");
@@ -87,8 +87,8 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
 
 #[test]
 fn an_explanation_shows_the_heartbeats_of_an_evicted_member() {
-    let plan = failing(Mutant::IgnoreHeartbeat, 1, |about| {
-        matches!(about, About::Group(..))
+    let plan = failing(Mutant::IgnoreHeartbeat, 1, |subject| {
+        matches!(subject, Subject::Group(..))
     });
     let text = trace_plan(&plan, Rank::Idle).1.explanation().join("\n");
     for expected in [
@@ -221,9 +221,9 @@ fn a_recording_is_filtered_like_a_simulation() {
     client.call(1, &heartbeat).expect("a response");
     running.stop();
 
-    let wanted = events(recordings, "--partition wanted-0");
-    assert!(wanted.iter().all(|event| event["partition"] != "other-0"));
-    let ack = wanted
+    let selected = events(recordings, "--partition wanted-0");
+    assert!(selected.iter().all(|event| event["partition"] != "other-0"));
+    let ack = selected
         .iter()
         .find(|event| event["api"] == "Produce" && event["result"] == "OK")
         .expect("an acknowledgement");

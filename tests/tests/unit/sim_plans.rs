@@ -570,7 +570,7 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
             .expect("a line");
         line.replace("--nodes 3 --seeds 1..2000", small)
     };
-    let (whole, _) = home.run(0, &format!("trialog sim run {small}"));
+    let (complete, _) = home.run(0, &format!("trialog sim run {small}"));
     let (matrix, _) = home.run(
         0,
         &format!(
@@ -586,8 +586,8 @@ fn the_shards_of_the_ci_examples_add_up_to_one_run() {
         ),
     );
     assert!(
-        matrix.starts_with("10 seeds: 10 passed") && whole.starts_with(&matrix),
-        "{matrix}\n{whole}"
+        matrix.starts_with("10 seeds: 10 passed") && complete.starts_with(&matrix),
+        "{matrix}\n{complete}"
     );
     assert_eq!(job, matrix);
     let (_, err) = home.run(2, "rm runs/results-3-of-8.jsonl; trialog sim merge runs");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trialog_core::mutant::Mutant;
 use trialog_sim::trace::{Rank, html};
-use trialog_sim::{About, trace_plan};
+use trialog_sim::{Subject, trace_plan};
 use trialog_tests::broker::{binary, root, run};
 
 use crate::sim_explain::failing;
@@ -70,8 +70,8 @@ fn a_passing_run_has_a_working_report() {
 
 #[test]
 fn hostile_names_stay_text_in_a_narrow_window() {
-    let mut plan = failing(Mutant::IgnoreHeartbeat, 3, |about| {
-        matches!(about, About::Group(..))
+    let mut plan = failing(Mutant::IgnoreHeartbeat, 3, |subject| {
+        matches!(subject, Subject::Group(..))
     });
     plan.description = HOSTILE.to_owned();
     let (mut report, mut trace) = trace_plan(&plan, Rank::Idle);

@@ -1,7 +1,6 @@
-//! Scripted scenarios: every story of `tests/scenarios` happens as it is written, and otherwise where a rule that it is about is broken:
-//! `# Broken by NAME` names a mutant.
+//! Every scenario in `tests/scenarios` produces its expected output, and a different one with each mutant that a `# Broken by NAME` line names.
 //!
-//! `TRIALOG_REWRITE=1 cargo test -p trialog-tests --test unit sim_scenarios` writes what happened instead; read the difference.
+//! `TRIALOG_REWRITE=1 cargo test -p trialog-tests --test unit sim_scenarios` saves the actual output instead; read the difference.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,44 +10,44 @@ use trialog_core::mutant::Mutant;
 use trialog_sim::script;
 use trialog_tests::broker::{binary, finish};
 
-fn stories() -> Vec<PathBuf> {
+fn scenarios() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let mut stories: Vec<PathBuf> = std::fs::read_dir(folder)
+    let mut scenarios: Vec<PathBuf> = std::fs::read_dir(folder)
         .expect("the scenarios")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
-    stories.sort();
-    stories
+    scenarios.sort();
+    scenarios
 }
 
 #[test]
-fn every_story_happens_as_it_is_written() {
-    let stories = stories();
-    assert!(stories.len() >= 5, "only {} stories", stories.len());
+fn every_scenario_has_its_expected_output() {
+    let scenarios = scenarios();
+    assert!(scenarios.len() >= 5, "only {} stories", scenarios.len());
     let mut wrong = Vec::new();
-    for path in stories {
+    for path in scenarios {
         let written = std::fs::read_to_string(&path).expect("a story");
-        let happened = happened(&path, &written, None);
+        let actual = output_of(&path, &written, None);
         if std::env::var_os("TRIALOG_REWRITE").is_some() {
-            std::fs::write(&path, &happened).expect("the story is written");
-        } else if happened != written {
-            wrong.push(difference(&path, &written, &happened));
+            std::fs::write(&path, &actual).expect("the story is written");
+        } else if actual != written {
+            wrong.push(difference(&path, &written, &actual));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-fn happened(path: &Path, written: &str, mutant: Option<Mutant>) -> String {
+fn output_of(path: &Path, written: &str, mutant: Option<Mutant>) -> String {
     match script::run(written, mutant) {
-        Ok(told) => told.text,
+        Ok(output) => output.text,
         Err(mistake) => panic!("{}:{}: {}", path.display(), mistake.line, mistake.message),
     }
 }
 
-/// The mutants that a story says it is broken by.
-fn mutants(story: &str) -> impl Iterator<Item = Mutant> {
-    let names = story
+/// The mutants in a scenario's `# Broken by` lines.
+fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
+    let names = scenario
         .lines()
         .filter_map(|line| line.strip_prefix("# Broken by "));
     names.map(|name| {
@@ -58,30 +57,30 @@ fn mutants(story: &str) -> impl Iterator<Item = Mutant> {
 }
 
 #[test]
-fn a_story_goes_otherwise_where_its_rule_is_broken() {
-    let mut told = 0;
-    for path in stories() {
+fn a_scenario_detects_its_mutants() {
+    let mut checked = 0;
+    for path in scenarios() {
         let written = std::fs::read_to_string(&path).expect("a story");
         for mutant in mutants(&written) {
-            let happened = happened(&path, &written, Some(mutant));
+            let actual = output_of(&path, &written, Some(mutant));
             assert_ne!(
-                happened,
+                actual,
                 written,
                 "{} does not tell of {}",
                 path.display(),
                 mutant.name()
             );
-            told += 1;
+            checked += 1;
         }
     }
-    assert!(told > 0, "no story names a mutant");
+    assert!(checked > 0, "no story names a mutant");
 }
 
 #[test]
-fn a_story_that_is_told_wrongly_is_noticed() {
-    let story = "list\n----\nt: 1 partitions\n";
-    let happened = script::run(story, None).expect("it is understood").text;
-    assert_eq!(happened, "list\n----\nno topics\n");
+fn wrong_expected_output_is_detected() {
+    let scenario = "list\n----\nt: 1 partitions\n";
+    let actual = script::run(scenario, None).expect("it is understood").text;
+    assert_eq!(actual, "list\n----\nno topics\n");
     assert!(script::run("dance\n----\n", None).is_err());
 }
 
@@ -96,7 +95,7 @@ fn command(arguments: &[&str], stdin: Option<&Path>) -> (i32, String, String) {
 }
 
 #[test]
-fn the_command_tells_compares_and_writes() {
+fn the_command_runs_compares_and_writes() {
     let home = tempfile::tempdir().expect("a home");
     let file = home.path().join("story.txt");
     let path = file.to_str().expect("text");
@@ -113,13 +112,13 @@ fn the_command_tells_compares_and_writes() {
         assert!(err.contains(line), "{err}");
     }
     let (code, out, err) = command(&["--json", path], None);
-    let told: serde_json::Value = serde_json::from_str(&out).expect("an object");
+    let json: serde_json::Value = serde_json::from_str(&out).expect("an object");
     assert_eq!((code, err.as_str()), (1, ""));
     assert_eq!(
-        (&told["as_written"], &told["story"]),
+        (&json["as_written"], &json["story"]),
         (&false.into(), &right.into())
     );
-    assert_eq!(told["differences"][0]["line"], 3);
+    assert_eq!(json["differences"][0]["line"], 3);
 
     let (code, out, err) = command(&["--write", path], None);
     assert_eq!((code, out.as_str()), (0, ""), "{err}");
@@ -132,7 +131,7 @@ fn the_command_tells_compares_and_writes() {
 }
 
 #[test]
-fn what_is_no_story_is_refused_before_anything_happens() {
+fn invalid_input_is_rejected_before_any_scenario_runs() {
     let home = tempfile::tempdir().expect("a home");
     let file = home.path().join("story.txt");
     let path = file.to_str().expect("text");
@@ -155,10 +154,10 @@ fn what_is_no_story_is_refused_before_anything_happens() {
     }
 }
 
-fn difference(path: &Path, written: &str, happened: &str) -> String {
+fn difference(path: &Path, written: &str, actual: &str) -> String {
     let same = written
         .lines()
-        .zip(happened.lines())
+        .zip(actual.lines())
         .take_while(|(a, b)| a == b)
         .count();
     format!(
@@ -166,6 +165,6 @@ fn difference(path: &Path, written: &str, happened: &str) -> String {
         path.display(),
         same + 1,
         written.lines().nth(same).unwrap_or("(the end)"),
-        happened.lines().nth(same).unwrap_or("(the end)")
+        actual.lines().nth(same).unwrap_or("(the end)")
     )
 }

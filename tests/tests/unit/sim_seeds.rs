@@ -9,7 +9,7 @@ use trialog_core::mark::Mark;
 use trialog_sim::Options;
 use trialog_tests::broker::{binary, full_or_smoke, root};
 
-/// Kinds of fault that strike some seed.
+/// The kinds of fault that are injected in some seed.
 const FAULTS: usize = 21;
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
@@ -144,7 +144,7 @@ fn a_seed_has_one_hash_however_it_is_run() {
     }
 }
 
-/// Searches for three mutants, or for the whole default set if `tests/run mutants` sets `TRIALOG_MUTANT_STARTS`. The same seeds must pass
+/// Searches for three mutants, or for the entire default set if `tests/run mutants` sets `TRIALOG_MUTANT_STARTS`. The same seeds must pass
 /// without a mutant.
 #[test]
 fn mutants_are_found_and_replayed() {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use trialog_tests::broker::{Broker, Kind, Setup, binary, finish};
 use trialog_tests::cli::Cli;
 use trialog_tests::client::Client;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::crashfs::CrashFs;
 
 /// A killed broker cannot exit while the file system holds its requests, so a failing test must release them too.
@@ -24,7 +24,7 @@ fn status(broker: &Broker, flags: &[&str]) -> (Option<i32>, String) {
     command
         .args(["status", "-b", &broker.bootstrap()])
         .args(flags);
-    let (status, out, err) = finish(&mut command, PATIENCE);
+    let (status, out, err) = finish(&mut command, TIMEOUT);
     (status.code(), out + &err)
 }
 

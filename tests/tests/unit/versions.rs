@@ -1,5 +1,5 @@
-//! Every version of every API that a node advertises, asked for something real over the public codec: an old version that no
-//! client at hand speaks must not break unseen.
+//! Sends a real request in every version of every API that a node advertises, over the public codec: an old version that no available client
+//! speaks must not break unnoticed.
 //!
 //! `TRIALOG_TARGET=kafka` holds Apache Kafka to the same.
 
@@ -48,23 +48,23 @@ use uuid::Uuid;
 const BY_ID: i16 = 13;
 /// `retention.ms` of the topics that are created.
 const RETENTION: &str = "3600000";
-/// Versions of Produce that are advertised for the sake of old clients that ask for the range only, and not served (KAFKA-18659).
+/// Versions of Produce that are advertised for old clients that only check the range, and not served (KAFKA-18659).
 const ADVERTISED_ONLY: std::ops::Range<i16> = 0..3;
 /// A version that the public codec does not know; ListOffsets 11 is written as 10.
 const WRITTEN_AS_BEFORE: (i16, i16) = (2, 11);
 /// Another one, which has fields of its own: ApiVersions 5 is written by our codec, which `codec_java` holds against Kafka's.
 const WRITTEN_BY_US: (i16, i16) = (18, 5);
 
-/// A connection, what may be asked on it, and what was.
-struct Asker {
+/// A connection, its advertised API versions, and the versions that were tested.
+struct Caller {
     client: Client,
     port: i32,
     advertised: BTreeMap<i16, (i16, i16)>,
-    asked: BTreeSet<(i16, i16)>,
+    tested: BTreeSet<(i16, i16)>,
 }
 
-impl Asker {
-    /// Asks in each version that is advertised and served.
+impl Caller {
+    /// Sends a request in each version that is advertised and served.
     fn each<R: Request>(&mut self, body: impl Fn(i16) -> R, mut check: impl FnMut(i16, R::Response))
     where
         R::Response: Debug + Clone,
@@ -77,13 +77,13 @@ impl Asker {
             let known = version.min(R::VERSIONS.max);
             assert!(known == version || (R::KEY, version) == WRITTEN_AS_BEFORE);
             let correlation = self.client.send_as(version, known, &body(version));
-            let answer = correlation.and_then(|id| self.client.receive::<R>(known, id));
-            let answer = answer.unwrap_or_else(|error| {
+            let response = correlation.and_then(|id| self.client.receive::<R>(known, id));
+            let response = response.unwrap_or_else(|error| {
                 panic!("API {} version {version}: {error}", R::KEY);
             });
             println!("API {} version {version}", R::KEY);
-            check(version, answer);
-            self.asked.insert((R::KEY, version));
+            check(version, response);
+            self.tested.insert((R::KEY, version));
         }
     }
 
@@ -122,13 +122,13 @@ fn every_version_that_is_advertised_does_its_work() {
         .next()
         .expect("a port")
         .parse();
-    let mut asker = Asker {
+    let mut caller = Caller {
         client,
         port: port.expect("a number"),
         advertised: advertised.clone(),
-        asked: BTreeSet::new(),
+        tested: BTreeSet::new(),
     };
-    asker.each(
+    caller.each(
         |version| {
             if version >= 3 {
                 named()
@@ -136,10 +136,10 @@ fn every_version_that_is_advertised_does_its_work() {
                 ApiVersionsRequest::default()
             }
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, 0);
+        |_, response| {
+            assert_eq!(response.error_code, 0);
             assert_eq!(
-                answer
+                response
                     .api_keys
                     .iter()
                     .map(range)
@@ -148,27 +148,27 @@ fn every_version_that_is_advertised_does_its_work() {
             );
         },
     );
-    say_whom_is_meant(&mut asker);
-    want_sasl(&mut asker);
-    scram::credentials(&mut asker);
-    create_topics(&mut asker);
-    tell_metadata(&mut asker);
-    let values = produce(&mut asker);
-    fetch(&mut asker, &values);
-    tell_offsets(&mut asker, values.len());
-    groups::classic(&mut asker);
-    groups::offsets(&mut asker);
-    groups::consumer(&mut asker);
-    groups::configuration(&mut asker);
-    quotas::set_and_described(&mut asker);
-    acls::disabled(&mut asker);
-    replicas::moved(&mut asker);
-    replicas::voters(&mut asker);
-    transactions::ended(&mut asker);
-    transactions::coordinated(&mut asker);
-    delete_records(&mut asker);
-    give_producer_ids(&mut asker);
-    delete_topics(&mut asker);
+    check_cluster_and_node_id(&mut caller);
+    want_sasl(&mut caller);
+    scram::credentials(&mut caller);
+    create_topics(&mut caller);
+    check_metadata(&mut caller);
+    let values = produce(&mut caller);
+    fetch(&mut caller, &values);
+    check_offsets(&mut caller, values.len());
+    groups::classic(&mut caller);
+    groups::offsets(&mut caller);
+    groups::consumer(&mut caller);
+    groups::configuration(&mut caller);
+    quotas::set_and_described(&mut caller);
+    acls::disabled(&mut caller);
+    replicas::moved(&mut caller);
+    replicas::voters(&mut caller);
+    transactions::ended(&mut caller);
+    transactions::coordinated(&mut caller);
+    delete_records(&mut caller);
+    give_producer_ids(&mut caller);
+    delete_topics(&mut caller);
     if target() == Kind::Kafka {
         return; // It advertises more.
     }
@@ -178,12 +178,15 @@ fn every_version_that_is_advertised_does_its_work() {
     let all: BTreeSet<(i16, i16)> = all
         .filter(|(key, version)| *key != 0 || !ADVERTISED_ONLY.contains(version))
         .collect();
-    assert_eq!(asker.asked, all, "every version of every API was asked for");
+    assert_eq!(
+        caller.tested, all,
+        "every version of every API was asked for"
+    );
 }
 
-/// ApiVersions 5: a client that means another cluster or another node is told to bootstrap again.
-fn say_whom_is_meant(asker: &mut Asker) {
-    let metadata = asker.client.metadata().expect("metadata");
+/// ApiVersions 5: a client that names another cluster or another node must bootstrap again.
+fn check_cluster_and_node_id(caller: &mut Caller) {
+    let metadata = caller.client.metadata().expect("metadata");
     let cluster = metadata.cluster_id.expect("a cluster id").to_string();
     let cases = [
         (None, -1, 0),
@@ -203,42 +206,42 @@ fn say_whom_is_meant(asker: &mut Asker) {
             ..Default::default()
         };
         let frame = wire::request_frame(version, correlation, None, &request).expect("it has room");
-        let stream = asker.client.stream();
+        let stream = caller.client.stream();
         stream.write_all(&frame.to_bytes()).expect("sent");
-        // The answer looks like the one before.
-        let answer = asker
+        // The response has the same layout as the previous version.
+        let response = caller
             .client
             .receive::<ApiVersionsRequest>(version - 1, correlation)
             .expect("an answer");
-        assert_eq!(answer.error_code, expected, "{:?}", request);
-        assert_eq!(answer.api_keys.is_empty(), expected != 0);
+        assert_eq!(response.error_code, expected, "{:?}", request);
+        assert_eq!(response.api_keys.is_empty(), expected != 0);
     }
-    asker.asked.insert((key, version));
+    caller.tested.insert((key, version));
 }
 
 /// A client that is configured for SASL and reaches a listener without it.
-fn want_sasl(asker: &mut Asker) {
+fn want_sasl(caller: &mut Caller) {
     const ILLEGAL_SASL_STATE: i16 = 34;
-    asker.each(
+    caller.each(
         |_| SaslHandshakeRequest::default().with_mechanism(text("PLAIN")),
-        |_, answer| {
-            assert_eq!(answer.error_code, ILLEGAL_SASL_STATE);
-            assert!(answer.mechanisms.is_empty());
+        |_, response| {
+            assert_eq!(response.error_code, ILLEGAL_SASL_STATE);
+            assert!(response.mechanisms.is_empty());
         },
     );
-    asker.each(
+    caller.each(
         |_| SaslAuthenticateRequest::default(),
-        |_, answer| assert_eq!(answer.error_code, ILLEGAL_SASL_STATE),
+        |_, response| assert_eq!(response.error_code, ILLEGAL_SASL_STATE),
     );
 }
 
-fn create_topics(asker: &mut Asker) {
+fn create_topics(caller: &mut Caller) {
     let config = || {
         CreatableTopicConfig::default()
             .with_name(text("retention.ms"))
             .with_value(Some(text(RETENTION)))
     };
-    asker.each(
+    caller.each(
         |version| {
             let topic = CreatableTopic::default()
                 .with_name(name(&made(version)))
@@ -249,8 +252,8 @@ fn create_topics(asker: &mut Asker) {
                 .with_topics(vec![topic])
                 .with_timeout_ms(10_000)
         },
-        |version, answer| {
-            let topic = &answer.topics[0];
+        |version, response| {
+            let topic = &response.topics[0];
             assert_eq!((topic.error_code, &topic.name), (0, &name(&made(version))));
             if version >= 5 {
                 assert_eq!((topic.num_partitions, topic.replication_factor), (2, 1));
@@ -262,7 +265,7 @@ fn create_topics(asker: &mut Asker) {
             assert_eq!(version >= 7, topic.topic_id != Uuid::nil());
         },
     );
-    asker.each(
+    caller.each(
         |version| {
             let resource = DescribeConfigsResource::default()
                 .with_resource_type(2)
@@ -277,8 +280,8 @@ fn create_topics(asker: &mut Asker) {
                 request
             }
         },
-        |version, answer| {
-            let result = &answer.results[0];
+        |version, response| {
+            let result = &response.results[0];
             assert_eq!((result.error_code, result.configs.len()), (0, 1));
             let config = &result.configs[0];
             assert_eq!(config.name.as_str(), "retention.ms");
@@ -297,7 +300,7 @@ fn create_topics(asker: &mut Asker) {
         },
     );
     let mut partitions = 2;
-    asker.each(
+    caller.each(
         |version| {
             let topic = CreatePartitionsTopic::default()
                 .with_name(name(&made(7)))
@@ -307,31 +310,31 @@ fn create_topics(asker: &mut Asker) {
                 .with_topics(vec![topic])
                 .with_timeout_ms(10_000)
         },
-        |_, answer| {
-            let result = &answer.results[0];
+        |_, response| {
+            let result = &response.results[0];
             assert_eq!((result.error_code, &result.name), (0, &name(&made(7))));
             partitions += 1;
         },
     );
     assert_eq!(
-        asker.topic(&made(7)).map(|(count, _)| count),
+        caller.topic(&made(7)).map(|(count, _)| count),
         Some(partitions)
     );
 }
 
-fn tell_metadata(asker: &mut Asker) {
-    let (_, id) = asker.topic(&made(2)).expect("created");
-    let port = asker.port;
-    asker.each(
+fn check_metadata(caller: &mut Caller) {
+    let (_, id) = caller.topic(&made(2)).expect("created");
+    let port = caller.port;
+    caller.each(
         |_| {
             let topic = MetadataRequestTopic::default().with_name(Some(name(&made(2))));
             MetadataRequest::default().with_topics(Some(vec![topic]))
         },
-        |version, answer| {
-            let broker = &answer.brokers[0];
+        |version, response| {
+            let broker = &response.brokers[0];
             assert_eq!((broker.node_id, broker.port), (BrokerId(1), port));
             assert_eq!(broker.host.as_str(), "127.0.0.1");
-            let topic = &answer.topics[0];
+            let topic = &response.topics[0];
             assert_eq!((topic.error_code, &topic.name), (0, &Some(name(&made(2)))));
             assert_eq!(topic.topic_id, if version >= 10 { id } else { Uuid::nil() });
             assert_eq!(topic.partitions.len(), 2);
@@ -345,44 +348,47 @@ fn tell_metadata(asker: &mut Asker) {
                 assert_eq!(partition.leader_epoch, if version >= 7 { 0 } else { -1 });
             }
             if version >= 1 {
-                assert_eq!(answer.controller_id, BrokerId(1));
+                assert_eq!(response.controller_id, BrokerId(1));
             }
-            assert_eq!(version >= 2, answer.cluster_id.is_some());
+            assert_eq!(version >= 2, response.cluster_id.is_some());
         },
     );
-    asker.each(
+    caller.each(
         |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true),
-        |_, answer| {
-            assert_eq!((answer.error_code, answer.controller_id), (0, BrokerId(1)));
-            let broker = &answer.brokers[0];
+        |_, response| {
+            assert_eq!(
+                (response.error_code, response.controller_id),
+                (0, BrokerId(1))
+            );
+            let broker = &response.brokers[0];
             assert_eq!((broker.broker_id, broker.port), (BrokerId(1), port));
-            assert!(!answer.cluster_id.is_empty());
-            assert!(answer.cluster_authorized_operations > 0);
+            assert!(!response.cluster_id.is_empty());
+            assert!(response.cluster_authorized_operations > 0);
         },
     );
     let partition = describe_quorum_request::PartitionData::default();
     let metadata = describe_quorum_request::TopicData::default()
         .with_topic_name(name("__cluster_metadata"))
         .with_partitions(vec![partition]);
-    asker.each(
+    caller.each(
         |_| DescribeQuorumRequest::default().with_topics(vec![metadata.clone()]),
-        |version, answer| {
-            let quorum = &answer.topics[0].partitions[0];
+        |version, response| {
+            let quorum = &response.topics[0].partitions[0];
             assert_eq!((quorum.error_code, quorum.leader_id), (0, BrokerId(1)));
             assert!(quorum.high_watermark > 0);
             assert_eq!(quorum.current_voters[0].replica_id, BrokerId(1));
-            assert_eq!(answer.nodes.len(), usize::from(version >= 2));
+            assert_eq!(response.nodes.len(), usize::from(version >= 2));
         },
     );
 }
 
 /// One record a version; returns their values.
-fn produce(asker: &mut Asker) -> Vec<Bytes> {
-    asker.client.create_topic("t", 1, &[]).expect("created");
-    let (_, id) = asker.topic("t").expect("created");
+fn produce(caller: &mut Caller) -> Vec<Bytes> {
+    caller.client.create_topic("t", 1, &[]).expect("created");
+    let (_, id) = caller.topic("t").expect("created");
     let value = |version: i16| format!("produced in version {version}");
     let mut values = Vec::new();
-    asker.each(
+    caller.each(
         |version| -> ProduceRequest {
             let codec = if version >= 7 {
                 Compression::Zstd
@@ -397,8 +403,8 @@ fn produce(asker: &mut Asker) -> Vec<Bytes> {
             }
             request
         },
-        |version, answer| {
-            let topic = &answer.responses[0];
+        |version, response| {
+            let topic = &response.responses[0];
             if version >= BY_ID {
                 assert_eq!(topic.topic_id, id);
             } else {
@@ -418,10 +424,10 @@ fn produce(asker: &mut Asker) -> Vec<Bytes> {
     values
 }
 
-fn fetch(asker: &mut Asker, values: &[Bytes]) {
-    let (_, id) = asker.topic("t").expect("created");
+fn fetch(caller: &mut Caller, values: &[Bytes]) {
+    let (_, id) = caller.topic("t").expect("created");
     let end = values.len() as i64;
-    let ask = |version: i16, offset: i64| {
+    let request_at = |version: i16, offset: i64| {
         let partition = FetchPartition::default()
             .with_partition(0)
             .with_fetch_offset(offset)
@@ -439,18 +445,18 @@ fn fetch(asker: &mut Asker, values: &[Bytes]) {
             .with_topics(vec![topic])
     };
     let mut sessions = Vec::new();
-    asker.each(
+    caller.each(
         |version| {
-            let request = ask(version, 2);
+            let request = request_at(version, 2);
             if version >= 7 {
                 request.with_session_epoch(0)
             } else {
                 request
             }
         },
-        |version, answer| {
-            assert_eq!(answer.error_code, 0);
-            let topic = &answer.responses[0];
+        |version, response| {
+            assert_eq!(response.error_code, 0);
+            let topic = &response.responses[0];
             if version >= BY_ID {
                 assert_eq!(topic.topic_id, id);
             } else {
@@ -476,33 +482,33 @@ fn fetch(asker: &mut Asker, values: &[Bytes]) {
                 .map(|(offset, value)| (offset, Some(value.clone())))
                 .collect();
             assert_eq!(found, sent);
-            assert_eq!(version >= 7, answer.session_id > 0);
-            sessions.push((version, answer.session_id));
+            assert_eq!(version >= 7, response.session_id > 0);
+            sessions.push((version, response.session_id));
         },
     );
     for (version, session) in sessions.into_iter().filter(|(version, _)| *version >= 7) {
-        let request = ask(version, end)
+        let request = request_at(version, end)
             .with_session_id(session)
             .with_session_epoch(1);
-        let answer = asker
+        let response = caller
             .client
             .call(version, &request.with_max_wait_ms(0))
             .expect("an answer");
         assert_eq!(
-            (answer.error_code, answer.session_id),
+            (response.error_code, response.session_id),
             (0, session),
             "version {version}"
         );
         assert!(
-            answer.responses.is_empty(),
+            response.responses.is_empty(),
             "nothing new in version {version}"
         );
     }
 }
 
-fn tell_offsets(asker: &mut Asker, count: usize) {
+fn check_offsets(caller: &mut Caller, count: usize) {
     for (timestamp, offset) in [(-2, 0), (-1, count as i64), (0, 0)] {
-        asker.each(
+        caller.each(
             |_| {
                 let partition = ListOffsetsPartition::default()
                     .with_partition_index(0)
@@ -514,9 +520,9 @@ fn tell_offsets(asker: &mut Asker, count: usize) {
                     .with_replica_id(BrokerId(-1))
                     .with_topics(vec![topic])
             },
-            |version, answer| {
-                assert_eq!(answer.topics[0].name, name("t"));
-                let partition = &answer.topics[0].partitions[0];
+            |version, response| {
+                assert_eq!(response.topics[0].name, name("t"));
+                let partition = &response.topics[0].partitions[0];
                 assert_eq!((partition.error_code, partition.offset), (0, offset));
                 assert_eq!(partition.leader_epoch, if version >= 4 { 0 } else { -1 });
                 assert_eq!(
@@ -527,7 +533,7 @@ fn tell_offsets(asker: &mut Asker, count: usize) {
             },
         );
     }
-    asker.each(
+    caller.each(
         |version| {
             let partition = OffsetForLeaderPartition::default()
                 .with_partition(0)
@@ -542,18 +548,18 @@ fn tell_offsets(asker: &mut Asker, count: usize) {
                 request
             }
         },
-        |_, answer| {
-            assert_eq!(answer.topics[0].topic, name("t"));
-            let partition = &answer.topics[0].partitions[0];
+        |_, response| {
+            assert_eq!(response.topics[0].topic, name("t"));
+            let partition = &response.topics[0].partitions[0];
             assert_eq!((partition.error_code, partition.leader_epoch), (0, 0));
             assert_eq!(partition.end_offset, count as i64);
         },
     );
 }
 
-fn delete_records(asker: &mut Asker) {
+fn delete_records(caller: &mut Caller) {
     let start = |version: i16| i64::from(version) + 1;
-    asker.each(
+    caller.each(
         |version| {
             let partition = DeleteRecordsPartition::default()
                 .with_partition_index(0)
@@ -565,9 +571,9 @@ fn delete_records(asker: &mut Asker) {
                 .with_topics(vec![topic])
                 .with_timeout_ms(10_000)
         },
-        |version, answer| {
-            assert_eq!(answer.topics[0].name, name("t"));
-            let partition = &answer.topics[0].partitions[0];
+        |version, response| {
+            assert_eq!(response.topics[0].name, name("t"));
+            let partition = &response.topics[0].partitions[0];
             assert_eq!(
                 (partition.error_code, partition.low_watermark),
                 (0, start(version))
@@ -576,26 +582,26 @@ fn delete_records(asker: &mut Asker) {
     );
 }
 
-fn give_producer_ids(asker: &mut Asker) {
-    asker.client.init_producer_id().expect("an id");
+fn give_producer_ids(caller: &mut Caller) {
+    caller.client.init_producer_id().expect("an id");
     let mut given = BTreeSet::new();
-    asker.each(
+    caller.each(
         |_| {
             InitProducerIdRequest::default()
                 .with_transactional_id(None)
                 .with_transaction_timeout_ms(1000)
         },
-        |_, answer| {
-            assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-            assert!(given.insert(answer.producer_id), "an id of its own");
+        |_, response| {
+            assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+            assert!(given.insert(response.producer_id), "an id of its own");
         },
     );
 }
 
 /// Deletes what CreateTopics has made in the version after; by id where that is possible.
-fn delete_topics(asker: &mut Asker) {
-    let (_, id) = asker.topic(&made(7)).expect("created");
-    asker.each(
+fn delete_topics(caller: &mut Caller) {
+    let (_, id) = caller.topic(&made(7)).expect("created");
+    caller.each(
         |version| {
             let request = DeleteTopicsRequest::default().with_timeout_ms(10_000);
             if version >= 6 {
@@ -608,17 +614,17 @@ fn delete_topics(asker: &mut Asker) {
                 request.with_topic_names(vec![name(&made(version + 1))])
             }
         },
-        |version, answer| {
-            let topic = &answer.responses[0];
+        |version, response| {
+            let topic = &response.responses[0];
             assert_eq!(
                 (topic.error_code, &topic.name),
                 (0, &Some(name(&made(version + 1))))
             );
         },
     );
-    // A broker may tell of a topic for a moment after it was deleted.
+    // A broker may list a topic for a moment after it was deleted.
     let until = Instant::now() + Duration::from_secs(10);
-    while (2..=7).any(|version| asker.topic(&made(version)).is_some()) {
+    while (2..=7).any(|version| caller.topic(&made(version)).is_some()) {
         assert!(Instant::now() < until, "what was deleted is still there");
         std::thread::sleep(Duration::from_millis(20));
     }

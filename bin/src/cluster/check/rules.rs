@@ -85,7 +85,7 @@ fn check_features(cluster: &Inventory, report: &mut Report) {
         Some(_) if missing.is_empty() => return,
         Some(_) => {
             let what = format!("Trialog does not implement {}.", missing.join(", "));
-            let levels = features::served_instead(cluster.features.iter());
+            let levels = features::nearest_supported(cluster.features.iter());
             let flags = levels.map(|(name, level)| format!(" --feature {}={level}", quoted(name)));
             Finding::new(
                 Kind::Feature,

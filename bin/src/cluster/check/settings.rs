@@ -218,7 +218,7 @@ fn check_java_class(name: &str, value: &str) -> Option<ConfigError> {
         .filter_map(|family| name.rfind(family))
         .max()
         .map(|at| &name[at..])?;
-    let lookup = |wanted: &str| (wanted == base).then(|| value.to_owned());
+    let lookup = |property: &str| (property == base).then(|| value.to_owned());
     let message = match base.starts_with("ssl.") {
         true if base.contains("store") => return None,
         true => trialog_tls::Context::client(&lookup).err()?.to_string(),

@@ -187,7 +187,7 @@ fn a_listener_that_would_move_to_loopback_blocks_unless_clients_are_local() {
 }
 
 #[test]
-fn each_listener_is_judged_by_its_own_advertised_host() {
+fn each_listener_is_checked_against_its_advertised_host() {
     let mut cluster = cluster(&[
         (
             "listeners",

@@ -1,4 +1,4 @@
-//! What the small files show about a log: how far it was synced, and where compaction may have left gaps.
+//! Evidence about a log from the small files: how far it was synced, and where compaction may have left gaps.
 //!
 //! This separates corruption from a torn tail, by the rules of the broker's recovery (`core/src/log/partition/recovery/evidence.rs`).
 

@@ -11,7 +11,7 @@ const DENIED: ErrorCode = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
 /// The request needs this operation on the cluster.
 pub struct Cluster(pub Operation);
 
-/// A request that can fail as a whole with CLUSTER_AUTHORIZATION_FAILED.
+/// A request that can fail entirely with CLUSTER_AUTHORIZATION_FAILED.
 pub trait ClusterRequest: Request {
     fn rejection(&self, gate: &mut Gate, message: Option<Str>) -> Self::Response;
 }

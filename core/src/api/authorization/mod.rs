@@ -23,7 +23,7 @@ pub use gate::{ENTRIES_MAX as DENIED_ENTRIES_MAX, Gate, TooManyErrors};
 
 use crate::wire::Request;
 
-/// What a client needs in order to send requests of type `R`. It displays as its entry in the API reference.
+/// The permission that a client needs for requests of type `R`. It displays as its entry in the API reference.
 pub trait Permission<R: Request>: fmt::Display {
     /// Removes the forbidden parts of `request`, or returns the response that rejects all of it.
     fn check(&self, gate: &mut Gate, request: &mut R) -> Checked<R>;

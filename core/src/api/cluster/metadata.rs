@@ -667,7 +667,7 @@ mod tests {
                 response
                     .topics
                     .iter()
-                    .all(|own| own.topic_authorized_operations == topic)
+                    .all(|entry| entry.topic_authorized_operations == topic)
             );
             assert_eq!(response.cluster_authorized_operations, cluster);
         }

@@ -9,7 +9,7 @@ use crate::api::connection::Response;
 use crate::api::context::RequestContext;
 use crate::config::dynamic;
 use crate::config::{Config, Dynamic, Level};
-use crate::controller::{Alteration, Change, Controller, Operation, Outcome, Refusal};
+use crate::controller::{Alteration, ApiError, Change, Controller, Operation, Outcome};
 use crate::io::{CloseWhy, Cx};
 use crate::metadata::{Image, Resource};
 use crate::mutant::{Mutant, Mutants};
@@ -41,14 +41,14 @@ pub struct Receiver<'a> {
     pub may_alter_loggers: bool,
 }
 
-/// What remains to be done for a valid alteration.
+/// The next step for a valid alteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remaining {
     Nothing,
     Decision,
 }
 
-type ResourceResult = (Resource, Result<(), Refusal>);
+type ResourceResult = (Resource, Result<(), ApiError>);
 
 /// Handles AlterConfigs, which replaces all properties of a resource.
 pub fn handle(
@@ -189,15 +189,15 @@ fn named(kind: i8, name: &Str) -> Resource {
     Resource { kind, name }
 }
 
-fn error_fields(result: Result<(), Refusal>) -> (ErrorCode, Option<Str>) {
+fn error_fields(result: Result<(), ApiError>) -> (ErrorCode, Option<Str>) {
     match result {
         Ok(()) => (ErrorCode::NONE, None),
         Err(error) => (error.code, error.text()),
     }
 }
 
-fn malformed(why: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_REQUEST, why)
+fn malformed(why: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, why)
 }
 
 impl Receiver<'_> {
@@ -218,7 +218,7 @@ impl Receiver<'_> {
             };
             (alteration.resource, error)
         });
-        let checked: Vec<(Resource, Option<Refusal>)> = checked.collect();
+        let checked: Vec<(Resource, Option<ApiError>)> = checked.collect();
         if checked.iter().all(|(_, error)| error.is_none()) {
             return None;
         }
@@ -253,7 +253,7 @@ impl Receiver<'_> {
                 (_, false) => Err(malformed("Each resource must appear at most once.")),
                 (_, true) => Err(malformed("Duplicate resource.")),
             };
-        let checked: Vec<Result<Remaining, Refusal>> = alterations.iter().map(check).collect();
+        let checked: Vec<Result<Remaining, ApiError>> = alterations.iter().map(check).collect();
         let left = alterations.iter().zip(&checked);
         let left = left.filter(|(_, checked)| **checked == Ok(Remaining::Decision));
         let left: Vec<&Alteration> = left.map(|(alteration, _)| alteration).collect();
@@ -279,7 +279,7 @@ impl Receiver<'_> {
         self,
         alteration: &Alteration,
         mutants: &mut Mutants,
-    ) -> Result<Remaining, Refusal> {
+    ) -> Result<Remaining, ApiError> {
         match alteration.resource.kind {
             Resource::BROKER
                 if !self.is_forwarded && !mutants.has(Mutant::SkipBrokerChecksAtController) =>
@@ -292,14 +292,14 @@ impl Receiver<'_> {
             | Resource::BROKER_LOGGER
             | Resource::CLIENT_METRICS
             | Resource::GROUP => Ok(Remaining::Decision),
-            kind => Err(Refusal::new(
+            kind => Err(ApiError::new(
                 ErrorCode::UNSUPPORTED_VERSION,
                 format!("Unknown resource type {kind}."),
             )),
         }
     }
 
-    fn check_at_broker(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+    fn check_at_broker(self, alteration: &Alteration) -> Result<Remaining, ApiError> {
         let mut names = BTreeSet::new();
         let changes = alteration.changes.iter();
         if !changes.clone().all(|change| names.insert(&change.name)) {
@@ -321,7 +321,7 @@ impl Receiver<'_> {
     }
 
     /// Checks the properties of a node, or of all brokers, in a request that no broker has checked.
-    fn check_any_node(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+    fn check_any_node(self, alteration: &Alteration) -> Result<Remaining, ApiError> {
         let name = alteration.resource.name.as_str();
         if name.is_empty() || name == self.file.node_id().to_string() {
             return self.check_broker(alteration);
@@ -329,7 +329,7 @@ impl Receiver<'_> {
         // The controller rejects any other name.
         if let Ok(id) = name.parse() {
             let stored = self.image.dynamic(id);
-            let changed = alteration.changed(stored.own)?.into_iter();
+            let changed = alteration.changed(stored.per_broker)?.into_iter();
             let changed: dynamic::Properties = changed
                 .filter_map(|(name, value)| Some((name, value?)))
                 .collect();
@@ -343,7 +343,7 @@ impl Receiver<'_> {
     }
 
     /// Checks that this broker could run with the altered properties.
-    fn check_broker(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+    fn check_broker(self, alteration: &Alteration) -> Result<Remaining, ApiError> {
         let (id, name) = (self.file.node_id(), alteration.resource.name.as_str());
         if !name.is_empty() && name.parse::<i32>().is_err() {
             let why = format!("Node id must be an integer, but it is: {name}");
@@ -356,7 +356,7 @@ impl Receiver<'_> {
         let stored = self.image.dynamic(id);
         let (level, before) = match name {
             "" => (Level::AllBrokers, stored.all),
-            _ => (Level::OneBroker, stored.own),
+            _ => (Level::OneBroker, stored.per_broker),
         };
         let mut after = dynamic::fit(level, before);
         for (name, value) in alteration.changed(&after)? {
@@ -371,7 +371,7 @@ impl Receiver<'_> {
                 ..stored
             },
             Level::OneBroker => Dynamic {
-                own: &after,
+                per_broker: &after,
                 ..stored
             },
         };
@@ -393,7 +393,7 @@ impl Receiver<'_> {
         Ok(Remaining::Decision)
     }
 
-    fn check_loggers(self, alteration: &Alteration) -> Result<Remaining, Refusal> {
+    fn check_loggers(self, alteration: &Alteration) -> Result<Remaining, ApiError> {
         let (id, name) = (self.file.node_id(), &alteration.resource.name);
         match name.parse::<i32>() {
             Ok(requested) if requested == id => {}
@@ -410,7 +410,7 @@ impl Receiver<'_> {
             return Ok(Remaining::Nothing);
         };
         Err(match Operation::from_id(change.operation) {
-            Some(Operation::Set | Operation::Delete) => Refusal::new(
+            Some(Operation::Set | Operation::Delete) => ApiError::new(
                 ErrorCode::INVALID_CONFIG,
                 format!("Logger {} does not exist!", change.name),
             ),

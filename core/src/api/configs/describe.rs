@@ -38,7 +38,7 @@ const SYNONYMS: [&[&str]; 4] = [
     &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
 ];
 
-/// What may be set for one mechanism of a listener: `listener.name.NAME.MECHANISM.PROPERTY`.
+/// The properties that may be set for one mechanism of a listener: `listener.name.NAME.MECHANISM.PROPERTY`.
 const OF_MECHANISMS: [&str; 5] = [
     "sasl.jaas.config",
     "sasl.login.callback.handler.class",
@@ -57,7 +57,10 @@ pub fn request_error(request: &DescribeConfigsRequest) -> Option<&'static str> {
         Resource::CLIENT_METRICS,
         Resource::GROUP,
     ];
-    let mut kinds = request.resources.iter().map(|own| own.resource_type);
+    let mut kinds = request
+        .resources
+        .iter()
+        .map(|resource| resource.resource_type);
     kinds
         .any(|kind| !known.contains(&kind))
         .then_some(INVALID_REQUEST_TEXT)
@@ -121,7 +124,7 @@ struct Describe<'a> {
     /// The same with dynamic properties over it.
     effective: Config,
     /// The valid dynamic properties of this broker, and of all brokers.
-    own: Properties,
+    per_broker: Properties,
     cluster: Properties,
     include_synonyms: bool,
     include_documentation: bool,
@@ -142,7 +145,7 @@ impl<'a> Describe<'a> {
             node_id: config.node_id(),
             file: config,
             effective: config.overlaid(stored),
-            own: dynamic::fit(dynamic::Level::OneBroker, stored.own),
+            per_broker: dynamic::fit(dynamic::Level::OneBroker, stored.per_broker),
             cluster: dynamic::fit(dynamic::Level::AllBrokers, stored.all),
             include_synonyms: request.include_synonyms,
             include_documentation: request.include_documentation,
@@ -152,15 +155,15 @@ impl<'a> Describe<'a> {
     fn resource(&self, resource: &DescribeConfigsResource) -> Outcome {
         let keys = resource.configuration_keys.as_deref().unwrap_or_default();
         let keys: BTreeSet<&str> = keys.iter().map(Str::as_str).collect();
-        let wanted = |name: &str| keys.is_empty() || keys.contains(name);
+        let is_requested = |name: &str| keys.is_empty() || keys.contains(name);
         let name = resource.resource_name.as_str();
         let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
         match resource.resource_type {
-            Resource::TOPIC => self.topic(&resource.resource_name, wanted),
-            Resource::BROKER if name.is_empty() => Ok(self.all_brokers(wanted)),
+            Resource::TOPIC => self.topic(&resource.resource_name, is_requested),
+            Resource::BROKER if name.is_empty() => Ok(self.all_brokers(is_requested)),
             Resource::BROKER => {
                 self.check_broker(name, "or empty string, but received")?;
-                Ok(self.broker(wanted))
+                Ok(self.broker(is_requested))
             }
             Resource::BROKER_LOGGER if name.is_empty() => invalid("Broker id must not be empty"),
             Resource::BROKER_LOGGER => {
@@ -174,10 +177,10 @@ impl<'a> Describe<'a> {
                 resource,
                 &table::CLIENT_METRICS,
                 CLIENT_METRICS_SOURCE,
-                wanted,
+                is_requested,
             )),
             _ if name.is_empty() => invalid("Group name must not be empty"),
-            _ => Ok(self.keyed(resource, &table::GROUP, GROUP_SOURCE, wanted)),
+            _ => Ok(self.keyed(resource, &table::GROUP, GROUP_SOURCE, is_requested)),
         }
     }
 
@@ -200,17 +203,19 @@ impl<'a> Describe<'a> {
         ))
     }
 
-    fn topic(&self, name: &Str, wanted: impl Fn(&str) -> bool) -> Outcome {
+    fn topic(&self, name: &Str, is_requested: impl Fn(&str) -> bool) -> Outcome {
         check_topic_name(name).map_err(|why| (ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
         if self.image.topics.id(name).is_none() {
             return Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, String::new()));
         }
-        let own = self.image.config(&Resource::topic(name.clone()));
+        let overrides = self.image.config(&Resource::topic(name.clone()));
         let shown = table::TOPIC
             .iter()
-            .filter(|row| row.update != Update::Internal || own.contains_key(row.name));
-        let configs = shown.filter(|row| wanted(row.name)).map(|row| {
-            let set = own.get(row.name).and_then(|text| row.parse(text).ok());
+            .filter(|row| row.update != Update::Internal || overrides.contains_key(row.name));
+        let configs = shown.filter(|row| is_requested(row.name)).map(|row| {
+            let set = overrides
+                .get(row.name)
+                .and_then(|text| row.parse(text).ok());
             let is_set = set.is_some();
             let value = set
                 .unwrap_or_else(|| inherited(&self.effective, row))
@@ -236,18 +241,23 @@ impl<'a> Describe<'a> {
     }
 
     /// Every property of this broker, including unknown ones that are set.
-    fn broker(&self, wanted: impl Fn(&str) -> bool) -> Vec<DescribeConfigsResourceResult> {
+    fn broker(&self, is_requested: impl Fn(&str) -> bool) -> Vec<DescribeConfigsResourceResult> {
         let mut configs = BTreeMap::new();
         for row in table::BROKER
             .iter()
-            .filter(|row| row.update != Update::Internal && wanted(row.name))
+            .filter(|row| row.update != Update::Internal && is_requested(row.name))
             // Properties that Kafka does not have are listed only if they are set.
             .filter(|row| !row.name.starts_with("trialog."))
         {
             let value = self.effective.value(row.name).text();
             configs.insert(row.name, self.broker_entry(row.name, value, |_| true));
         }
-        for (name, text) in self.effective.set().iter().filter(|(name, _)| wanted(name)) {
+        for (name, text) in self
+            .effective
+            .set()
+            .iter()
+            .filter(|(name, _)| is_requested(name))
+        {
             configs
                 .entry(name)
                 .or_insert_with(|| self.broker_entry(name, Some(text.clone()), |_| true));
@@ -256,9 +266,12 @@ impl<'a> Describe<'a> {
     }
 
     /// The dynamic properties of all brokers.
-    fn all_brokers(&self, wanted: impl Fn(&str) -> bool) -> Vec<DescribeConfigsResourceResult> {
+    fn all_brokers(
+        &self,
+        is_requested: impl Fn(&str) -> bool,
+    ) -> Vec<DescribeConfigsResourceResult> {
         let dynamic = |level: &Level| level.source == Source::DynamicDefaultBroker as i8;
-        let set = self.cluster.iter().filter(|(name, _)| wanted(name));
+        let set = self.cluster.iter().filter(|(name, _)| is_requested(name));
         set.map(|(name, text)| self.broker_entry(name, Some(text.clone()), dynamic))
             .collect()
     }
@@ -285,17 +298,19 @@ impl<'a> Describe<'a> {
         resource: &DescribeConfigsResource,
         rows: &[Property],
         source: i8,
-        wanted: impl Fn(&str) -> bool,
+        is_requested: impl Fn(&str) -> bool,
     ) -> Vec<DescribeConfigsResourceResult> {
-        let own = self.image.config(&Resource {
+        let overrides = self.image.config(&Resource {
             kind: resource.resource_type,
             name: resource.resource_name.clone(),
         });
         let shown = rows
             .iter()
-            .filter(|row| row.update != Update::Internal || own.contains_key(row.name));
-        let configs = shown.filter(|row| wanted(row.name)).map(|row| {
-            let set = own.get(row.name).and_then(|text| row.parse(text).ok());
+            .filter(|row| row.update != Update::Internal || overrides.contains_key(row.name));
+        let configs = shown.filter(|row| is_requested(row.name)).map(|row| {
+            let set = overrides
+                .get(row.name)
+                .and_then(|text| row.parse(text).ok());
             let is_set = set.is_some();
             let value = set
                 .unwrap_or_else(|| inherited(&self.effective, row))
@@ -337,7 +352,7 @@ impl<'a> Describe<'a> {
         let names: Vec<&str> = group.map_or_else(alone, |group| group.to_vec());
         let mut levels = Vec::new();
         for (properties, source) in [
-            (&self.own, Source::DynamicBroker),
+            (&self.per_broker, Source::DynamicBroker),
             (&self.cluster, Source::DynamicDefaultBroker),
             (self.file.set(), Source::StaticBroker),
         ] {
@@ -420,7 +435,7 @@ fn of_listener(name: &str) -> Option<&str> {
     let (_, property) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let of_mechanism = OF_MECHANISMS
         .into_iter()
-        .find(|own| property.ends_with(own));
+        .find(|suffix| property.ends_with(suffix));
     Some(of_mechanism.unwrap_or(property))
 }
 
@@ -660,7 +675,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_subscriptions_have_their_own_properties() {
+    fn groups_and_subscriptions_have_separate_properties() {
         let image = image(&[
             (Resource::GROUP, "g", "consumer.session.timeout.ms", "46000"),
             (Resource::GROUP, "h", "streams.num.warmup.replicas", "3"),

@@ -32,8 +32,8 @@ pub fn handle(
     let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for ((entity, key), value) in &image.quotas {
         let matching = entity.iter().filter(|(kind, name)| {
-            let wanted = filter.get(kind.as_str());
-            wanted.is_some_and(|wanted| wanted.is_none_or(|wanted| wanted == name))
+            let pattern = filter.get(kind.as_str());
+            pattern.is_some_and(|pattern| pattern.is_none_or(|pattern| pattern == name))
         });
         if matching.count() == filter.len() && (!request.strict || entity.len() == filter.len()) {
             found.entry(entity).or_default().push(ValueData {
@@ -64,7 +64,7 @@ fn filter(request: &DescribeClientQuotasRequest) -> Result<Filter<'_>, (ErrorCod
             let message = format!("Unknown quota entity type {kind}");
             return Err((ErrorCode::UNSUPPORTED_VERSION, message));
         }
-        let wanted = match (component.match_type, name) {
+        let pattern = match (component.match_type, name) {
             (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT, None) => Some(name),
             (MATCH_ANY, None) => None,
             (number, Some(_)) => return invalid(format!("Match type {number} takes no name.")),
@@ -72,7 +72,7 @@ fn filter(request: &DescribeClientQuotasRequest) -> Result<Filter<'_>, (ErrorCod
                 return invalid(format!("Match type {number} is unknown or needs a name."));
             }
         };
-        filter.insert(kind, wanted);
+        filter.insert(kind, pattern);
     }
     if filter.contains_key(IP) && filter.len() > 1 {
         return invalid("A filter cannot combine ip with user or client-id.".to_owned());

@@ -20,17 +20,17 @@ pub fn handle(
     version: i16,
     image: &Image,
 ) -> ListConfigResourcesResponse {
-    let wanted: &[i8] = match &request.resource_types[..] {
+    let requested: &[i8] = match &request.resource_types[..] {
         _ if version == 0 => &[Resource::CLIENT_METRICS],
         [] => &TYPES,
         named => named,
     };
     let mut response = ListConfigResourcesResponse::default();
-    if wanted.iter().any(|kind| !TYPES.contains(kind)) {
+    if requested.iter().any(|kind| !TYPES.contains(kind)) {
         response.error_code = ErrorCode::UNSUPPORTED_VERSION;
         return response;
     }
-    for resource_type in TYPES.into_iter().filter(|kind| wanted.contains(kind)) {
+    for resource_type in TYPES.into_iter().filter(|kind| requested.contains(kind)) {
         let resource = |resource_name| ConfigResource {
             resource_name,
             resource_type,

@@ -107,7 +107,7 @@ impl Throttles {
     }
 }
 
-/// What `consumer_byte_rate` allows a Fetch.
+/// The allowance of a Fetch under `consumer_byte_rate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchAllowance {
     /// At most this many bytes, but at least one batch.

@@ -72,14 +72,14 @@ impl GroupRequests {
                 request: ctx.id,
                 part,
             };
-            let origin = group::Asked {
+            let origin = group::RequestContext {
                 waiter,
                 version: ctx.version,
                 client_id: ctx.client.id.clone(),
                 client_host: client_host.clone(),
                 user: ctx.client.principal.0.clone(),
             };
-            groups.ask(cx, logs, (partition, waiter), origin, request);
+            groups.submit(cx, logs, (partition, waiter), origin, request);
         }
         let parts = vec![None; missing];
         self.0.insert(
@@ -102,7 +102,7 @@ impl GroupRequests {
         groups: &mut Coordinator<Groups>,
     ) -> bool {
         let mut progressed = false;
-        while let Some((waiter, response)) = groups.next_answer() {
+        while let Some((waiter, response)) = groups.next_response() {
             progressed = true;
             let Some(request) = self.0.get_mut(&waiter.request) else {
                 continue;

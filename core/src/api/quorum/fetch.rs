@@ -11,7 +11,7 @@ use crate::api::delayed::{Delayed, millis};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::io::Cx;
 use crate::log::{LogStore, ReadError, ReadId, Records};
-use crate::quorum::{Fetched, Quorum};
+use crate::quorum::{FetchOutcome, Quorum};
 use crate::time::Instant;
 use crate::wire::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use crate::wire::{
@@ -89,13 +89,13 @@ impl MetadataFetches {
         fetch.leader = leader_endpoints!(NodeEndpoint, 17, quorum, fetch.ctx);
         let (id, deadline) = (fetch.ctx.id, fetch.deadline);
         match quorum.on_fetch(cx, store, &fetch.request) {
-            Fetched::Nothing(_) if cx.now.mono < deadline => {
+            FetchOutcome::Empty(_) if cx.now.mono < deadline => {
                 self.waiting.insert(id, fetch, Some(deadline))
             }
-            Fetched::Told(partition) | Fetched::Nothing(partition) => {
+            FetchOutcome::Ready(partition) | FetchOutcome::Empty(partition) => {
                 fetch.respond(cx, conns, *partition)
             }
-            Fetched::Reading(read, partition) => {
+            FetchOutcome::Reading(read, partition) => {
                 self.reading.insert(read, (fetch, partition));
             }
         }
@@ -109,7 +109,7 @@ impl MetadataFetches {
         quorum: &mut Quorum,
         store: &mut LogStore,
     ) {
-        let state = quorum.news();
+        let state = quorum.fetch_state();
         if self.seen.replace(state) != Some(state) {
             for fetch in self.waiting.take_all() {
                 self.read(cx, conns, quorum, store, fetch);
@@ -210,7 +210,7 @@ fn snapshot_response(
 ) -> FetchSnapshotResponse {
     FetchSnapshotResponse {
         node_endpoints: leader_endpoints!(fetch_snapshot_response::NodeEndpoint, 1, quorum, ctx),
-        ..quorum.snapshot_piece(request, file)
+        ..quorum.snapshot_response(request, file)
     }
 }
 

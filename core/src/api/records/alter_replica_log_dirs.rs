@@ -34,7 +34,11 @@ pub fn respond(
 ) -> AlterReplicaLogDirsResponse {
     let mut topics: BTreeMap<&Str, BTreeMap<i32, &str>> = BTreeMap::new();
     for dir in &request.dirs {
-        for topic in dir.topics.iter().filter(|own| !own.partitions.is_empty()) {
+        for topic in dir
+            .topics
+            .iter()
+            .filter(|topic| !topic.partitions.is_empty())
+        {
             let partitions = topic.partitions.iter().map(|index| (*index, &*dir.path));
             topics.entry(&topic.name).or_default().extend(partitions);
         }
@@ -91,7 +95,7 @@ fn alter(
     if view.offline.is_some() || (view.dir != dir && logs.store.is_repairing(log)) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
-    // After a crash, only the directory id in the metadata tells the moved log from its original.
+    // After a crash, only the directory id in the metadata distinguishes the moved log from its original.
     let broker = logs.image.brokers.get(&logs.config.node_id());
     if view.dir != dir && broker.is_none_or(|broker| broker.log_dirs.is_empty()) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);

@@ -55,11 +55,11 @@ impl Deletions {
     ) {
         let mut targets = Vec::new();
         for topic in &request.topics {
-            for wanted in &topic.partitions {
-                if let Ok(log) = logs.log_of(&topic.name, PartitionIndex(wanted.partition_index))
+            for requested in &topic.partitions {
+                if let Ok(log) = logs.log_of(&topic.name, PartitionIndex(requested.partition_index))
                     && let Some(partition) = logs.partitions.of(log)
-                    && (wanted.offset == HIGH_WATERMARK
-                        || wanted.offset > partition.high_watermark().0)
+                    && (requested.offset == HIGH_WATERMARK
+                        || requested.offset > partition.high_watermark().0)
                 {
                     targets.push(log);
                 }
@@ -148,7 +148,7 @@ impl Deletions {
         let Some(partition) = logs.partitions.of_mut(log) else {
             return;
         };
-        let mut waiting = partition.deleted(logs.image, cx.mutants);
+        let mut waiting = partition.take_deleted(logs.image, cx.mutants);
         if waiting.len() > 1 && cx.mutants.has(Mutant::WakeOneDeletion) {
             waiting.truncate(1);
         }

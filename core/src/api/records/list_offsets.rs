@@ -341,9 +341,12 @@ fn list_offset(
     version: i16,
     (isolation, replica_id): (Isolation, i32),
     topic: &Str,
-    wanted: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
 ) -> Result<Found, ErrorCode> {
-    let (index, timestamp) = (PartitionIndex(wanted.partition_index), wanted.timestamp);
+    let (index, timestamp) = (
+        PartitionIndex(requested.partition_index),
+        requested.timestamp,
+    );
     let special = SINCE.iter().find(|(special, _)| *special == timestamp);
     if timestamp < 0 && special.is_none_or(|(_, since)| version < *since) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -352,7 +355,7 @@ fn list_offset(
     let Some(partition) = logs.partitions.of(log) else {
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     };
-    let epoch = epoch_of(wanted);
+    let epoch = epoch_of(requested);
     match replica_id {
         DEBUGGING_CONSUMER => partition.readable(epoch)?,
         _ => partition.usable(epoch)?,

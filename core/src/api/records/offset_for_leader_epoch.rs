@@ -12,10 +12,10 @@ pub fn handle(
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = PartitionIndex(partition.partition);
-            let known = LeaderEpoch(partition.current_leader_epoch);
-            let known = (known != LeaderEpoch::NONE).then_some(known);
-            let wanted = LeaderEpoch(partition.leader_epoch);
-            let found = epoch_end(logs, &topic.topic, index, known, wanted);
+            let current = LeaderEpoch(partition.current_leader_epoch);
+            let current = (current != LeaderEpoch::NONE).then_some(current);
+            let requested = LeaderEpoch(partition.leader_epoch);
+            let found = epoch_end(logs, &topic.topic, index, current, requested);
             EpochEndOffset {
                 partition: index.0,
                 ..found.unwrap_or_else(|error_code| EpochEndOffset {
@@ -40,14 +40,14 @@ fn epoch_end(
     logs: &LocalLogs,
     topic: &Str,
     index: PartitionIndex,
-    known: Option<LeaderEpoch>,
-    wanted: LeaderEpoch,
+    current: Option<LeaderEpoch>,
+    requested: LeaderEpoch,
 ) -> Result<EpochEndOffset, ErrorCode> {
     let log = logs.log_of(topic, index)?;
     let partition = logs.partitions.of(log);
     let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    partition.usable(known)?;
-    let (epoch, end) = logs.store.epoch_end_offset(log, wanted);
+    partition.usable(current)?;
+    let (epoch, end) = logs.store.epoch_end_offset(log, requested);
     Ok(EpochEndOffset {
         leader_epoch: epoch.0,
         end_offset: end.0,

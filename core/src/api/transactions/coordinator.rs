@@ -49,7 +49,7 @@ impl TransactionRequests {
         let mut parts = Vec::new();
         for part in split.parts {
             let request = match part {
-                Part::Ask(request) => request,
+                Part::Pending(request) => request,
                 Part::Done(response) => {
                     parts.push(Some(response));
                     continue;
@@ -76,7 +76,7 @@ impl TransactionRequests {
                 } else {
                     let spare = None;
                     let sender = Sender { waiter, spare };
-                    coordinator.ask(cx, logs, (index, waiter), sender, request.clone());
+                    coordinator.submit(cx, logs, (index, waiter), sender, request.clone());
                 }
             }
         }
@@ -105,11 +105,11 @@ impl TransactionRequests {
         if let Some((index, request)) = self.awaiting_id.remove(&waiter) {
             let epoch = self.first_epoch;
             let spare = id.map(|id| Producer { id, epoch });
-            coordinator.ask(cx, logs, (index, waiter), Sender { waiter, spare }, request);
+            coordinator.submit(cx, logs, (index, waiter), Sender { waiter, spare }, request);
         }
     }
 
-    /// Takes a response of the coordinator. Ignores one that is for somebody else.
+    /// Takes a response of the coordinator. Ignores one that is for another handler.
     pub fn on_response(
         &mut self,
         cx: &mut Cx,
@@ -141,8 +141,8 @@ impl TransactionRequests {
     }
 }
 
-/// False once the image has another leader, even before the local replica has heard of it. A coordinator thus never adds a partition that
-/// is newer than the election of its successor, who would take it for deleted.
+/// False once the image has another leader, even before the local replica has applied that. A coordinator thus never adds a partition that is
+/// newer than the election of its successor, which would treat it as deleted.
 fn is_current(
     logs: &LocalLogs,
     coordinator: &Coordinator<Transactions>,

@@ -41,7 +41,7 @@ pub struct ProducerIds {
     retry_at: Instant,
 }
 
-/// Who waits for an id.
+/// A waiter for a producer id.
 #[derive(Clone, Debug)]
 enum Claim {
     /// A request and its validation result. Only a mutant lets an invalid one wait.

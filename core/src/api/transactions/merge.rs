@@ -57,7 +57,7 @@ pub(super) fn respond(
             };
             conns.respond(cx, ctx, &response);
         }
-        // The request is empty, or rejected as a whole.
+        // The request is empty, or rejected entirely.
         Shape::AddPartitions(named) if named.is_empty() => {
             let response = AddPartitionsToTxnResponse {
                 error_code: producer_of(parts.next()).0,

@@ -34,7 +34,7 @@ pub struct Split {
 
 pub(super) enum Part {
     /// For the coordinator of its transactional id, or for all partitions that this broker leads if it has none.
-    Ask(Request),
+    Pending(Request),
     /// Decided without the coordinator.
     Done(Response),
 }
@@ -67,9 +67,9 @@ pub fn is_valid_id(id: &str) -> bool {
     !id.is_empty() && i16::try_from(id.len()).is_ok()
 }
 
-fn ask(request: Request) -> Part {
+fn to_part(request: Request) -> Part {
     match request.transactional_id().is_none_or(|id| is_valid_id(id)) {
-        true => Part::Ask(request),
+        true => Part::Pending(request),
         false => Part::Done(Err(ErrorCode::INVALID_REQUEST)),
     }
 }
@@ -82,7 +82,7 @@ pub fn init_producer_id(request: InitProducerIdRequest) -> Split {
         expected: (request.producer_id != -1).then_some(expected),
     };
     let id = request.transactional_id.unwrap_or_default();
-    Split::single(Shape::InitProducerId, ask(Request::Write(id, write)))
+    Split::single(Shape::InitProducerId, to_part(Request::Write(id, write)))
 }
 
 pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &Image) -> Split {
@@ -121,8 +121,8 @@ pub fn add_partitions(request: AddPartitionsToTxnRequest, version: i16, image: &
         named.push((id.clone(), partitions.clone()));
         parts.push(match check_partitions(&partitions, from_broker, image) {
             Err(rejected) => Part::Done(Ok(Reply::Rejected(rejected))),
-            Ok(()) if transaction.verify_only => ask(Request::Verify(id, producer, partitions)),
-            Ok(()) => ask(Request::Write(
+            Ok(()) if transaction.verify_only => to_part(Request::Verify(id, producer, partitions)),
+            Ok(()) => to_part(Request::Write(
                 id,
                 Write::Add {
                     producer,
@@ -191,7 +191,7 @@ pub fn add_offsets(
         bumps_epoch: false,
     };
     let request = Request::Write(request.transactional_id, write);
-    Split::single(Shape::AddOffsets, ask(request))
+    Split::single(Shape::AddOffsets, to_part(request))
 }
 
 pub fn end(request: EndTxnRequest, version: i16) -> Split {
@@ -201,14 +201,14 @@ pub fn end(request: EndTxnRequest, version: i16) -> Split {
         bumps_epoch: version >= END_BUMPS_EPOCH_SINCE,
     };
     let request = Request::Write(request.transactional_id, write);
-    Split::single(Shape::EndTxn, ask(request))
+    Split::single(Shape::EndTxn, to_part(request))
 }
 
 pub fn describe(request: DescribeTransactionsRequest) -> Split {
     // An id is short and its description is not, so duplicates would amplify the request.
     let (mut ids, mut seen) = (request.transactional_ids, BTreeSet::new());
     ids.retain(|id| seen.insert(id.clone()));
-    let parts = ids.iter().map(|id| ask(Request::Describe(id.clone())));
+    let parts = ids.iter().map(|id| to_part(Request::Describe(id.clone())));
     Split {
         parts: parts.collect(),
         shape: Shape::Describe(ids),
@@ -231,7 +231,7 @@ pub fn list(request: ListTransactionsRequest) -> Split {
     let pattern = pattern.filter(|pattern| !pattern.is_empty());
     let compile = |text: Str| (text.len() <= 4096).then(|| compile_expression(&text).ok())?;
     let (part, pattern) = match pattern.map(|text| compile(text).ok_or(())).transpose() {
-        Ok(pattern) => (Part::Ask(Request::List(filter)), pattern),
+        Ok(pattern) => (Part::Pending(Request::List(filter)), pattern),
         Err(()) => (Part::Done(Err(ErrorCode::INVALID_REGULAR_EXPRESSION)), None),
     };
     let shape = Shape::List {

@@ -66,7 +66,7 @@ impl OffsetVerifications {
         self.admit(cx, conns, logs, verifier, commit)
     }
 
-    /// Takes the result of a verification. Ignores one that is for somebody else.
+    /// Takes the result of a verification. Ignores one that is for another handler.
     pub fn on_verified(
         &mut self,
         cx: &mut Cx,

@@ -16,7 +16,7 @@ use crate::group::Groups;
 use crate::ids::{LogId, Offset, PartitionIndex, ProducerId, RequestId};
 use crate::io::Cx;
 use crate::log::Origin;
-use crate::partition::append::{Refusal, append};
+use crate::partition::append::{AppendRejection, append};
 use crate::partition::{Acks, LocalLogs, Waiter};
 use crate::situation::Situation;
 use crate::time::{Instant, WallMs};
@@ -210,9 +210,9 @@ pub fn write_marker(
         Ok(batch),
     );
     let appended = appended.map_err(|error| match error {
-        Refusal::Unusable(error) | Refusal::Batch(error) => error,
-        Refusal::TooFewReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
-        Refusal::Log(error) => ErrorCode(error.code()),
+        AppendRejection::Unusable(error) | AppendRejection::Batch(error) => error,
+        AppendRejection::TooFewReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
+        AppendRejection::Log(error) => ErrorCode(error.code()),
     })?;
     let end = appended.last.next();
     let (producer, commit) = (ProducerId(marker.producer_id), marker.transaction_result);

@@ -1,10 +1,10 @@
-//! Properties that change, and those that may not.
+//! Valid and invalid property changes.
 
 use super::*;
 
-type Asked<'a> = &'a [(&'a str, Operation, &'a str)];
+type Changes<'a> = &'a [(&'a str, Operation, &'a str)];
 
-fn alteration(kind: i8, name: &str, changes: Asked) -> Alteration {
+fn alteration(kind: i8, name: &str, changes: Changes) -> Alteration {
     let changes = changes.iter().map(|(name, operation, value)| Change {
         name: Str::from((*name).to_owned()),
         operation: *operation as i8,
@@ -21,7 +21,7 @@ fn alteration(kind: i8, name: &str, changes: Asked) -> Alteration {
 }
 
 impl World {
-    /// Alters one resource; how many records that took.
+    /// Alters one resource, and returns the number of records.
     fn alter(&mut self, alteration: &Alteration) -> Result<usize, (ErrorCode, String)> {
         let outcome =
             self.controller
@@ -31,15 +31,16 @@ impl World {
         self.check();
         match outcome.response.as_slice() {
             [Ok(())] => Ok(records),
-            [Err(refusal)] => Err((refusal.code, refusal.message.clone().unwrap_or_default())),
+            [Err(error)] => Err((error.code, error.message.clone().unwrap_or_default())),
             other => panic!("{other:?}"),
         }
     }
 
     fn set_of(&self, kind: i8, name: &'static str) -> Vec<(&str, &str)> {
         let name = name.into();
-        let own = self.committed.config(&Resource { kind, name }).iter();
-        own.map(|(name, value)| (name.as_str(), value.as_str()))
+        let properties = self.committed.config(&Resource { kind, name }).iter();
+        properties
+            .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect()
     }
 }
@@ -50,7 +51,7 @@ fn lists_grow_and_shrink_from_their_default() {
     let mut world = World::started(&[]);
     world.create(vec![topic("t", 1)]);
     const POLICY: &str = "cleanup.policy";
-    let steps: [(Asked, usize, &[(&str, &str)]); 9] = [
+    let steps: [(Changes, usize, &[(&str, &str)]); 9] = [
         (
             &[(POLICY, Append, "compact")],
             1,
@@ -77,15 +78,15 @@ fn lists_grow_and_shrink_from_their_default() {
         ),
         (&[(POLICY, Delete, "")], 0, &[("retention.ms", "5")]),
     ];
-    for (asked, records, expected) in steps {
-        let altered = world.alter(&alteration(Resource::TOPIC, "t", asked));
-        assert_eq!(altered, Ok(records), "{asked:?}");
-        assert_eq!(world.set_of(Resource::TOPIC, "t"), expected, "{asked:?}");
+    for (changes, records, expected) in steps {
+        let altered = world.alter(&alteration(Resource::TOPIC, "t", changes));
+        assert_eq!(altered, Ok(records), "{changes:?}");
+        assert_eq!(world.set_of(Resource::TOPIC, "t"), expected, "{changes:?}");
     }
 }
 
 #[test]
-fn what_is_not_named_goes_when_everything_is_told() {
+fn alter_configs_resets_the_unlisted_properties() {
     use Operation::Set;
     let mut world = World::started(&[]);
     world.create(vec![topic("t", 1)]);
@@ -103,9 +104,9 @@ fn what_is_not_named_goes_when_everything_is_told() {
     assert_eq!(world.set_of(Resource::TOPIC, "t"), []);
 }
 
-/// KAFKA-14136: a broker reads its key stores again when it is told of them again.
+/// KAFKA-14136: a broker reloads its key stores when their properties are set again, even to the same values.
 #[test]
-fn a_broker_is_told_again_what_it_knows() {
+fn an_unchanged_broker_property_is_written_again() {
     let mut world = World::started(&[]);
     let retention = [("log.retention.ms", Operation::Set, "5")];
     let retention = alteration(Resource::BROKER, "", &retention);
@@ -114,19 +115,19 @@ fn a_broker_is_told_again_what_it_knows() {
 }
 
 #[test]
-fn what_may_not_be_is_refused_as_by_kafka() {
+fn invalid_changes_are_rejected_as_in_kafka() {
     use Operation::{Append, Set, Subtract};
     let mut world = World::started(&[("group.consumer.max.session.timeout.ms", "50000")]);
     world.create(vec![topic("t", 1)]);
-    // What holds for a topic that sets nothing is part of what must fit.
+    // Validation includes the defaults that a topic inherits.
     let lag = [("log.cleaner.max.compaction.lag.ms", Set, "4")];
     assert_eq!(world.alter(&alteration(Resource::BROKER, "", &lag)), Ok(1));
     let long = "x".repeat(32_768);
     let (topics, brokers) = (Resource::TOPIC, Resource::BROKER);
     let (metrics, groups) = (Resource::CLIENT_METRICS, Resource::GROUP);
     let (malformed, invalid) = (ErrorCode::INVALID_REQUEST, ErrorCode::INVALID_CONFIG);
-    let retention: Asked = &[("retention.ms", Set, "5")];
-    let cases: &[(i8, &str, Asked, ErrorCode, &str)] = &[
+    let retention: Changes = &[("retention.ms", Set, "5")];
+    let cases: &[(i8, &str, Changes, ErrorCode, &str)] = &[
         (
             topics,
             "none",
@@ -283,16 +284,16 @@ fn what_may_not_be_is_refused_as_by_kafka() {
             "Invalid value by_duration:1h for configuration share.auto.offset.reset: The value must be either 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
         ),
     ];
-    for (kind, name, asked, code, message) in cases {
-        let refused = world.alter(&alteration(*kind, name, asked));
-        assert_eq!(refused, Err((*code, (*message).to_owned())));
+    for (kind, name, changes, code, message) in cases {
+        let rejected = world.alter(&alteration(*kind, name, changes));
+        assert_eq!(rejected, Err((*code, (*message).to_owned())));
     }
     for (kind, name) in [(topics, "t"), (metrics, "m"), (groups, "g")] {
         assert_eq!(world.set_of(kind, name), [], "all or nothing");
     }
-    let good: Asked = &[("consumer.session.timeout.ms", Set, "50000")];
+    let good: Changes = &[("consumer.session.timeout.ms", Set, "50000")];
     assert_eq!(world.alter(&alteration(groups, "g", good)), Ok(1));
-    let good: Asked = &[
+    let good: Changes = &[
         ("match", Set, "client_id=a.*,client_source_port=1"),
         ("interval.ms", Set, "100"),
     ];
@@ -308,9 +309,9 @@ fn a_session_is_longer_than_a_heartbeat() {
     ];
     let mut world = World::started(&bounds);
     let short = [("consumer.session.timeout.ms", Set, "5000")];
-    let refused = world.alter(&alteration(Resource::GROUP, "g", &short));
+    let rejected = world.alter(&alteration(Resource::GROUP, "g", &short));
     let why = "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms";
-    assert_eq!(refused, Err((ErrorCode::INVALID_CONFIG, why.to_owned())));
+    assert_eq!(rejected, Err((ErrorCode::INVALID_CONFIG, why.to_owned())));
 }
 
 #[test]
@@ -337,13 +338,13 @@ fn directories_are_cordoned_by_their_broker_alone() {
 }
 
 #[test]
-fn what_is_too_much_for_a_batch_or_only_tried_changes_nothing() {
+fn oversized_and_validate_only_requests_change_nothing() {
     let mut world = World::started(&[]);
     world.create(vec![topic("t", 1)]);
     let before = world.controller.image.clone();
     let group = |nth: usize| {
-        let asked = [("consumer.session.timeout.ms", Operation::Set, "46000")];
-        alteration(Resource::GROUP, &nth.to_string(), &asked)
+        let changes = [("consumer.session.timeout.ms", Operation::Set, "46000")];
+        alteration(Resource::GROUP, &nth.to_string(), &changes)
     };
     let many: Vec<_> = (0..10_001).map(group).collect();
     let many: Vec<&_> = many.iter().collect();
@@ -351,14 +352,14 @@ fn what_is_too_much_for_a_batch_or_only_tried_changes_nothing() {
         .controller
         .alter_configs(&many, true, false, &mut Mutants::default());
     assert!(outcome.records.is_empty());
-    let refused = outcome.response.iter();
-    let mut codes = refused.map(|result| result.as_ref().map_err(|refusal| refusal.code));
+    let rejected = outcome.response.iter();
+    let mut codes = rejected.map(|result| result.as_ref().map_err(|error| error.code));
     assert!(codes.all(|code| code == Err(ErrorCode::POLICY_VIOLATION)));
     // Few, but with 11 MB of values.
     let long = "a=b".repeat(10_000);
     let subscription = |nth: usize| {
-        let asked = [("metrics", Operation::Set, long.as_str())];
-        alteration(Resource::CLIENT_METRICS, &nth.to_string(), &asked)
+        let changes = [("metrics", Operation::Set, long.as_str())];
+        alteration(Resource::CLIENT_METRICS, &nth.to_string(), &changes)
     };
     let heavy: Vec<_> = (0..360).map(subscription).collect();
     let heavy: Vec<&_> = heavy.iter().collect();

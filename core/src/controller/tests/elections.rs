@@ -1,4 +1,4 @@
-//! Elections that somebody asks for, or allows: of the preferred leader, and of a replica that lacks records.
+//! Preferred and unclean elections, on request or by configuration.
 
 use super::*;
 use crate::mutant::Mutant;
@@ -9,7 +9,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 impl World {
-    /// Asks for an election of partition 0 of `t`.
+    /// Requests an election for partition 0 of `t`.
     fn elect(&mut self, election_type: i8) -> ErrorCode {
         let named = TopicPartitions {
             topic: "t".into(),
@@ -38,7 +38,7 @@ impl World {
         let partitions = topics.flat_map(|topic| {
             let name = topic.topic.to_string();
             let partitions = topic.partition_result.into_iter();
-            partitions.map(move |own| (name.clone(), own.partition_id, own.error_code))
+            partitions.map(move |result| (name.clone(), result.partition_id, result.error_code))
         });
         partitions.collect()
     }
@@ -62,7 +62,7 @@ impl World {
         self.settle();
     }
 
-    /// 3 alone was in sync, and is gone.
+    /// Broker 3 was the only ISR member, and is fenced.
     fn without_the_last_member() -> World {
         let mut world = World::of_three(&[]);
         world.fence(&[1, 2]);
@@ -93,7 +93,7 @@ fn the_preferred_leader_leads_again_when_it_is_in_sync() {
 }
 
 #[test]
-fn an_operator_may_have_a_leader_at_any_price() {
+fn an_operator_can_force_an_unclean_election() {
     let mut world = World::without_the_last_member();
     assert_eq!(
         world.elect(PREFERRED),
@@ -111,7 +111,7 @@ fn an_operator_may_have_a_leader_at_any_price() {
 }
 
 #[test]
-fn a_topic_may_have_a_leader_at_any_price() {
+fn a_topic_can_enable_unclean_elections() {
     let mut world = World::without_the_last_member();
     world.allow_unclean("false");
     assert_eq!(world.state().0, -1);
@@ -119,7 +119,7 @@ fn a_topic_may_have_a_leader_at_any_price() {
     assert_eq!(world.state(), (1, vec![1]));
     world.fence(&[1]);
     assert_eq!(world.state(), (2, vec![2]), "at once");
-    // With a member of the ISR nobody else is asked.
+    // An available ISR member takes precedence over an unclean election.
     assert_eq!(world.alter_isr(&[2]), ErrorCode::NONE);
     world.fence(&[2]);
     world.join(2, 22);
@@ -132,24 +132,24 @@ fn an_election_outside_the_isr_is_a_bug() {
     world.controller.unfence(NodeId(1));
     let mutants = &mut Mutants::only(Mutant::ElectOutsideIsr);
     let next = world.committed.offset.next();
-    while let Some(records) = world.controller.go_on(next, mutants).expect("fine") {
+    while let Some(records) = world.controller.resume(next, mutants).expect("fine") {
         world.append(records);
     }
     assert_eq!((world.state(), mutants.mattered()), ((1, vec![1]), 1));
 }
 
 #[test]
-fn an_election_of_all_tells_those_that_needed_one() {
+fn an_election_of_all_reports_only_partitions_that_needed_one() {
     let mut world = World::of_three(&[]);
     world.assign("u", &[2, 1]);
     world.assign("v", &[3, 1]);
     world.fence(&[2, 3]);
     world.join(2, 12);
     world.assign("w", &[1, 2]);
-    let told = world.elect_all(PREFERRED, None);
+    let results = world.elect_all(PREFERRED, None);
     let absent = ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE;
     assert_eq!(
-        told,
+        results,
         [("u".to_owned(), 0, absent), ("v".to_owned(), 0, absent)]
     );
 
@@ -158,8 +158,8 @@ fn an_election_of_all_tells_those_that_needed_one() {
         partitions: vec![index],
         ..Default::default()
     };
-    let told = world.elect_all(PREFERRED, Some(vec![name("t", 1), name("x", 0)]));
-    let codes: Vec<ErrorCode> = told.into_iter().map(|(_, _, code)| code).collect();
+    let results = world.elect_all(PREFERRED, Some(vec![name("t", 1), name("x", 0)]));
+    let codes: Vec<ErrorCode> = results.into_iter().map(|(_, _, code)| code).collect();
     assert_eq!(codes, [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; 2]);
     assert_eq!(world.elect(7), ErrorCode::INVALID_REQUEST);
 }

@@ -1,4 +1,4 @@
-//! Eligible leader replicas (KIP-966): who may lead when nobody is in sync.
+//! Eligible leader replicas (KIP-966): the replicas that may lead when the ISR is empty.
 
 use super::*;
 use crate::mutant::Mutant;
@@ -35,13 +35,13 @@ impl World {
         self.check();
     }
 
-    /// Who leads, who is in sync, who is eligible.
+    /// The leader, the ISR and the ELR.
     fn all(&self) -> (i32, Vec<i32>, Vec<i32>) {
         let partition = self.partition();
         (partition.leader.0, partition.isr, partition.elr)
     }
 
-    fn set_minimum(&mut self, resource: Resource, value: Option<&str>) -> Result<(), Refusal> {
+    fn set_minimum(&mut self, resource: Resource, value: Option<&str>) -> Result<(), ApiError> {
         self.set_minimum_with(resource, value, &mut Mutants::default())
     }
 
@@ -50,7 +50,7 @@ impl World {
         resource: Resource,
         value: Option<&str>,
         mutants: &mut Mutants,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let change = Change {
             name: MINIMUM.into(),
             operation: Operation::Set as i8,
@@ -71,7 +71,7 @@ impl World {
 }
 
 #[test]
-fn who_leaves_the_isr_stays_eligible_while_the_rest_cannot_commit() {
+fn a_replica_stays_eligible_while_the_isr_is_below_the_minimum() {
     let mut world = World::with_elr("2");
     world.fence(&[3]);
     assert_eq!(
@@ -113,19 +113,19 @@ fn all_are_eligible_that_are_fenced_together() {
     assert_eq!(
         world.all(),
         (2, vec![2], vec![]),
-        "from now on 2 commits alone, and nobody else is eligible"
+        "from now on 2 commits alone, and no other replica is eligible"
     );
 }
 
 #[test]
-fn who_may_have_lost_records_is_not_eligible() {
+fn a_replica_that_may_have_lost_records_is_not_eligible() {
     let mut world = World::with_elr("2");
     world.fence(&[3]);
     world.fence(&[2]);
     assert_eq!(world.all(), (1, vec![1], vec![2]));
     world.return_with(2, 12, false);
     assert_eq!(world.all(), (1, vec![1], vec![]));
-    // The leader itself comes back from a crash: nobody is eligible. It led last, and so has the most.
+    // The leader itself returns from a crash, so no replica is eligible. As the last leader it has the most records.
     world.return_with(3, 13, false);
     world.register(1, 11, false);
     assert_eq!(world.all(), (-1, vec![], vec![]));
@@ -156,9 +156,9 @@ fn a_broker_that_lost_nothing_in_a_crash_stays_eligible() {
     assert_eq!(world.partition().leader_recovery_state, 0);
 }
 
-/// What a broker says when it registers decides.
+/// The previous broker epoch in the registration decides.
 #[test]
-fn a_registration_tells_whether_records_may_be_lost() {
+fn a_registration_shows_whether_records_may_be_lost() {
     for is_clean in [true, false] {
         let mut world = World::with_elr("2");
         world.fence(&[1, 2, 3]);
@@ -185,9 +185,9 @@ fn a_registration_tells_whether_records_may_be_lost() {
     }
 }
 
-/// A new disk takes the place of another one: the replicas there are copied anew. A partition with no other replica restarts empty.
+/// A new disk replaces another, and its replicas are replicated again. A partition with no other replica restarts empty.
 #[test]
-fn replicas_move_to_the_disk_that_took_the_place_of_their_own() {
+fn replicas_move_to_a_replacement_disk() {
     let mut world = World::with_elr("2");
     world.assign("s", &[3]);
     let new = Uuid([200; 16]);
@@ -261,7 +261,7 @@ fn a_crashed_replica_that_stays_eligible_is_a_bug() {
     world.controller.register(registration, false);
     let mutants = &mut Mutants::only(Mutant::TrustUncleanStart);
     let next = world.committed.offset.next();
-    while let Some(records) = world.controller.go_on(next, mutants).expect("fine") {
+    while let Some(records) = world.controller.resume(next, mutants).expect("fine") {
         world.append(records);
     }
     assert_eq!((world.all().2, mutants.mattered()), (vec![2, 3], 1));
@@ -269,7 +269,7 @@ fn a_crashed_replica_that_stays_eligible_is_a_bug() {
 
 /// ISR {1}, ELR {2}, minimum 2. With a minimum of 1 the leader commits alone: 2 must not lead after it.
 #[test]
-fn another_minimum_ends_who_was_eligible() {
+fn a_new_minimum_clears_the_elr() {
     let mut world = World::with_elr("2");
     world.fence(&[2, 3]);
     assert_eq!(world.all(), (1, vec![1], vec![2, 3]));
@@ -288,9 +288,9 @@ fn another_minimum_ends_who_was_eligible() {
     assert_eq!(mutants.mattered(), 1);
 }
 
-/// Nobody leads, so nobody commits: whoever was eligible has everything.
+/// Without a leader nothing is committed, so the eligible replicas still have all committed records.
 #[test]
-fn another_minimum_leaves_a_partition_without_leader_its_heirs() {
+fn a_new_minimum_keeps_the_elr_of_a_leaderless_partition() {
     let mut world = World::with_elr("2");
     world.fence(&[1, 2, 3]);
     assert_eq!(
@@ -303,7 +303,7 @@ fn another_minimum_leaves_a_partition_without_leader_its_heirs() {
 }
 
 #[test]
-fn all_brokers_go_by_one_minimum() {
+fn all_brokers_use_one_minimum() {
     let mut world = World::of_three(&[(MINIMUM, "2")]);
     assert_eq!(world.set_minimum(Resource::broker(2), Some("3")), Ok(()));
     world.set_elr(1);
@@ -314,8 +314,8 @@ fn all_brokers_go_by_one_minimum() {
         (Resource::broker(2), Some("1")),
         (Resource::all_brokers(), None),
     ] {
-        let refused = world.set_minimum(resource, value).expect_err("one minimum");
-        assert_eq!(refused.code, ErrorCode::INVALID_CONFIG);
+        let rejected = world.set_minimum(resource, value).expect_err("one minimum");
+        assert_eq!(rejected.code, ErrorCode::INVALID_CONFIG);
     }
     world.set_elr(0);
     assert_eq!(world.set_minimum(Resource::all_brokers(), None), Ok(()));
@@ -336,9 +336,9 @@ fn a_new_cluster_may_begin_with_eligible_leader_replicas() {
     );
 }
 
-/// A cluster that keeps them no more still elects those that it had, and keeps none after that.
+/// After the feature is disabled, an existing ELR is still elected from, but no new one is kept.
 #[test]
-fn heirs_from_before_a_downgrade_lead() {
+fn an_elr_from_before_a_downgrade_is_still_elected() {
     let mut world = World::with_elr("2");
     world.fence(&[1, 2, 3]);
     world.set_elr(0);
@@ -348,19 +348,19 @@ fn heirs_from_before_a_downgrade_lead() {
     assert_eq!(world.all(), (-1, vec![2], vec![]));
 }
 
-/// What happens to the partition `t` of three brokers.
+/// An event for the partition `t` on three brokers.
 #[derive(Clone, Debug)]
 enum Event {
-    /// Brokers are gone, by the bits of a number.
+    /// Fences the brokers in this bit mask.
     Fence(u8),
-    /// A broker begins another life.
+    /// A broker restarts, cleanly or not.
     Return(i32, bool),
     /// The leader commits a record.
     Commit,
     /// The leader takes a follower that has caught up into the ISR, or one out of it.
     Alter(i32),
     Minimum(usize),
-    /// An operator wants the partition on these brokers, by their order.
+    /// Reassigns the partition: an index into `ORDERS`, and the number of replicas.
     Reassign(usize, usize),
 }
 
@@ -386,7 +386,7 @@ fn event() -> impl Strategy<Value = Event> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
-    /// Whoever leads has every record that was committed, or says that some may be lost.
+    /// A leader has every committed record, or is marked as recovering.
     #[test]
     fn a_leader_has_everything_that_was_committed(events in proptest::collection::vec(event(), 1..40)) {
         let mut world = World::with_elr("2");
@@ -414,7 +414,7 @@ proptest! {
                 }
                 Event::Alter(id) if leads && id != before.leader.0 => {
                     let mut isr = before.isr.clone();
-                    match isr.iter().position(|own| *own == id) {
+                    match isr.iter().position(|member| *member == id) {
                         Some(at) => drop(isr.remove(at)),
                         None => isr.push(id),
                     }

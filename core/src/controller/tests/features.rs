@@ -1,4 +1,4 @@
-//! Levels that rise, that fall, and that stay.
+//! Upgrades and downgrades of feature levels.
 
 use super::*;
 use crate::metadata::features::METADATA_VERSION_MAX;
@@ -67,7 +67,7 @@ fn levels_rise_and_fall_together_or_not_at_all() {
     assert_eq!(world.level("group.version"), 1);
     assert_eq!(world.update(&one_is_wrong[..1]).error_code, ErrorCode::NONE);
     assert_eq!(world.level("group.version"), 0);
-    // Between these levels no record says more.
+    // No record changed between these levels.
     assert_eq!(
         world
             .update(&[("metadata.version", 29, UPGRADE)])
@@ -95,7 +95,7 @@ fn levels_rise_and_fall_together_or_not_at_all() {
 }
 
 #[test]
-fn what_may_not_be_is_refused_as_by_kafka() {
+fn invalid_updates_are_rejected_as_in_kafka() {
     let mut world = World::started(&[]);
     world.update(&[("group.version", 1, UPGRADE)]);
     let supported = format!(
@@ -157,9 +157,9 @@ fn what_may_not_be_is_refused_as_by_kafka() {
     );
 }
 
-/// A node that was started under an old level had no room to tell of its controller and its directories.
+/// Under an old metadata version, a node could register neither its controller nor its directories.
 #[test]
-fn a_node_tells_what_the_new_level_has_room_for() {
+fn an_upgrade_completes_the_registrations() {
     let mut world = World::started_at(7, &[]);
     world.create(vec![topic("old", 1)]);
     let known = world.committed.brokers[&1].clone();

@@ -43,7 +43,7 @@ impl World {
         self.reassign_with(Some(replicas), true)
     }
 
-    /// All replicas, those that come, those that go.
+    /// All replicas, the adding ones, and the removing ones.
     fn moves(&self) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
         let partition = self.partition();
         (
@@ -58,8 +58,12 @@ impl World {
             topics,
             ..Default::default()
         };
-        let told = list_partition_reassignments(&self.committed, &request);
-        told.topics.iter().map(|topic| topic.partitions.len()).sum()
+        let response = list_partition_reassignments(&self.committed, &request);
+        response
+            .topics
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum()
     }
 }
 
@@ -82,7 +86,7 @@ fn replicas_move_when_the_new_ones_are_in_sync() {
     assert_eq!(world.alter_isr(&[1, 2, 3, 4]), ErrorCode::NONE);
     assert_eq!(world.moves().1, [4, 5], "5 is missing");
     let epoch = world.partition().leader_epoch.0;
-    // The leader that asks is not among the replicas any more.
+    // The change removes the leader that proposed it.
     assert_eq!(
         world.alter_isr(&[1, 2, 3, 4, 5]),
         ErrorCode::NEW_LEADER_ELECTED
@@ -95,18 +99,18 @@ fn replicas_move_when_the_new_ones_are_in_sync() {
 }
 
 #[test]
-fn another_order_and_fewer_replicas_need_nobody_new() {
+fn reordering_and_shrinking_complete_at_once() {
     let mut world = World::of_five();
     assert_eq!(world.reassign(&[3, 2, 1]), ErrorCode::NONE);
     assert_eq!(world.moves(), (vec![3, 2, 1], vec![], vec![]));
-    assert_eq!(world.state(), (1, vec![1, 2, 3]), "who leads stays");
+    assert_eq!(world.state(), (1, vec![1, 2, 3]), "the leader is unchanged");
     let epoch = world.partition().leader_epoch.0;
     assert_eq!(world.reassign(&[2, 1]), ErrorCode::NONE);
     assert_eq!(world.state(), (1, vec![1, 2]));
     assert_eq!(world.partition().leader_epoch.0, epoch + 1, "3 must notice");
 }
 
-/// Replicas 1 to 3, 1 alone in sync: with 2 and 3 alone there would be nobody, with 1 and 2 only one, as now.
+/// Replicas 1 to 3, and only 1 is in sync. The reassignment to 1 and 2 waits until 2 is in sync too.
 #[test]
 fn fewer_replicas_wait_until_each_is_in_sync() {
     let mut world = World::of_five();
@@ -118,7 +122,7 @@ fn fewer_replicas_wait_until_each_is_in_sync() {
 }
 
 #[test]
-fn a_reassignment_is_taken_back() {
+fn a_reassignment_is_cancelled() {
     let mut world = World::of_five();
     assert_eq!(
         world.reassign_with(None, true),
@@ -130,7 +134,7 @@ fn a_reassignment_is_taken_back() {
     assert_eq!(world.moves(), (vec![1, 2, 3], vec![], vec![]));
     assert_eq!(world.state(), (1, vec![1, 2]));
 
-    // Only a new replica is in sync: the former ones lack what came since.
+    // Only a new replica is in sync: the original ones lack the latest records.
     world.reassign(&[4, 5]);
     assert_eq!(world.alter_isr(&[1, 4]), ErrorCode::NONE);
     world.fence(&[1]);
@@ -145,7 +149,7 @@ fn a_reassignment_is_taken_back() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_reassignments_are_rejected() {
     let mut world = World::of_five();
     for wrong in [&[][..], &[1, 9], &[1, 1]] {
         assert_eq!(world.reassign(wrong), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
@@ -165,7 +169,7 @@ fn what_cannot_be_is_refused() {
     assert_eq!(
         world.moves(),
         (vec![1, 4, 5, 2, 3], vec![4, 5], vec![2, 3]),
-        "a new target takes the place of the one before, and the same one changes nothing"
+        "a new target replaces the previous one, and the same one changes nothing"
     );
     assert_eq!(world.reassign(&[1, 3, 2]), ErrorCode::NONE);
     assert_eq!(world.moves().0, [1, 3, 2], "what was added is gone");

@@ -1,4 +1,4 @@
-//! Partitions with several replicas: who is in sync, and who leads when brokers come and go.
+//! Partitions with several replicas: the ISR and the leader as brokers leave and return.
 
 use super::*;
 use crate::metadata::Partition;
@@ -24,19 +24,19 @@ impl World {
             broker_ids: replicas.to_vec(),
             ..Default::default()
         };
-        let wanted = CreatableTopic {
+        let requested = CreatableTopic {
             assignments: vec![assignment],
             ..topic(name, -1)
         };
-        assert_eq!(self.create(vec![wanted])[0].1, ErrorCode::NONE);
+        assert_eq!(self.create(vec![requested])[0].1, ErrorCode::NONE);
     }
 
-    /// Broker `id` registers for the life `incarnation`, and is unfenced.
+    /// Broker `id` registers as `incarnation`, and is unfenced.
     pub(super) fn join(&mut self, id: i32, incarnation: u8) {
         self.return_with(id, incarnation, true);
     }
 
-    /// The same after a crash that may have cost it records, if it `is_clean` not.
+    /// The same, after a crash that may have lost records unless `is_clean`.
     pub(super) fn return_with(&mut self, id: i32, incarnation: u8, is_clean: bool) {
         self.register(id, incarnation, is_clean);
         self.controller.unfence(NodeId(id));
@@ -58,12 +58,12 @@ impl World {
         self.settle();
     }
 
-    /// Everything is written that changes of brokers ask for.
+    /// Runs all queued jobs.
     pub(super) fn settle(&mut self) {
         let mutants = &mut Mutants::default();
         while let Some(records) = self
             .controller
-            .go_on(self.committed.offset.next(), mutants)
+            .resume(self.committed.offset.next(), mutants)
             .expect("nothing is missing")
         {
             self.append(records);
@@ -76,13 +76,13 @@ impl World {
         topic.partitions[&0].clone()
     }
 
-    /// Who leads, and who is in sync.
+    /// The leader and the ISR.
     pub(super) fn state(&self) -> (i32, Vec<i32>) {
         let partition = self.partition();
         (partition.leader.0, partition.isr)
     }
 
-    /// What the leader asks for when it has seen all that is committed.
+    /// The proposal of a leader that has all committed metadata.
     pub(super) fn alteration(&self, isr: &[i32]) -> PartitionData {
         let partition = self.partition();
         let member = |id: &i32| BrokerState {
@@ -98,15 +98,20 @@ impl World {
         }
     }
 
-    pub(super) fn alter_as(&mut self, sender: i32, epoch: i64, asked: PartitionData) -> ErrorCode {
-        self.alter_with(sender, epoch, asked, &mut Mutants::default())
+    pub(super) fn alter_as(
+        &mut self,
+        sender: i32,
+        epoch: i64,
+        proposal: PartitionData,
+    ) -> ErrorCode {
+        self.alter_with(sender, epoch, proposal, &mut Mutants::default())
     }
 
     pub(super) fn alter_with(
         &mut self,
         sender: i32,
         epoch: i64,
-        asked: PartitionData,
+        proposal: PartitionData,
         mutants: &mut Mutants,
     ) -> ErrorCode {
         let request = AlterPartitionRequest {
@@ -114,7 +119,7 @@ impl World {
             broker_epoch: epoch,
             topics: vec![TopicData {
                 topic_id: self.committed.topics.id("t").expect("created"),
-                partitions: vec![asked],
+                partitions: vec![proposal],
                 ..Default::default()
             }],
             ..Default::default()
@@ -125,19 +130,19 @@ impl World {
         if outcome.response.error_code != ErrorCode::NONE {
             return outcome.response.error_code;
         }
-        let told = &outcome.response.topics[0].partitions[0];
-        if told.error_code == ErrorCode::NONE {
+        let result = &outcome.response.topics[0].partitions[0];
+        if result.error_code == ErrorCode::NONE {
             let now = self.partition();
-            assert_eq!((told.leader_id, &told.isr), (now.leader.0, &now.isr));
+            assert_eq!((result.leader_id, &result.isr), (now.leader.0, &now.isr));
             assert_eq!(
-                (told.leader_epoch, told.partition_epoch),
+                (result.leader_epoch, result.partition_epoch),
                 (now.leader_epoch.0, now.partition_epoch)
             );
         }
-        told.error_code
+        result.error_code
     }
 
-    /// The leader asks for another ISR.
+    /// The leader proposes a new ISR.
     pub(super) fn alter_isr(&mut self, isr: &[i32]) -> ErrorCode {
         let leader = self.partition().leader;
         let epoch = self.controller.broker_epoch(leader);
@@ -146,7 +151,7 @@ impl World {
 }
 
 #[test]
-fn a_topic_has_as_many_replicas_as_it_asks_for() {
+fn a_topic_gets_the_requested_replication_factor() {
     let mut world = World::of_three(&[("default.replication.factor", "2")]);
     world.create(vec![
         topic("default", 6),
@@ -159,11 +164,11 @@ fn a_topic_has_as_many_replicas_as_it_asks_for() {
         let topic = world.committed.topics.by_name(name).expect("created");
         let partitions = topic.partitions.values();
         partitions
-            .map(|own| {
-                assert_eq!(own.replicas, own.isr);
-                assert_eq!(own.directories.len(), own.replicas.len());
-                assert_eq!(own.leader.0, own.replicas[0]);
-                own.replicas.len()
+            .map(|partition| {
+                assert_eq!(partition.replicas, partition.isr);
+                assert_eq!(partition.directories.len(), partition.replicas.len());
+                assert_eq!(partition.leader.0, partition.replicas[0]);
+                partition.replicas.len()
             })
             .collect()
     };
@@ -188,7 +193,7 @@ fn another_member_of_the_isr_leads_when_the_leader_is_fenced() {
     assert_eq!(
         world.partition().leader_epoch.0,
         before.leader_epoch.0 + 1,
-        "who fetches from the former leader must notice"
+        "fetchers of the former leader must notice"
     );
     // The last member stays: only it has everything.
     world.fence(&[3]);
@@ -216,7 +221,7 @@ fn the_leader_stays_when_a_follower_is_fenced() {
 }
 
 #[test]
-fn whoever_was_in_sync_when_all_died_can_lead() {
+fn any_member_of_an_isr_that_failed_together_can_lead() {
     let mut world = World::of_three(&[]);
     world.fence(&[1, 2, 3]);
     assert_eq!(world.state(), (-1, vec![1, 2, 3]));
@@ -225,7 +230,7 @@ fn whoever_was_in_sync_when_all_died_can_lead() {
 }
 
 #[test]
-fn a_broker_that_begins_another_life_is_in_sync_no_more() {
+fn a_restarted_broker_leaves_the_isr() {
     let mut world = World::of_three(&[]);
     world.register(1, 11, true);
     assert_eq!(world.state(), (2, vec![2, 3]));
@@ -236,11 +241,7 @@ fn brokers_whose_sessions_end_together_are_fenced_together() {
     let mut world = World::of_three(&[]);
     world.controller.expire_sessions(Instant(1));
     world.settle();
-    assert_eq!(
-        world.state(),
-        (1, vec![1, 2, 3]),
-        "each has a whole session"
-    );
+    assert_eq!(world.state(), (1, vec![1, 2, 3]), "each has a full session");
     let end = world.controller.next_expiry().expect("two sessions");
     world.controller.expire_sessions(end);
     world.settle();
@@ -253,9 +254,9 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
     let mut world = World::of_three(&[]);
     let epoch = |world: &World, id| world.controller.broker_epoch(NodeId(id));
     let old = world.alteration(&[1, 2]);
-    let own = epoch(&world, 1);
+    let from_1 = epoch(&world, 1);
     assert_eq!(
-        world.alter_as(1, own + 1, old.clone()),
+        world.alter_as(1, from_1 + 1, old.clone()),
         ErrorCode::STALE_BROKER_EPOCH
     );
     assert_eq!(
@@ -269,7 +270,7 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
     );
     assert_eq!(world.alter_isr(&[1, 3]), ErrorCode::NONE);
     assert_eq!(
-        world.alter_as(1, own, old.clone()),
+        world.alter_as(1, from_1, old.clone()),
         ErrorCode::INVALID_UPDATE_VERSION
     );
     for (leader_epoch, partition_epoch) in [(1, 0), (0, 1)] {
@@ -279,7 +280,7 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
             partition_epoch: now.partition_epoch + partition_epoch,
             ..now
         };
-        assert_eq!(world.alter_as(1, own, ahead), ErrorCode::NOT_CONTROLLER);
+        assert_eq!(world.alter_as(1, from_1, ahead), ErrorCode::NOT_CONTROLLER);
     }
     for wrong in [&[][..], &[2, 3], &[1, 1], &[1, 4]] {
         assert_eq!(
@@ -293,7 +294,7 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
         ..world.alteration(&[1])
     };
     assert_eq!(
-        world.alter_as(1, own, recovering),
+        world.alter_as(1, from_1, recovering),
         ErrorCode::INVALID_REQUEST
     );
     let before = world.partition();
@@ -304,7 +305,10 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
         "nothing changes, nothing is written"
     );
     world.fence(&[1]);
-    assert_eq!(world.alter_as(1, own, old), ErrorCode::FENCED_LEADER_EPOCH);
+    assert_eq!(
+        world.alter_as(1, from_1, old),
+        ErrorCode::FENCED_LEADER_EPOCH
+    );
 
     let missing = PartitionData {
         partition_index: 7,
@@ -318,37 +322,37 @@ fn a_leader_alters_the_isr_of_the_state_that_it_knows() {
 }
 
 #[test]
-fn who_is_fenced_or_was_born_again_does_not_join_the_isr() {
+fn a_fenced_or_restarted_broker_does_not_join_the_isr() {
     let mut world = World::of_three(&[]);
-    let own = world.controller.broker_epoch(NodeId(1));
+    let from_1 = world.controller.broker_epoch(NodeId(1));
     let known = world.alteration(&[1, 2, 3]).new_isr_with_epochs;
     world.fence(&[2]);
     assert_eq!(world.alter_isr(&[1, 2, 3]), ErrorCode::INELIGIBLE_REPLICA);
     world.join(2, 12);
-    let of_former_life = PartitionData {
+    let with_stale_epoch = PartitionData {
         new_isr_with_epochs: known,
         ..world.alteration(&[])
     };
     assert_eq!(
-        world.alter_as(1, own, of_former_life.clone()),
+        world.alter_as(1, from_1, with_stale_epoch.clone()),
         ErrorCode::INELIGIBLE_REPLICA
     );
-    // Version 2 tells no epochs.
-    let of_any_life = PartitionData {
+    // Version 2 has no broker epochs.
+    let without_epochs = PartitionData {
         new_isr: vec![1, 2, 3],
         new_isr_with_epochs: Vec::new(),
-        ..of_former_life.clone()
+        ..with_stale_epoch.clone()
     };
-    assert_eq!(world.alter_as(1, own, of_any_life), ErrorCode::NONE);
+    assert_eq!(world.alter_as(1, from_1, without_epochs), ErrorCode::NONE);
 
     world.fence(&[2]);
     world.join(2, 22);
-    let of_former_life = PartitionData {
-        new_isr_with_epochs: of_former_life.new_isr_with_epochs,
+    let with_stale_epoch = PartitionData {
+        new_isr_with_epochs: with_stale_epoch.new_isr_with_epochs,
         ..world.alteration(&[])
     };
     let mutants = &mut Mutants::only(Mutant::AdmitFormerLife);
-    let code = world.alter_with(1, own, of_former_life, mutants);
+    let code = world.alter_with(1, from_1, with_stale_epoch, mutants);
     assert_eq!((code, mutants.mattered()), (ErrorCode::NONE, 1));
 }
 
@@ -374,13 +378,17 @@ fn a_controller_that_creates_many_partitions_alters_nothing_meanwhile() {
     let mut world = World::of_three(&[]);
     world.batches_of(4);
     world.begin_to_create(vec![topic("many", 9)]);
-    let first = world.controller.go_on_creating().expect("a piece");
+    let first = world.controller.resume_creating().expect("a chunk");
     world.append(first);
     assert_eq!(world.alter_isr(&[1, 2]), ErrorCode::REQUEST_TIMED_OUT);
     world.controller.fence(BTreeSet::from([2]));
     world.settle();
-    assert_eq!(world.state(), (1, vec![1, 2, 3]), "it waits for its turn");
-    world.create_further();
+    assert_eq!(
+        world.state(),
+        (1, vec![1, 2, 3]),
+        "the fencing waits for the creation"
+    );
+    world.finish_creation();
     world.settle();
     assert_eq!(world.state(), (1, vec![1, 3]));
     assert!(world.committed.brokers[&2].fenced);
@@ -392,7 +400,7 @@ fn a_new_controller_elects_where_the_former_one_could_not() {
     world.fence(&[1, 2, 3]);
     world.controller.unfence(NodeId(2));
     let next = world.committed.offset.next();
-    let unfenced = world.controller.go_on(next, &mut Mutants::default());
+    let unfenced = world.controller.resume(next, &mut Mutants::default());
     world.append(unfenced.expect("fine").expect("a record"));
     assert_eq!(world.state().0, -1, "it died between the two");
     let image = world.committed.clone();
@@ -402,7 +410,7 @@ fn a_new_controller_elects_where_the_former_one_could_not() {
     assert_eq!(world.state(), (2, vec![2]));
 }
 
-/// What a broker says, every record of which is in the image of all.
+/// A heartbeat of a broker that has all committed metadata.
 fn heartbeat(world: &World, id: i32) -> BrokerHeartbeatRequest {
     BrokerHeartbeatRequest {
         broker_id: id,
@@ -413,36 +421,42 @@ fn heartbeat(world: &World, id: i32) -> BrokerHeartbeatRequest {
 }
 
 #[test]
-fn a_broker_stops_when_others_lead_and_everybody_knows() {
+fn a_broker_stops_once_all_brokers_know_the_new_leaders() {
     let mut world = World::of_three(&[]);
     let now = Instant(1);
-    let say = |world: &mut World, request: &BrokerHeartbeatRequest| {
-        let answer = world.controller.heartbeat(request, now);
+    let send = |world: &mut World, request: &BrokerHeartbeatRequest| {
+        let response = world.controller.heartbeat(request, now);
         world.settle();
-        assert_eq!(answer.error_code, ErrorCode::NONE);
-        answer.should_shut_down
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        response.should_shut_down
     };
     let (of_2, of_3) = (heartbeat(&world, 2), heartbeat(&world, 3));
-    assert!(!say(&mut world, &of_2) && !say(&mut world, &of_3));
+    assert!(!send(&mut world, &of_2) && !send(&mut world, &of_3));
     let stop = BrokerHeartbeatRequest {
         want_shut_down: true,
         ..heartbeat(&world, 1)
     };
-    assert!(!say(&mut world, &stop));
+    assert!(!send(&mut world, &stop));
     assert_eq!(world.state(), (2, vec![2, 3]));
     assert!(
         !world.committed.brokers[&1].fenced,
-        "it still answers clients"
+        "it still serves clients"
     );
     assert_eq!(world.alter_isr(&[1, 2, 3]), ErrorCode::INELIGIBLE_REPLICA);
-    assert!(!say(&mut world, &stop), "2 does not know yet that it leads");
+    assert!(
+        !send(&mut world, &stop),
+        "2 does not know yet that it leads"
+    );
     let (of_2, of_3) = (heartbeat(&world, 2), heartbeat(&world, 3));
-    say(&mut world, &of_2);
-    assert!(!say(&mut world, &stop));
-    say(&mut world, &of_3);
-    assert!(say(&mut world, &stop));
+    send(&mut world, &of_2);
+    assert!(!send(&mut world, &stop));
+    send(&mut world, &of_3);
+    assert!(send(&mut world, &stop));
     assert!(world.committed.brokers[&1].fenced);
-    assert!(say(&mut world, &stop), "it is told again, and not unfenced");
+    assert!(
+        send(&mut world, &stop),
+        "it may still stop, and stays fenced"
+    );
     assert!(world.committed.brokers[&1].fenced);
 }
 
@@ -455,8 +469,8 @@ fn a_new_controller_lets_a_broker_hand_over_before_it_stops() {
     };
     world.controller.heartbeat(&stop, Instant(1));
     let next = world.committed.offset.next();
-    let piece = world.controller.go_on(next, &mut Mutants::default());
-    world.append(piece.expect("fine").expect("it shuts down"));
+    let chunk = world.controller.resume(next, &mut Mutants::default());
+    world.append(chunk.expect("fine").expect("it shuts down"));
     assert_eq!(
         world.state().0,
         1,
@@ -466,8 +480,8 @@ fn a_new_controller_lets_a_broker_hand_over_before_it_stops() {
     world.controller.deactivate(&image, &mut Mutants::default());
     world.controller.activate(&me(1), &[]);
     world.settle();
-    let told = world.controller.heartbeat(&stop, Instant(2));
-    assert!(!told.should_shut_down);
+    let response = world.controller.heartbeat(&stop, Instant(2));
+    assert!(!response.should_shut_down);
     world.settle();
     assert_eq!(world.state(), (2, vec![2, 3]));
 }
@@ -510,7 +524,7 @@ fn leaders_go_back_to_the_first_replicas() {
 }
 
 #[test]
-fn a_broker_that_is_forgotten_is_in_no_isr() {
+fn an_unregistered_broker_is_in_no_isr() {
     let mut world = World::of_three(&[]);
     let forget = |world: &mut World| {
         let request = UnregisterBrokerRequest {

@@ -43,7 +43,7 @@ fn a_start_writes_what_kafka_writes() {
 }
 
 #[test]
-fn a_start_waits_for_the_logs_and_refuses_levels_that_it_lacks() {
+fn a_start_waits_for_the_logs_and_rejects_unsupported_levels() {
     let config = Config::single(1, &["/a"], &[]).expect("valid");
     let mut controller = Controller::new(&config);
     let plain = bootstrap(&[("metadata.version", 30)]);
@@ -61,23 +61,23 @@ fn a_start_waits_for_the_logs_and_refuses_levels_that_it_lacks() {
         ("share.version", 1),
         ("streams.version", 1),
     ]);
-    let refused = controller
+    let error = controller
         .startup(&me(1), &levels, Offset(0), true, &mut Mutants::default())
         .expect_err("levels that are not implemented");
     assert!(
-        refused.contains("implement: share.version=1, streams.version=1"),
-        "{refused}"
+        error.contains("implement: share.version=1, streams.version=1"),
+        "{error}"
     );
     assert!(
-        refused.ends_with("--feature share.version=0 --feature streams.version=0"),
-        "{refused}"
+        error.ends_with("--feature share.version=0 --feature streams.version=0"),
+        "{error}"
     );
     let no_level = bootstrap(&[("group.version", 0)]);
     let mut controller = Controller::new(&config);
-    let refused = controller
+    let error = controller
         .startup(&me(1), &no_level, Offset(0), true, &mut Mutants::default())
         .expect_err("no metadata.version");
-    assert!(refused.contains("format"), "{refused}");
+    assert!(error.contains("format"), "{error}");
     let mut controller = Controller::new(&config);
     let latest = controller.startup(&me(1), &[], Offset(0), true, &mut Mutants::default());
     assert_eq!(
@@ -145,9 +145,9 @@ fn a_replica_whose_directory_is_gone_does_not_lead() {
     assert_eq!(topic.partitions[&1].leader, NodeId(1), "it has come back");
 }
 
-/// Apache Kafka's controller leaves the choice to a broker with several directories, which tells it later: a crash may come first.
+/// Apache Kafka's controller lets a broker with several directories choose one and report it later. The broker may crash before that.
 #[test]
-fn a_replica_whose_directory_was_never_told_leads() {
+fn a_replica_with_an_unassigned_directory_leads() {
     let mut world = World::started(&[]);
     world.create(vec![topic("t", 2)]);
     for record in world.log.iter_mut().flatten() {
@@ -168,10 +168,10 @@ fn a_replica_whose_directory_was_never_told_leads() {
 fn a_directory_that_fails_takes_its_partitions_from_the_broker() {
     let mut world = World::started(&[]);
     world.create(vec![topic("t", 4)]);
-    assert_eq!(world.controller.go_on_with_directories(), None);
+    assert_eq!(world.controller.resume_directory_failure(), None);
     let (kept, lost) = (Uuid([101; 16]), Uuid([102; 16]));
     world.controller.lose_directories(NodeId(1), vec![kept]);
-    while let Some(records) = world.controller.go_on_with_directories() {
+    while let Some(records) = world.controller.resume_directory_failure() {
         world.append(records);
     }
     assert_eq!(world.committed.brokers[&1].log_dirs, [kept]);

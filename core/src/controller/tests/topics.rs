@@ -1,9 +1,9 @@
-//! Topics that are created, refused and deleted.
+//! Topics that are created, rejected and deleted.
 
 use super::*;
 
 #[test]
-fn topics_are_refused_as_kafka_refuses_them() {
+fn invalid_topics_are_rejected_as_in_kafka() {
     let mut world = World::started(&[("num.partitions", "3")]);
     world.create(vec![topic("exists", 1), topic("a.b", 1)]);
     let config = |name: &'static str, value: Option<&'static str>| CreatableTopicConfig {
@@ -131,10 +131,10 @@ fn topics_are_refused_as_kafka_refuses_them() {
         ),
     ];
     let before = world.log.len();
-    for (wanted, code, message) in cases {
-        let name = wanted.name.to_string();
+    for (requested, code, message) in cases {
+        let name = requested.name.to_string();
         assert_eq!(
-            world.create(vec![wanted]),
+            world.create(vec![requested]),
             [(name, code, Some(message.to_owned()))]
         );
     }
@@ -152,10 +152,10 @@ fn topics_are_refused_as_kafka_refuses_them() {
             .all(|(_, code, _)| *code == ErrorCode::POLICY_VIOLATION)
     );
     // The topic's own record is one too many for the batch.
-    let whole = world.create(vec![topic("x", 10_000)]);
+    let results = world.create(vec![topic("x", 10_000)]);
     let why = "Unable to perform excessively large batch operation.".to_owned();
-    let refused = ("x".to_owned(), ErrorCode::POLICY_VIOLATION, Some(why));
-    assert_eq!(whole, [refused]);
+    let rejected = ("x".to_owned(), ErrorCode::POLICY_VIOLATION, Some(why));
+    assert_eq!(results, [rejected]);
     assert_eq!(world.log.len(), before, "nothing was written");
     world.check();
 }
@@ -163,8 +163,8 @@ fn topics_are_refused_as_kafka_refuses_them() {
 #[test]
 fn two_new_names_of_one_request_do_not_collide_with_each_other() {
     let mut world = World::started(&[]);
-    let codes = |told: Vec<(String, ErrorCode, Option<String>)>| -> Vec<ErrorCode> {
-        told.into_iter().map(|(_, code, _)| code).collect()
+    let codes = |results: Vec<(String, ErrorCode, Option<String>)>| -> Vec<ErrorCode> {
+        results.into_iter().map(|(_, code, _)| code).collect()
     };
     let both = world.create(vec![topic("a.b", 1), topic("a_b", 1)]);
     assert_eq!(codes(both), [ErrorCode::NONE, ErrorCode::NONE]);
@@ -181,7 +181,7 @@ fn two_new_names_of_one_request_do_not_collide_with_each_other() {
 #[test]
 fn a_topic_gets_its_defaults_its_properties_and_both_directories() {
     let mut world = World::started(&[("num.partitions", "3"), ("log.retention.hours", "2")]);
-    let wanted = CreatableTopic {
+    let requested = CreatableTopic {
         configs: vec![CreatableTopicConfig {
             name: "segment.bytes".into(),
             value: Some("2000000".into()),
@@ -190,7 +190,7 @@ fn a_topic_gets_its_defaults_its_properties_and_both_directories() {
         ..topic("t", -1)
     };
     let request = CreateTopicsRequest {
-        topics: vec![wanted],
+        topics: vec![requested],
         ..Default::default()
     };
     let validated = world.controller.create_topics(
@@ -303,7 +303,7 @@ fn topics_are_deleted_by_name_or_id() {
 }
 
 #[test]
-fn what_was_given_no_time_does_nothing() {
+fn a_request_without_a_positive_timeout_does_nothing() {
     let mut world = World::started(&[]);
     world.create(vec![topic("a", 1)]);
     let timed_out = (ErrorCode::REQUEST_TIMED_OUT, None);
@@ -321,14 +321,14 @@ fn what_was_given_no_time_does_nothing() {
                 &mut MutationBudget::unlimited(),
             );
             assert!(outcome.records.is_empty());
-            let told = outcome.response.topics.into_iter();
-            let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
-            told
+            let results = outcome.response.topics.into_iter();
+            let results: Vec<_> = results.map(|t| (t.error_code, t.error_message)).collect();
+            results
         };
         assert_eq!(
             created(&["new", "twice", "twice"]),
             [(); 3].map(|()| timed_out.clone()),
-            "everything that was asked for, duplicates too"
+            "every requested topic, duplicates too"
         );
         assert_eq!(
             created(&["twice", "twice"])[0].0,
@@ -355,9 +355,9 @@ fn what_was_given_no_time_does_nothing() {
                 &mut MutationBudget::unlimited(),
             );
             assert!(outcome.records.is_empty());
-            let told = outcome.response.results.into_iter();
-            let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
-            told
+            let results = outcome.response.results.into_iter();
+            let results: Vec<_> = results.map(|t| (t.error_code, t.error_message)).collect();
+            results
         };
         assert_eq!(grown(&["a", "b", "b"]), [(); 3].map(|()| timed_out.clone()));
         assert_eq!(grown(&["a", "a"])[0].0, ErrorCode::INVALID_REQUEST);
@@ -377,9 +377,9 @@ fn what_was_given_no_time_does_nothing() {
                     .controller
                     .delete_topics(&request, 6, &mut MutationBudget::unlimited());
             assert!(outcome.records.is_empty());
-            let told = outcome.response.responses.into_iter();
-            let told: Vec<_> = told.map(|t| (t.error_code, t.error_message)).collect();
-            told
+            let results = outcome.response.responses.into_iter();
+            let results: Vec<_> = results.map(|t| (t.error_code, t.error_message)).collect();
+            results
         };
         assert_eq!(
             deleted(&[Some("a"), None]),
@@ -475,7 +475,7 @@ fn partitions_are_added_and_never_taken() {
 }
 
 #[test]
-fn a_large_creation_goes_on_in_pieces_of_one_transaction() {
+fn a_large_creation_is_written_in_chunks_of_one_transaction() {
     let mut world = World::started(&[]);
     world.batches_of(4);
     let few = world.create(vec![topic("few", 3)]);
@@ -542,10 +542,10 @@ fn long_properties_count_as_many_records() {
         configs: vec![long.clone()],
         ..topic(name, 1)
     });
-    let told = world.create(topics.to_vec());
+    let results = world.create(topics.to_vec());
     assert!(
-        told.iter().all(|(_, code, _)| *code == ErrorCode::NONE),
-        "{told:?}"
+        results.iter().all(|(_, code, _)| *code == ErrorCode::NONE),
+        "{results:?}"
     );
     let batches: Vec<usize> = world.log[at..].iter().map(Vec::len).collect();
     assert_eq!(batches, [3, 3, 2]);

@@ -48,7 +48,7 @@ impl Sessions {
 
     /// Evicts sessions until `bytes` more fit. False if they cannot.
     pub(super) fn free_bytes(&mut self, now: Instant, bytes: usize, is_follower: bool) -> bool {
-        // A client that ends sessions faster than they are dismantled gets none. It must not shut out followers meanwhile.
+        // A client that closes sessions faster than they are cleaned up gets no new one. It must not shut out followers meanwhile.
         let leaving_max = self.bytes_max * if is_follower { 2 } else { 1 };
         if bytes > self.bytes_max || self.leaving_bytes + bytes > leaving_max {
             return false;

@@ -13,8 +13,8 @@ fn key(partition: i32) -> FetchKey {
     }
 }
 
-fn ask(offset: i64) -> FetchAsk {
-    FetchAsk {
+fn position(offset: i64) -> FetchPosition {
+    FetchPosition {
         offset: Offset(offset),
         max_bytes: 1000,
         current_leader_epoch: None,
@@ -23,13 +23,16 @@ fn ask(offset: i64) -> FetchAsk {
     }
 }
 
-fn request(id: i32, epoch: i32, asks: &[(i32, i64)], forgotten: &[i32]) -> SessionRequest {
+fn request(id: i32, epoch: i32, positions: &[(i32, i64)], forgotten: &[i32]) -> SessionRequest {
     SessionRequest {
         id,
         epoch,
         uses_topic_ids: true,
         is_follower: false,
-        asks: asks.iter().map(|(p, o)| (key(*p), ask(*o))).collect(),
+        positions: positions
+            .iter()
+            .map(|(p, o)| (key(*p), position(*o)))
+            .collect(),
         forgotten: forgotten.iter().map(|p| key(*p)).collect(),
     }
 }
@@ -41,7 +44,7 @@ fn result(partition: i32, high_watermark: i64, records: &'static [u8]) -> FetchR
         log_start: Offset(0),
         error: ErrorCode::NONE,
         records: Parts::from(bytes::Bytes::from_static(records)),
-        ..FetchResult::failed(key(partition), ask(0), ErrorCode::NONE)
+        ..FetchResult::failed(key(partition), position(0), ErrorCode::NONE)
     }
 }
 
@@ -60,61 +63,67 @@ fn full_as(
     now: Instant,
     partitions: i32,
 ) -> i32 {
-    let asks: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
+    let positions: Vec<_> = (0..partitions).map(|p| (p, 0)).collect();
     let opening = SessionRequest {
         is_follower,
-        ..request(0, 0, &asks, &[])
+        ..request(0, 0, &positions, &[])
     };
     let (context, _) = sessions.open(now, opening).unwrap();
     let mut results = (0..partitions).map(|p| result(p, 5, b"")).collect();
     sessions
-        .answer(now, rng, context, &Topics::default(), &mut results)
+        .complete(now, rng, context, &Topics::default(), &mut results)
         .unwrap()
 }
 
 #[test]
-fn an_incremental_answer_tells_only_news() {
+fn an_incremental_response_has_only_changes() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 3);
     assert_ne!(id, NO_SESSION);
-    let (context, asks) = sessions.open(now, request(id, 1, &[(1, 5)], &[2])).unwrap();
-    assert_eq!(asks, vec![(key(0), ask(0)), (key(1), ask(5))]);
+    let (context, positions) = sessions.open(now, request(id, 1, &[(1, 5)], &[2])).unwrap();
+    assert_eq!(
+        positions,
+        vec![(key(0), position(0)), (key(1), position(5))]
+    );
     let mut results = vec![result(0, 5, b"x"), result(1, 5, b"")];
     assert_eq!(
-        sessions.answer(now, &rng, context, &Topics::default(), &mut results),
+        sessions.complete(now, &rng, context, &Topics::default(), &mut results),
         Ok(id)
     );
-    assert_eq!(results.len(), 1, "partition 1 has no news");
-    // Who got records is served last.
+    assert_eq!(results.len(), 1, "partition 1 is unchanged");
+    // A partition that returned records is served last.
     let moved = sessions.mark_due(id, Uuid([7; 16]), &"t".into(), PartitionIndex(1));
     assert_eq!(moved, Some(key(1)));
-    let (context, asks) = sessions.open(now, request(id, 2, &[], &[])).unwrap();
-    assert_eq!(asks, vec![(key(1), ask(5)), (key(0), ask(0))]);
-    // An error is news, and so is its end.
+    let (context, positions) = sessions.open(now, request(id, 2, &[], &[])).unwrap();
+    assert_eq!(
+        positions,
+        vec![(key(1), position(5)), (key(0), position(0))]
+    );
+    // An error is reported, and so is the recovery from it.
     let mut results = vec![FetchResult::failed(
         key(0),
-        ask(0),
+        position(0),
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
     )];
     sessions
-        .answer(now, &rng, context, &Topics::default(), &mut results)
+        .complete(now, &rng, context, &Topics::default(), &mut results)
         .unwrap();
     assert_eq!(results.len(), 1);
     let (context, _) = sessions.open(now, request(id, 3, &[], &[])).unwrap();
     let mut results = vec![result(0, 5, b"")];
     sessions
-        .answer(now, &rng, context, &Topics::default(), &mut results)
+        .complete(now, &rng, context, &Topics::default(), &mut results)
         .unwrap();
     assert_eq!(results.len(), 1);
     sessions.check();
 }
 
 #[test]
-fn a_follower_that_diverged_is_told_the_offsets_again() {
+fn a_diverged_follower_receives_the_offsets_again() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     let diverged = Some((crate::ids::LeaderEpoch(0), Offset(5)));
-    for (epoch, diverging, told) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
+    for (epoch, diverging, expected) in [(1, diverged, 1), (2, None, 1), (3, None, 0)] {
         let (context, _) = sessions
             .open(now, request(id, epoch, &[(0, 5)], &[]))
             .unwrap();
@@ -123,30 +132,30 @@ fn a_follower_that_diverged_is_told_the_offsets_again() {
             ..result(0, 5, b"")
         }];
         sessions
-            .answer(now, &rng, context, &Topics::default(), &mut results)
+            .complete(now, &rng, context, &Topics::default(), &mut results)
             .unwrap();
-        assert_eq!(results.len(), told);
+        assert_eq!(results.len(), expected);
     }
 }
 
 #[test]
-fn a_request_looks_at_what_is_due_and_at_no_more_than_its_share() {
+fn a_request_reads_only_due_partitions_up_to_the_limit() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1500);
-    let mut looked_at = Vec::new();
+    let mut counts = Vec::new();
     for epoch in 1..=3 {
-        let (context, asks) = sessions.open(now, request(id, epoch, &[], &[])).unwrap();
-        looked_at.push(asks.len());
-        let quiet = |(key, _): &(FetchKey, FetchAsk)| result(key.partition.0, 5, b"");
-        let mut results = asks.iter().map(quiet).collect();
+        let (context, positions) = sessions.open(now, request(id, epoch, &[], &[])).unwrap();
+        counts.push(positions.len());
+        let quiet = |(key, _): &(FetchKey, FetchPosition)| result(key.partition.0, 5, b"");
+        let mut results = positions.iter().map(quiet).collect();
         let topics = Topics::default();
         sessions
-            .answer(now, &rng, context, &topics, &mut results)
+            .complete(now, &rng, context, &topics, &mut results)
             .unwrap();
         assert_eq!(results, []);
     }
-    assert_eq!(looked_at, [LOOKED_AT, 500, 0]);
-    // Asked for anew, moved, or taken for an answer that never left: due again.
+    assert_eq!(counts, [PARTITIONS_PER_FETCH, 500, 0]);
+    // A partition is due again if it is listed, has changed, or was taken for a response that was never sent.
     let topic = Uuid([7; 16]);
     sessions
         .mark_due(id, topic, &"t".into(), PartitionIndex(7))
@@ -155,20 +164,23 @@ fn a_request_looks_at_what_is_due_and_at_no_more_than_its_share() {
         sessions.mark_due(id, topic, &"t".into(), PartitionIndex(1500)),
         None
     );
-    let (context, asks) = sessions.open(now, request(id, 4, &[(3, 9)], &[])).unwrap();
-    assert_eq!(asks, vec![(key(3), ask(9)), (key(7), ask(0))]);
-    sessions.give_back(context, asks.iter().map(|(key, _)| key));
+    let (context, positions) = sessions.open(now, request(id, 4, &[(3, 9)], &[])).unwrap();
+    assert_eq!(
+        positions,
+        vec![(key(3), position(9)), (key(7), position(0))]
+    );
+    sessions.restore_due(context, positions.iter().map(|(key, _)| key));
     assert_eq!(sessions.partitions_of(id), (1500, 2));
-    assert_eq!(sessions.take(id, &key(3)), Some(ask(9)));
+    assert_eq!(sessions.take(id, &key(3)), Some(position(9)));
     sessions.check();
-    // A session that ends leaves its partitions, each once.
+    // A closed session drops each of its partitions once.
     sessions.open(now, request(id, -1, &[], &[])).unwrap();
-    let left = std::iter::from_fn(|| sessions.next_left()).count();
+    let left = std::iter::from_fn(|| sessions.next_dropped()).count();
     assert_eq!(left, 1500);
 }
 
 #[test]
-fn an_epoch_is_good_once() {
+fn an_epoch_is_valid_once() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
     assert_eq!(
@@ -190,7 +202,7 @@ fn an_epoch_is_good_once() {
     );
     sessions.open(now, request(id, 2, &[], &[])).unwrap();
     assert_eq!(
-        sessions.answer(now, &rng, first, &Topics::default(), &mut Vec::new()),
+        sessions.complete(now, &rng, first, &Topics::default(), &mut Vec::new()),
         Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
     );
 }
@@ -199,8 +211,8 @@ fn an_epoch_is_good_once() {
 fn a_session_without_partitions_ends() {
     let (mut sessions, rng, now) = (Sessions::new(10), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 1);
-    let (context, asks) = sessions.open(now, request(id, 1, &[], &[0])).unwrap();
-    assert_eq!((context, asks.len()), (FetchContext::Sessionless, 0));
+    let (context, positions) = sessions.open(now, request(id, 1, &[], &[0])).unwrap();
+    assert_eq!((context, positions.len()), (FetchContext::Sessionless, 0));
     assert!(sessions.sessions.is_empty());
     let id = full(&mut sessions, &rng, now, 1);
     sessions.open(now, request(id, -1, &[], &[])).unwrap();
@@ -208,7 +220,7 @@ fn a_session_without_partitions_ends() {
 }
 
 #[test]
-fn room_is_made_by_the_stale_and_by_the_smaller() {
+fn stale_and_smaller_sessions_are_evicted() {
     let (mut sessions, rng) = (Sessions::new(2), Rng::new([1; 32]));
     let small = full(&mut sessions, &rng, Instant(0), 1);
     let large = full(&mut sessions, &rng, Instant(1), 3);
@@ -217,21 +229,21 @@ fn room_is_made_by_the_stale_and_by_the_smaller() {
         NO_SESSION,
         "both are young"
     );
-    // Used again after two minutes, the small one gives way to a larger one, the large one does not to a smaller.
+    // Both are older than two minutes and in use: a new session evicts the smaller one, but not the larger.
     let later = Instant(0) + Duration::from_secs(121);
     sessions.open(later, request(small, 1, &[], &[])).unwrap();
     sessions.open(later, request(large, 1, &[], &[])).unwrap();
     let third = full(&mut sessions, &rng, later, 2);
     assert_ne!(third, NO_SESSION);
     assert!(sessions.open(later, request(small, 2, &[], &[])).is_err());
-    // Unused for two minutes, any gives way.
+    // Any session that was unused for two minutes is evicted.
     let much_later = later + Duration::from_secs(121);
     assert_ne!(full(&mut sessions, &rng, much_later, 1), NO_SESSION);
     sessions.check();
 }
 
 #[test]
-fn sessions_have_a_bound_of_partitions_together() {
+fn sessions_share_a_memory_limit() {
     let (mut sessions, rng, now) = (Sessions::new(100), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * PARTITION_BYTES;
     assert_eq!(full(&mut sessions, &rng, now, 11), NO_SESSION);
@@ -241,7 +253,7 @@ fn sessions_have_a_bound_of_partitions_together() {
     let second = full(&mut sessions, &rng, now, 4);
     assert_ne!(second, NO_SESSION);
     sessions.check();
-    // One that grows beyond it ends: its fetcher begins anew, without one.
+    // A session that outgrows the limit is removed, and its fetcher starts over without one.
     let grown = sessions.open(now, request(second, 1, &[(4, 0)], &[]));
     assert_eq!(grown, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     sessions.check();
@@ -249,15 +261,15 @@ fn sessions_have_a_bound_of_partitions_together() {
     assert!(sessions.open(now, more).is_ok());
     sessions.check();
     assert_eq!(full(&mut sessions, &rng, now, 3), NO_SESSION);
-    // What nobody uses gives way.
+    // An unused session is evicted.
     let later = now + Duration::from_secs(121);
     assert_ne!(full(&mut sessions, &rng, later, 3), NO_SESSION);
     assert!(!sessions.sessions.contains_key(&first));
     sessions.check();
 }
 
-/// What a request of version 12 or older asks of `partitions` of a topic, and forgets of it, all behind one name.
-fn by_name(id: i32, epoch: i32, asks: i32, forgotten: i32) -> SessionRequest {
+/// A request of version 12 or older that lists `listed` partitions of one topic, and forgets `forgotten`. All keys share one name.
+fn by_name(id: i32, epoch: i32, listed: i32, forgotten: i32) -> SessionRequest {
     let topic = TopicRef::Name("n".repeat(249).into());
     let key = |partition| FetchKey {
         topic: topic.clone(),
@@ -265,7 +277,7 @@ fn by_name(id: i32, epoch: i32, asks: i32, forgotten: i32) -> SessionRequest {
     };
     SessionRequest {
         uses_topic_ids: false,
-        asks: (0..asks).map(|p| (key(p), ask(0))).collect(),
+        positions: (0..listed).map(|p| (key(p), position(0))).collect(),
         forgotten: (0..forgotten).map(key).collect(),
         ..request(id, epoch, &[], &[])
     }
@@ -322,16 +334,16 @@ fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
     let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * (PARTITION_BYTES + 249);
     let open = |sessions: &mut Sessions, request| {
-        let (context, asks) = sessions.open(now, request).unwrap();
-        let failed = |(key, ask)| FetchResult::failed(key, ask, ErrorCode::NONE);
-        let mut results = asks.into_iter().map(failed).collect();
+        let (context, positions) = sessions.open(now, request).unwrap();
+        let failed = |(key, position)| FetchResult::failed(key, position, ErrorCode::NONE);
+        let mut results = positions.into_iter().map(failed).collect();
         sessions
-            .answer(now, &rng, context, &Topics::default(), &mut results)
+            .complete(now, &rng, context, &Topics::default(), &mut results)
             .unwrap()
     };
     let overlong = |id, epoch| {
         let mut request = by_name(id, epoch, 1, 0);
-        request.asks[0].0.topic = TopicRef::Name("n".repeat(250).into());
+        request.positions[0].0.topic = TopicRef::Name("n".repeat(250).into());
         request
     };
     assert_eq!(open(&mut sessions, by_name(0, 0, 11, 0)), NO_SESSION);
@@ -348,21 +360,24 @@ fn names_count_towards_the_bytes_and_an_overlong_name_ends_a_session() {
 #[test]
 fn partitions_share_the_name_of_their_topic() {
     let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
-    let asked = by_name(0, 0, 1000, 0);
-    let asked_name = name(&asked.asks[0].0);
-    let (context, asks) = sessions.open(now, asked).unwrap();
-    let failed = |(key, ask)| FetchResult::failed(key, ask, ErrorCode::NONE);
-    let mut results = asks.into_iter().map(failed).collect();
-    let id = sessions.answer(now, &rng, context, &Topics::default(), &mut results);
+    let opening = by_name(0, 0, 1000, 0);
+    let request_name = name(&opening.positions[0].0);
+    let (context, positions) = sessions.open(now, opening).unwrap();
+    let failed = |(key, position)| FetchResult::failed(key, position, ErrorCode::NONE);
+    let mut results = positions.into_iter().map(failed).collect();
+    let id = sessions.complete(now, &rng, context, &Topics::default(), &mut results);
     let id = id.unwrap();
-    // Neither do those that come later have a name each.
+    // Partitions that join later share one name too.
     sessions.open(now, by_name(id, 1, 2000, 0)).unwrap();
     let session = &sessions.sessions[&id];
     assert_eq!(session.order.len(), 2000);
     let kept: BTreeSet<*const u8> = session.order.values().map(name).collect();
     let found: BTreeSet<*const u8> = session.partitions.keys().map(name).collect();
     assert_eq!((kept.len(), &kept), (2, &found));
-    assert!(!kept.contains(&asked_name), "it would hold the frame alive");
+    assert!(
+        !kept.contains(&request_name),
+        "it would hold the frame alive"
+    );
 }
 
 fn name(key: &FetchKey) -> *const u8 {
@@ -373,18 +388,18 @@ fn name(key: &FetchKey) -> *const u8 {
 }
 
 #[test]
-fn what_a_session_never_had_is_not_dropped() {
+fn forgetting_an_unknown_partition_drops_nothing() {
     let (mut sessions, rng, now) = (Sessions::new(1), Rng::new([1; 32]), Instant(0));
     let id = full(&mut sessions, &rng, now, 2);
     let forgets: Vec<i32> = (1..1000).chain(1..1000).collect();
     sessions.open(now, request(id, 1, &[], &forgets)).unwrap();
     assert_eq!(sessions.dropped.len(), 1);
-    assert_eq!(sessions.next_left(), Some((id, key(1))));
-    assert_eq!(sessions.next_left(), None);
+    assert_eq!(sessions.next_dropped(), Some((id, key(1))));
+    assert_eq!(sessions.next_dropped(), None);
 }
 
 #[test]
-fn who_ends_sessions_faster_than_it_is_told_gets_none() {
+fn closing_sessions_faster_than_cleanup_yields_no_new_one() {
     let (mut sessions, rng, now) = (Sessions::new(9), Rng::new([1; 32]), Instant(0));
     sessions.bytes_max = 10 * PARTITION_BYTES;
     for _ in 0..2 {
@@ -393,23 +408,26 @@ fn who_ends_sessions_faster_than_it_is_told_gets_none() {
     }
     sessions.check();
     assert_eq!(full(&mut sessions, &rng, now, 1), NO_SESSION);
-    while sessions.next_left().is_some() {}
+    while sessions.next_dropped().is_some() {}
     let id = full(&mut sessions, &rng, now, 10);
     assert_ne!(id, NO_SESSION);
     // The same with partitions that a session drops and takes again.
     let drops: Vec<i32> = (1..10).collect();
     sessions.open(now, request(id, 1, &[], &drops)).unwrap();
     let again = request(id, 2, &[(1, 0), (2, 0)], &[]);
-    let refused = sessions.open(now, again);
-    assert_eq!(refused, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    let rejected = sessions.open(now, again);
+    assert_eq!(rejected, Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     sessions.check();
 }
 
 #[test]
-fn a_partition_named_twice_is_asked_once() {
+fn a_partition_listed_twice_is_read_once() {
     let mut sessions = Sessions::new(1);
-    let (_, asks) = sessions
+    let (_, positions) = sessions
         .open(Instant(0), request(0, -1, &[(0, 1), (1, 2), (0, 3)], &[]))
         .unwrap();
-    assert_eq!(asks, vec![(key(0), ask(3)), (key(1), ask(2))]);
+    assert_eq!(
+        positions,
+        vec![(key(0), position(3)), (key(1), position(2))]
+    );
 }

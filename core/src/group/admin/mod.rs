@@ -1,17 +1,17 @@
-//! What operators ask of groups: list, describe, delete.
+//! The admin APIs of groups: ListGroups, DescribeGroups and DeleteGroups.
 
-use super::{Asked, Group, Groups, Response, Turn};
+use super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use crate::wire::delete_groups_response::DeletableGroupResult;
 use crate::wire::describe_groups_response::DescribedGroup;
 use crate::wire::list_groups_response::ListedGroup;
 use crate::wire::{ErrorCode, GroupMetadataKey, Str};
 
-/// From this version of DescribeGroups on an unknown group is an error.
-const UNKNOWN_IS_ERROR: i16 = 6;
+/// From this version on, DescribeGroups returns an error for an unknown group.
+const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
-/// What groups of every type have.
+/// Accessors common to all group types.
 impl Group {
-    /// As Kafka writes the type.
+    /// The group type, as Kafka spells it.
     fn type_name(&self) -> &'static str {
         match self {
             Group::Classic(_) => "classic",
@@ -33,15 +33,15 @@ impl Group {
         }
     }
 
-    /// Does a member of the group read `topic`?
-    pub(super) fn reads(&self, topic: &str) -> bool {
+    /// Whether a member of the group is subscribed to `topic`.
+    pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match self {
-            Group::Classic(group) => group.reads(topic),
-            Group::Consumer(group) => group.reads(topic),
+            Group::Classic(group) => group.is_subscribed_to(topic),
+            Group::Consumer(group) => group.is_subscribed_to(topic),
         }
     }
 
-    /// Has the group no members?
+    /// Whether the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         match self {
             Group::Classic(group) => group.is_empty(),
@@ -54,15 +54,15 @@ impl Groups {
     pub(super) fn list_groups(
         &self,
         latest: &Groups,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         states: &[Str],
         types: &[Str],
     ) {
-        // Kafka takes a state with blanks around it, and a type without.
+        // Kafka trims whitespace from the state filter, but not from the type filter.
         let passes = |group: &Group| {
-            let is_state = |own: &Str| own.trim_ascii().eq_ignore_ascii_case(group.state());
-            let is_type = |own: &Str| own.eq_ignore_ascii_case(group.type_name());
+            let is_state = |state: &Str| state.trim_ascii().eq_ignore_ascii_case(group.state());
+            let is_type = |type_name: &Str| type_name.eq_ignore_ascii_case(group.type_name());
             (states.is_empty() || states.iter().any(is_state))
                 && (types.is_empty() || types.iter().any(is_type))
         };
@@ -78,17 +78,26 @@ impl Groups {
             group_type: group.type_name().into(),
             ..Default::default()
         });
-        turn.reply(asked.waiter, Response::ListGroups(Ok(listed.collect())));
+        ctx.reply(
+            request_ctx.waiter,
+            Response::ListGroups(Ok(listed.collect())),
+        );
     }
 
-    pub(super) fn describe_group(&self, latest: &Groups, turn: &mut Turn, asked: Asked, name: Str) {
+    pub(super) fn describe_group(
+        &self,
+        latest: &Groups,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        name: Str,
+    ) {
         let unknown = |message: String| {
             let dead = DescribedGroup {
                 group_id: name.clone(),
                 group_state: "Dead".into(),
                 ..Default::default()
             };
-            if asked.version < UNKNOWN_IS_ERROR {
+            if request_ctx.version < GROUP_ID_NOT_FOUND_FROM {
                 return dead;
             }
             DescribedGroup {
@@ -103,18 +112,23 @@ impl Groups {
             Some(Group::Consumer(_)) => unknown(format!("Group {name} is not a classic group.")),
             None => unknown(format!("Group {name} not found.")),
         };
-        turn.reply(asked.waiter, Response::DescribeGroup(described));
+        ctx.reply(request_ctx.waiter, Response::DescribeGroup(described));
     }
 
-    pub(super) fn delete_group(&mut self, turn: &mut Turn, asked: Asked, name: Str) {
-        let was_foreign = self.delete_foreign_group(turn, &name);
+    pub(super) fn delete_group(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
+        name: Str,
+    ) {
+        let was_foreign = self.delete_foreign_group(ctx, &name);
         let error_code = match self.groups.get(&name) {
             None if was_foreign => ErrorCode::NONE,
             None => ErrorCode::GROUP_ID_NOT_FOUND,
             Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
             Some(_) => {
-                self.delete_all_offsets(turn, &name);
-                self.delete_records(turn, &name);
+                self.delete_all_offsets(ctx, &name);
+                self.delete_records(ctx, &name);
                 ErrorCode::NONE
             }
         };
@@ -123,24 +137,24 @@ impl Groups {
             error_code,
             ..Default::default()
         };
-        turn.reply(asked.waiter, Response::DeleteGroup(result));
+        ctx.reply(request_ctx.waiter, Response::DeleteGroup(result));
     }
 
-    /// Ends a group without members and offsets.
-    pub(super) fn delete_records(&mut self, turn: &mut Turn, name: &Str) {
+    /// Writes the tombstones of a group that has no members and no offsets.
+    pub(super) fn delete_records(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         match self.groups.get(name) {
             Some(Group::Classic(_)) => {
-                // Kafka writes a tombstone for a group of offsets alone, too, although it has no record.
+                // Like Kafka, write a tombstone even for a simple group, which has offsets but no group record.
                 let key = GroupMetadataKey {
                     group: name.clone(),
                     ..Default::default()
                 };
-                self.put(turn, key, None);
+                self.put(ctx, key, None);
             }
             Some(Group::Consumer(group)) => {
-                // The group itself comes first when it is made, and last when it goes.
+                // Reverse order: the group's metadata record is written first and deleted last.
                 for (key, _) in group.records(name).into_iter().rev() {
-                    self.put(turn, key, None);
+                    self.put(ctx, key, None);
                 }
             }
             None => {}

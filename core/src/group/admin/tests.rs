@@ -1,4 +1,4 @@
-//! Groups as administrators see them: listed by state and type, described, deleted, without offsets that nobody reads.
+//! Tests of ListGroups, DescribeGroups and DeleteGroups.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn with_offsets() -> Bench {
     bench
 }
 
-/// Besides `a` and `b`: `classic` and `consumer`, with a member each.
+/// Adds the groups `classic` and `consumer`, with one member each, to `a` and `b`.
 fn with_members() -> Bench {
     let mut bench = with_offsets();
     join(&mut bench, "classic", "consumer", "orders", SESSION);
@@ -30,27 +30,30 @@ fn with_members() -> Bench {
     bench
 }
 
-/// Name, type, protocol type and state.
+/// Lists the id, type, protocol type and state of each group.
 fn list(bench: &mut Bench, states: &[&'static str], types: &[&'static str]) -> Vec<String> {
-    let filter = |own: &[&'static str]| own.iter().map(|own| Str::from_static(own)).collect();
+    let filter = |names: &[&'static str]| names.iter().map(|name| Str::from_static(name)).collect();
     let request = Request::ListGroups {
         states: filter(states),
         types: filter(types),
     };
-    let Response::ListGroups(Ok(groups)) = bench.answer("admin", 5, request) else {
-        panic!("another answer");
+    let Response::ListGroups(Ok(groups)) = bench.call("admin", 5, request) else {
+        panic!("a response of another type");
     };
-    let told = groups.iter().map(|own| {
-        let (name, kind) = (&own.group_id, &own.group_type);
-        format!("{name} {kind} '{}' {}", own.protocol_type, own.group_state)
+    let lines = groups.iter().map(|group| {
+        let (name, kind) = (&group.group_id, &group.group_type);
+        format!(
+            "{name} {kind} '{}' {}",
+            group.protocol_type, group.group_state
+        )
     });
-    told.collect()
+    lines.collect()
 }
 
 fn delete(bench: &mut Bench, group: &'static str) -> ErrorCode {
     let request = Request::DeleteGroup(group.into());
-    let Response::DeleteGroup(result) = bench.answer("admin", 2, request) else {
-        panic!("another answer");
+    let Response::DeleteGroup(result) = bench.call("admin", 2, request) else {
+        panic!("a response of another type");
     };
     assert_eq!(result.group_id, group);
     result.error_code
@@ -58,11 +61,11 @@ fn delete(bench: &mut Bench, group: &'static str) -> ErrorCode {
 
 fn describe(bench: &mut Bench, version: i16, group: &'static str) -> DescribedGroup {
     let request = Request::DescribeGroup(group.into());
-    let Response::DescribeGroup(told) = bench.answer("admin", version, request) else {
-        panic!("another answer");
+    let Response::DescribeGroup(described) = bench.call("admin", version, request) else {
+        panic!("a response of another type");
     };
-    assert_eq!(told.group_id, group);
-    told
+    assert_eq!(described.group_id, group);
+    described
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn groups_are_listed_by_state_and_type_in_any_case() {
 }
 
 #[test]
-fn a_deleted_group_takes_its_offsets_along() {
+fn deleting_a_group_deletes_its_offsets() {
     let mut bench = with_offsets();
     assert_eq!(delete(&mut bench, "a"), ErrorCode::NONE);
     for _ in 0..2 {
@@ -115,30 +118,33 @@ fn a_group_with_members_cannot_be_deleted() {
 #[test]
 fn only_classic_groups_are_described_the_others_are_dead() {
     let mut bench = with_members();
-    let told = describe(&mut bench, 6, "classic");
+    let described = describe(&mut bench, 6, "classic");
     assert_eq!(
-        (told.group_state.as_str(), told.protocol_data.as_str()),
+        (
+            described.group_state.as_str(),
+            described.protocol_data.as_str()
+        ),
         ("Stable", "range")
     );
-    assert_eq!(told.members[0].client_host, "/127.0.0.1");
+    assert_eq!(described.members[0].client_host, "/127.0.0.1");
     assert_eq!(describe(&mut bench, 6, "a").group_state, "Empty");
     for (group, message) in [
         ("nobody", "Group nobody not found."),
         ("consumer", "Group consumer is not a classic group."),
     ] {
-        let told = describe(&mut bench, 6, group);
+        let described = describe(&mut bench, 6, group);
         assert_eq!(
-            (told.group_state.as_str(), told.error_code),
+            (described.group_state.as_str(), described.error_code),
             ("Dead", ErrorCode::GROUP_ID_NOT_FOUND)
         );
-        assert_eq!(told.error_message.as_deref(), Some(message));
+        assert_eq!(described.error_message.as_deref(), Some(message));
         // Clients of old versions do not know the error.
-        let told = describe(&mut bench, 5, group);
+        let described = describe(&mut bench, 5, group);
         assert_eq!(
-            (told.group_state.as_str(), told.error_code),
+            (described.group_state.as_str(), described.error_code),
             ("Dead", ErrorCode::NONE)
         );
-        assert_eq!(told.error_message, None);
+        assert_eq!(described.error_message, None);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What others ask of a classic group: operators, and the offsets.
+//! Read-only queries of a classic group, for the admin and offset APIs.
 
 use super::{ClassicGroup, Member, State};
 use crate::wire::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -22,42 +22,42 @@ impl ClassicGroup {
         self.protocol_type.as_deref().unwrap_or_default()
     }
 
-    /// Has the group no members?
+    /// Whether the group has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 
-    /// Does it have offsets alone: has it never had a member, and does nobody hold an id for it?
+    /// Whether this is a simple group, which only stores offsets: it has never had a member, and has no pending member.
     #[must_use]
     pub fn is_simple(&self) -> bool {
         self.protocol_type.is_none() && self.is_empty() && self.pending.is_empty()
     }
 
-    /// When it came into its state, in milliseconds since 1970; `None` if an old record does not tell.
+    /// When the group entered its state, in milliseconds since 1970; `None` if it was loaded from a record version without that field.
     #[must_use]
     pub fn current_state_timestamp(&self) -> Option<i64> {
         self.since.map(|since| since.0)
     }
 
-    /// How often the group has rebalanced.
+    /// The generation id, which each completed rebalance increments.
     #[must_use]
     pub fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// What its members have agreed on for this generation: `range`, ….
+    /// The protocol selected for this generation, such as `range`.
     #[must_use]
     pub fn protocol(&self) -> Option<&Str> {
         self.protocol.as_ref()
     }
 
-    /// Its members by id.
+    /// The members, by id.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&Str, &Member)> {
         self.members.iter()
     }
 
-    /// The group as DescribeGroups shows it. What members sent is shown while a protocol is agreed on and everybody has its share.
+    /// The group's entry in a DescribeGroups response. The protocol and the members' metadata are included only while the group is stable.
     #[must_use]
     pub fn describe(&self, group: &Str) -> DescribedGroup {
         let agreed = self.protocol.as_ref();
@@ -84,7 +84,7 @@ impl ClassicGroup {
         }
     }
 
-    /// May the group be deleted?
+    /// Checks that the group can be deleted.
     ///
     /// # Errors
     /// NON_EMPTY_GROUP.
@@ -96,7 +96,8 @@ impl ClassicGroup {
         }
     }
 
-    /// May offsets of the group be deleted? Of consumers it is known which topics they read: see [`ClassicGroup::reads`].
+    /// Checks that offsets of the group can be deleted. For a group of consumers, the caller must also check each topic with
+    /// [`ClassicGroup::is_subscribed_to`].
     ///
     /// # Errors
     /// NON_EMPTY_GROUP.
@@ -107,7 +108,7 @@ impl ClassicGroup {
         self.check_delete()
     }
 
-    /// May this member commit offsets now? `generation` is below 0 for a client that manages its partitions by itself.
+    /// Checks that the member can commit offsets now. `generation` is negative for a client that assigns its partitions manually.
     ///
     /// # Errors
     /// As Kafka's `ClassicGroup.validateOffsetCommit`.
@@ -129,7 +130,7 @@ impl ClassicGroup {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         match self.state {
-            // It knows the generation, and its assignment is still to come.
+            // The member has the new generation id, but not yet its assignment.
             State::CompletingRebalance => Err(ErrorCode::REBALANCE_IN_PROGRESS),
             State::Empty | State::PreparingRebalance | State::Stable => Ok(()),
         }

@@ -1,50 +1,51 @@
-//! LeaveGroup: members that go by themselves, and static members that an operator takes out. KIP-345.
+//! LeaveGroup: members that leave, and static members that an operator removes. KIP-345.
 
-use super::{Asked, Group, GroupTurn, Groups, Response, Turn, refused};
+use super::{CoordinatorContext, Group, GroupContext, Groups, RequestContext, Response, errors};
 use crate::event::RebalanceReason;
 use crate::wire::leave_group_request::MemberIdentity;
 use crate::wire::leave_group_response::MemberResponse;
 use crate::wire::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, Str};
 
-/// From this version on a request names several members, and the answer tells of each. Before, it is one, and its error is the answer's.
+/// From this version on, a request lists several members and the response has an error code for each. Earlier versions name one member, and
+/// return its error at the top level.
 const BATCHES_FROM: i16 = 3;
 
 impl Groups {
     pub(in crate::group) fn leave_group(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         mut request: LeaveGroupRequest,
     ) {
-        if asked.version < BATCHES_FROM {
+        if request_ctx.version < BATCHES_FROM {
             request.members = vec![MemberIdentity {
                 member_id: request.member_id.clone(),
                 ..Default::default()
             }];
         }
         let mut response = if request.group_id.is_empty() {
-            refused::leave(&request, ErrorCode::INVALID_GROUP_ID)
+            errors::leave(&request, ErrorCode::INVALID_GROUP_ID)
         } else if let Some(Group::Consumer(_)) = self.groups.get(&request.group_id) {
-            let results = self.leave_consumer_group(turn, &request.group_id, &request.members);
-            answer(request.members.iter().zip(results))
-        } else if let Some(mut group) = self.classic(turn, &request.group_id) {
+            let results = self.leave_consumer_group(ctx, &request.group_id, &request.members);
+            leave_response(request.members.iter().zip(results))
+        } else if let Some(mut group) = self.classic(ctx, &request.group_id) {
             group.leave(&request.members)
         } else {
             let members = request.members.iter();
-            answer(members.map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID)))
+            leave_response(members.map(|member| (member, ErrorCode::UNKNOWN_MEMBER_ID)))
         };
-        if asked.version < BATCHES_FROM {
+        if request_ctx.version < BATCHES_FROM {
             let members = std::mem::take(&mut response.members);
             if let Some(only) = members.first() {
                 response.error_code = only.error_code;
             }
         }
-        turn.reply(asked.waiter, Response::LeaveGroup(response));
+        ctx.reply(request_ctx.waiter, Response::LeaveGroup(response));
     }
 }
 
-/// An answer that tells of each member.
-fn answer<'a>(
+/// A response with one result per member.
+fn leave_response<'a>(
     members: impl Iterator<Item = (&'a MemberIdentity, ErrorCode)>,
 ) -> LeaveGroupResponse {
     let members = members.map(|(member, error_code)| MemberResponse {
@@ -59,7 +60,7 @@ fn answer<'a>(
     }
 }
 
-impl GroupTurn<'_, '_> {
+impl GroupContext<'_, '_> {
     fn leave(&mut self, members: &[MemberIdentity]) -> LeaveGroupResponse {
         let mut results = Vec::with_capacity(members.len());
         for member in members {
@@ -71,9 +72,9 @@ impl GroupTurn<'_, '_> {
                 .first()
                 .filter(|_| members.len() == 1)
                 .map(|member| &member.member_id);
-            self.rebalance_without_leavers(RebalanceReason::MemberLeft, only);
+            self.rebalance_after_removal(RebalanceReason::MemberLeft, only);
         }
-        answer(results.into_iter())
+        leave_response(results.into_iter())
     }
 
     fn remove(&mut self, member: &MemberIdentity) -> Result<(), ErrorCode> {
@@ -85,7 +86,7 @@ impl GroupTurn<'_, '_> {
         Ok(())
     }
 
-    /// An operator names a static member by its instance alone.
+    /// Validates a leaving member and returns its id. An operator can identify a static member by its instance id alone.
     fn id_of(&self, member: &MemberIdentity) -> Result<Str, ErrorCode> {
         let instance = member.group_instance_id.as_deref();
         if member.member_id.is_empty() {

@@ -1,43 +1,43 @@
-//! A member of a classic group, and what it waits for.
+//! A member of a classic group, and its pending requests.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use crate::coordinator::Waiter;
-use crate::group::Asked;
+use crate::group::RequestContext;
 use crate::wire::join_group_request::JoinGroupRequestProtocol;
 use crate::wire::{JoinGroupRequest, Str};
 
-/// What each protocol of a member takes in memory besides its bytes, generously.
+/// An upper estimate of the memory that each protocol of a member uses besides its name and metadata.
 const PROTOCOL_BYTES: usize = 64;
 
-/// One way of assigning that a member knows: `range`, `cooperative-sticky`, ….
+/// An assignment protocol that a member supports: `range`, `cooperative-sticky`, ….
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// Its name.
+    /// The protocol name.
     pub name: Str,
-    /// What the leader should know of the member; of a consumer, its subscription.
+    /// Opaque metadata for the group leader. For a consumer, this is its subscription.
     pub metadata: Bytes,
 }
 
-/// A JoinGroup that is not answered yet.
+/// A JoinGroup that waits for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Joining {
+pub(super) struct PendingJoin {
     pub waiter: Waiter,
     pub version: i16,
 }
 
-impl Joining {
-    pub fn of(asked: &Asked) -> Joining {
-        Joining {
-            waiter: asked.waiter,
-            version: asked.version,
+impl PendingJoin {
+    pub fn of(request_ctx: &RequestContext) -> PendingJoin {
+        PendingJoin {
+            waiter: request_ctx.waiter,
+            version: request_ctx.version,
         }
     }
 }
 
-/// A member of a classic group. Nothing in it holds a client's frame in memory.
+/// A member of a classic group. Its strings and bytes are copies, so they do not keep a request frame in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// `group.instance.id` of a static member. KIP-345.
@@ -48,42 +48,43 @@ pub struct Member {
     pub client_host: Str,
     /// How long a rebalance waits for the member.
     pub rebalance_timeout_ms: i32,
-    /// How long the member may be silent.
+    /// How long the member may go without a heartbeat.
     pub session_timeout_ms: i32,
     /// In the member's order of preference, each name once.
     pub protocols: Vec<Protocol>,
-    /// What the leader gave it; empty if nothing.
+    /// The assignment from the leader; empty if there is none.
     pub assignment: Bytes,
-    /// Its JoinGroup, while it waits for the others.
-    pub(super) join: Option<Joining>,
-    /// Its SyncGroup, while it waits for the leader.
+    /// The pending JoinGroup, which waits for the other members to join.
+    pub(super) join: Option<PendingJoin>,
+    /// The pending SyncGroup, which waits for the leader's assignment.
     pub(super) sync: Option<Waiter>,
-    /// It has never had an answer to a JoinGroup, so that it cannot send heartbeats.
+    /// The member has not yet had a JoinGroup response, so it cannot send heartbeats.
     pub(super) is_new: bool,
 }
 
 impl Member {
-    /// What it sent for a protocol; nothing if it does not support it.
+    /// The member's metadata for `protocol`; empty if it does not support that protocol.
     #[must_use]
     pub fn metadata(&self, protocol: Option<&Str>) -> Bytes {
-        let mut own = self.protocols.iter();
-        let own = own.find(|own| Some(&own.name) == protocol);
-        own.map_or_else(Bytes::new, |own| own.metadata.clone())
+        let mut protocols = self.protocols.iter();
+        let supported = protocols.find(|supported| Some(&supported.name) == protocol);
+        supported.map_or_else(Bytes::new, |supported| supported.metadata.clone())
     }
 
-    /// Nobody expects a heartbeat of who waits for an answer; but who never had one may have gone without a word.
-    pub(super) fn is_excused(&self) -> bool {
+    /// A member with a pending JoinGroup or SyncGroup need not send heartbeats. A new member is not exempt, because it may have died unnoticed.
+    pub(super) fn is_heartbeat_exempt(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        let own = self.protocols.iter();
-        own.map(|own| protocol_bytes(&own.name, &own.metadata))
+        let protocols = self.protocols.iter();
+        protocols
+            .map(|protocol| protocol_bytes(&protocol.name, &protocol.metadata))
             .sum()
     }
 }
 
-/// What a request would make a member hold.
+/// The bytes that a member would hold for the protocols of `request`.
 pub(super) fn held_bytes(request: &JoinGroupRequest) -> usize {
     let new = request.protocols.iter();
     new.map(|new| protocol_bytes(&new.name, &new.metadata))
@@ -94,19 +95,21 @@ fn protocol_bytes(name: &Str, metadata: &Bytes) -> usize {
     PROTOCOL_BYTES + name.len() + metadata.len()
 }
 
-/// The protocols of a request; of a name that comes twice the first counts.
+/// The protocols of a request without duplicates. The first entry of each name wins.
 pub(in crate::group) fn distinct(
     protocols: &[JoinGroupRequestProtocol],
 ) -> impl Iterator<Item = &JoinGroupRequestProtocol> {
     let mut seen = BTreeSet::new();
-    protocols.iter().filter(move |own| seen.insert(&own.name))
+    protocols
+        .iter()
+        .filter(move |protocol| seen.insert(&protocol.name))
 }
 
-/// The same, without the request's frame.
+/// Copies the distinct protocols out of the request frame.
 pub(super) fn detached(protocols: &[JoinGroupRequestProtocol]) -> Vec<Protocol> {
-    let own = distinct(protocols).map(|own| Protocol {
-        name: own.name.detached(),
-        metadata: Bytes::copy_from_slice(&own.metadata),
+    let copies = distinct(protocols).map(|protocol| Protocol {
+        name: protocol.name.detached(),
+        metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
-    own.collect()
+    copies.collect()
 }

@@ -1,15 +1,15 @@
-//! Who is in a classic group, and what its members agree on. Pure bookkeeping: nothing is written, answered or timed here.
+//! The members of a classic group and the selection of its protocol. Bookkeeping only: no records, responses or timers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::member::{self, Joining};
+use super::member::{self, PendingJoin};
 use super::{ClassicGroup, Member, Protocol, State, millis};
 use crate::time::WallMs;
 use crate::wire::join_group_request::JoinGroupRequestProtocol;
 use crate::wire::{ErrorCode, JoinGroupRequest, Str};
 
-/// What an id that was given out and not used yet takes besides its bytes.
+/// The memory that a pending member uses besides its id.
 const PENDING_BYTES: usize = 64;
 
 impl ClassicGroup {
@@ -18,7 +18,7 @@ impl ClassicGroup {
         self.since = Some(now);
     }
 
-    /// Is this the member that it says it is?
+    /// Checks that the member exists, and that it holds `instance` if one is given.
     pub(super) fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
@@ -34,18 +34,21 @@ impl ClassicGroup {
         }
     }
 
-    /// Has everybody joined who is expected to?
+    /// Whether every member has joined and no member is pending.
     pub(super) fn all_joined(&self) -> bool {
         self.joined == self.members.len() && self.pending.is_empty()
     }
 
-    /// The longest that a member asks to be waited for.
+    /// The largest rebalance timeout of any member.
     pub(super) fn rebalance_timeout(&self) -> Duration {
-        let asked = self.members.values().map(|own| own.rebalance_timeout_ms);
-        millis(asked.max().unwrap_or(0))
+        let timeouts = self
+            .members
+            .values()
+            .map(|member| member.rebalance_timeout_ms);
+        millis(timeouts.max().unwrap_or(0))
     }
 
-    /// May somebody with these protocols be in the group? At least one protocol must be one that every member has.
+    /// Whether a member with these protocols can join. At least one of them must be supported by every current member.
     pub(super) fn supports(
         &self,
         protocol_type: &Str,
@@ -55,7 +58,9 @@ impl ClassicGroup {
             State::Empty => !protocol_type.is_empty() && !protocols.is_empty(),
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
                 self.protocol_type.as_ref() == Some(protocol_type)
-                    && protocols.iter().any(|own| self.is_common(&own.name))
+                    && protocols
+                        .iter()
+                        .any(|protocol| self.is_common(&protocol.name))
             }
         }
     }
@@ -64,19 +69,19 @@ impl ClassicGroup {
         self.supporters.get(protocol).copied().unwrap_or(0) == self.members.len()
     }
 
-    /// Each member votes for the first of its protocols that all have. Of those with the most votes, the leader's first choice wins.
+    /// Selects the protocol. Each member votes for its first protocol that all members support; the leader's preference breaks ties.
     pub(super) fn voted_protocol(&self) -> Option<Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let mut names = member.protocols.iter().map(|own| &own.name);
+            let mut names = member.protocols.iter().map(|protocol| &protocol.name);
             if let Some(vote) = names.find(|name| self.is_common(name)) {
                 *votes.entry(vote).or_default() += 1;
             }
         }
         let leader = self.members.get(self.leader.as_ref()?)?;
-        let known = leader.protocols.iter().rev().map(|own| &own.name);
+        let known = leader.protocols.iter().rev().map(|protocol| &protocol.name);
         let with_votes = known.filter_map(|name| Some((votes.get(name)?, name)));
-        // Of equals the last one is taken, which is the leader's first.
+        // `max_by_key` returns the last maximum, which in reverse order is the leader's first choice.
         let winner = with_votes.max_by_key(|(votes, _)| **votes);
         winner.map(|(_, name)| name.clone())
     }
@@ -106,13 +111,16 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// Takes a member out. What it waits for is the caller's to answer.
+    /// Removes a member. The caller must respond to its pending requests.
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.discount(&member);
         self.unsynced.remove(id);
         if let Some(instance) = &member.instance
-            && self.instances.get(instance).is_some_and(|own| **own == *id)
+            && self
+                .instances
+                .get(instance)
+                .is_some_and(|owner| **owner == *id)
         {
             self.instances.remove(instance);
         }
@@ -122,7 +130,7 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// A static member gets another id and keeps everything else but what it waits for. Returns it as it was.
+    /// Gives a static member a new id. It keeps everything except its pending requests. Returns the old member.
     pub(super) fn replace(&mut self, old: &str, id: Str) -> Option<Member> {
         let was_leader = self.leader.as_ref().is_some_and(|leader| **leader == *old);
         let was_unsynced = self.unsynced.contains(old);
@@ -146,43 +154,43 @@ impl ClassicGroup {
     fn count(&mut self, member: &Member) {
         self.joined += usize::from(member.join.is_some());
         self.held_bytes += member.held_bytes();
-        for own in &member.protocols {
-            *self.supporters.entry(own.name.clone()).or_default() += 1;
+        for protocol in &member.protocols {
+            *self.supporters.entry(protocol.name.clone()).or_default() += 1;
         }
     }
 
     fn discount(&mut self, member: &Member) {
         self.joined -= usize::from(member.join.is_some());
         self.held_bytes -= member.held_bytes();
-        for own in &member.protocols {
-            if let Some(count) = self.supporters.get_mut(&own.name) {
+        for protocol in &member.protocols {
+            if let Some(count) = self.supporters.get_mut(&protocol.name) {
                 *count -= 1;
                 if *count == 0 {
-                    self.supporters.remove(&own.name);
+                    self.supporters.remove(&protocol.name);
                 }
             }
         }
     }
 
-    /// A member joins anew, and may have changed its mind. Returns its older JoinGroup, if that still waits.
+    /// Updates the protocols and timeouts of a member that rejoins. Returns its previous JoinGroup, if that is still pending.
     pub(super) fn update(
         &mut self,
         id: &str,
         request: &JoinGroupRequest,
-        joining: Option<Joining>,
-    ) -> Option<Joining> {
+        pending: Option<PendingJoin>,
+    ) -> Option<PendingJoin> {
         let (id, mut member) = self.members.remove_entry(id)?;
         self.discount(&member);
         member.protocols = member::detached(&request.protocols);
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
         member.session_timeout_ms = request.session_timeout_ms;
-        let older = std::mem::replace(&mut member.join, joining);
+        let older = std::mem::replace(&mut member.join, pending);
         self.count(&member);
         self.members.insert(id, member);
         older
     }
 
-    /// A record has a member's metadata for the chosen protocol alone; this tells all that the member supports.
+    /// Restores all protocols that a member supports. The group's record has only the metadata of the selected one.
     pub fn set_protocols(&mut self, id: &str, protocols: Vec<Protocol>) {
         if let Some((id, mut member)) = self.members.remove_entry(id) {
             self.discount(&member);
@@ -192,24 +200,27 @@ impl ClassicGroup {
         }
     }
 
-    /// The JoinGroup of a member is answered now.
-    pub(super) fn take_join(&mut self, id: &str) -> Option<Joining> {
+    /// Removes a member's pending JoinGroup. The caller must respond to it.
+    pub(super) fn take_join(&mut self, id: &str) -> Option<PendingJoin> {
         let join = self.members.get_mut(id)?.join.take();
         self.joined -= usize::from(join.is_some());
         join
     }
 
-    /// Sees to it that the leader is somebody who has joined. False if nobody has.
+    /// Ensures that the leader is a member that has joined. Returns false if no member has.
     pub(super) fn elect_joined_leader(&mut self) -> bool {
         let has_joined = |id| {
             self.members
                 .get(id)
-                .is_some_and(|own: &Member| own.join.is_some())
+                .is_some_and(|member: &Member| member.join.is_some())
         };
         if self.leader.as_ref().is_some_and(has_joined) {
             return true;
         }
-        let mut joined = self.members.iter().filter(|(_, own)| own.join.is_some());
+        let mut joined = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.join.is_some());
         let Some((id, _)) = joined.next() else {
             return false;
         };
@@ -217,18 +228,18 @@ impl ClassicGroup {
         true
     }
 
-    /// Has the member these protocols, with the same metadata, in the same order?
+    /// Whether the request has the member's current protocols, with the same metadata and in the same order.
     pub(super) fn has_same_protocols(&self, id: &str, request: &JoinGroupRequest) -> bool {
-        let is_same = |own: &Protocol, new: &JoinGroupRequestProtocol| {
-            own.name == new.name && own.metadata == new.metadata
+        let is_same = |old: &Protocol, new: &JoinGroupRequestProtocol| {
+            old.name == new.name && old.metadata == new.metadata
         };
         self.members.get(id).is_some_and(|member| {
-            let mut own = member.protocols.iter();
+            let mut old = member.protocols.iter();
             let mut new = member::distinct(&request.protocols);
             loop {
-                match (own.next(), new.next()) {
+                match (old.next(), new.next()) {
                     (None, None) => return true,
-                    (Some(own), Some(new)) if is_same(own, new) => {}
+                    (Some(old), Some(new)) if is_same(old, new) => {}
                     _ => return false,
                 }
             }

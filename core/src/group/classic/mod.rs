@@ -1,8 +1,8 @@
-//! Classic groups: members meet at a barrier, one of them assigns the partitions, everybody hears of its share.
+//! Classic groups: the members meet at a barrier, the leader assigns the partitions, and each member receives its assignment.
 //!
-//! JoinGroup is the barrier: it is answered when every member has joined, or when the time for it is over. The leader then sends what
-//! each member is to read with its SyncGroup, and every SyncGroup is answered with the share of who sent it. Only finished generations
-//! are written; one that a restart interrupts begins anew. KIP-62, KIP-134, KIP-345, KIP-394, KIP-814.
+//! JoinGroup is the barrier: the responses are sent when every member has joined, or when the rebalance timeout expires. The leader then sends
+//! all assignments in its SyncGroup, and each SyncGroup response carries its sender's assignment. Only completed generations are written; a
+//! rebalance that a restart interrupts starts over. KIP-62, KIP-134, KIP-345, KIP-394, KIP-814.
 
 mod describe;
 mod invariants;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::{Asked, Group, Groups, Response, Turn, refused};
+use super::{CoordinatorContext, Group, Groups, RequestContext, Response, errors};
 use crate::coordinator::Timers;
 use crate::time::WallMs;
 use crate::wire::{ErrorCode, GroupMetadataValue, JoinGroupResponse, Str};
@@ -29,118 +29,123 @@ pub(super) use join::SKIP_ASSIGNMENT_FROM;
 pub(super) use member::distinct;
 pub use member::{Member, Protocol};
 
-/// What is due in a classic group.
+/// A timer of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A member has not been heard of for its session timeout.
+    /// A member's session timeout.
     Session {
-        /// Whose.
+        /// The group id.
         group: Str,
-        /// Who.
+        /// The member id.
         member: Str,
     },
-    /// The members had their time to join.
+    /// The deadline for the members to send JoinGroup.
     Join {
-        /// Which.
+        /// The group id.
         group: Str,
     },
-    /// The members that have joined had their time to ask for their assignment.
+    /// The deadline for the members of a new generation to send SyncGroup.
     Sync {
-        /// Which.
+        /// The group id.
         group: Str,
     },
 }
 
-/// Where a classic group stands between two generations.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// Without members; the offsets and the generation stay.
+    /// No members. The offsets and the generation id are kept.
     #[default]
     Empty,
-    /// Members are to join.
+    /// Waiting for the members to join.
     PreparingRebalance,
-    /// All have joined, and the leader is to assign.
+    /// The join phase is complete; waiting for the leader's assignment.
     CompletingRebalance,
-    /// Every member has its share, or can ask for it.
+    /// The assignment is known. Every member has it, or can get it with SyncGroup.
     Stable,
 }
 
-/// The wait for the first members of an empty group. Each time that it is over and somebody new came meanwhile, it goes on.
+/// The initial rebalance delay of an empty group (KIP-134). It is extended each time that it expires after a new member has joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct FirstWait {
-    /// How long the wait under way is.
+struct InitialDelay {
+    /// The length of the current delay.
     delay: Duration,
-    /// How much longer the group may wait after it.
+    /// The total time left for extensions, out of the rebalance timeout.
     remaining: Duration,
-    /// Somebody came during the wait under way.
-    somebody_came: bool,
+    /// A member has joined during the current delay.
+    has_new_member: bool,
 }
 
-/// One classic group. One that has offsets and never had members is one, too.
+/// A classic group. A simple group, which has offsets and never had members, is also one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicGroup {
     state: State,
-    /// When the group came into its state.
+    /// When the group entered `state`.
     since: Option<WallMs>,
     generation: i32,
-    /// `consumer`, `connect`, …: what all members speak. It stays when the last one has gone.
+    /// The protocol type of all members: `consumer`, `connect`, …. It is kept after the last member leaves.
     protocol_type: Option<Str>,
     /// The protocol of this generation.
     protocol: Option<Str>,
-    /// A member, if there are any.
+    /// The leader's member id. It is in `members`, unless the group is empty.
     leader: Option<Str>,
-    /// By id.
+    /// The members, by id.
     members: BTreeMap<Str, Member>,
     /// The member of each `group.instance.id`.
     instances: BTreeMap<Str, Str>,
-    /// Ids that were given out and not used yet. KIP-394.
+    /// Pending members: ids that were returned with MEMBER_ID_REQUIRED and have not joined yet. KIP-394.
     pending: BTreeSet<Str>,
-    /// How many members have a JoinGroup that waits.
+    /// The number of members with a pending JoinGroup.
     joined: usize,
     /// Members of this generation that have not sent their SyncGroup.
     unsynced: BTreeSet<Str>,
     /// How many members support each protocol.
     supporters: BTreeMap<Str, usize>,
-    /// What the members of this generation read; `None` if the group does not say, or not in a way that we can read.
+    /// The topics that this generation is subscribed to; `None` if the members are not consumers, or a subscription cannot be decoded.
     topics: Option<BTreeSet<Str>>,
-    /// Only in the first rebalance of an empty group.
-    first_wait: Option<FirstWait>,
-    /// Bytes of everything that members sent in their JoinGroups, and a fixed part for each piece of it.
+    /// Set only during the first rebalance of an empty group.
+    initial_delay: Option<InitialDelay>,
+    /// The estimated memory of the members' protocols and the pending ids: their bytes, plus a fixed overhead for each.
     held_bytes: usize,
-    /// What the log says of the group.
+    /// The group's latest record in the log.
     written: Option<GroupMetadataValue>,
 }
 
-/// One classic group in one turn: the group, and what it may reach around it.
-struct GroupTurn<'a, 't> {
+/// A classic group, borrowed together with the timers and the coordinator context for one call.
+struct GroupContext<'a, 't> {
     name: Str,
     group: &'a mut ClassicGroup,
     timers: &'a mut Timers<super::Timer>,
-    turn: &'a mut Turn<'t>,
+    ctx: &'a mut CoordinatorContext<'t>,
 }
 
 impl Groups {
     /// The classic group of this name, if there is one.
     fn classic<'a, 't>(
         &'a mut self,
-        turn: &'a mut Turn<'t>,
+        ctx: &'a mut CoordinatorContext<'t>,
         name: &str,
-    ) -> Option<GroupTurn<'a, 't>> {
+    ) -> Option<GroupContext<'a, 't>> {
         let only = (Bound::Included(name), Bound::Included(name));
         match self.groups.range_mut::<str, _>(only).next()? {
-            (name, Group::Classic(group)) => Some(GroupTurn {
+            (name, Group::Classic(group)) => Some(GroupContext {
                 name: name.clone(),
                 group,
                 timers: &mut self.timers,
-                turn,
+                ctx,
             }),
             (_, Group::Consumer(_)) => None,
         }
     }
 
-    /// A member was heard of: it committed offsets.
-    pub(super) fn classic_member_lives(&mut self, turn: &mut Turn, group: &str, member: &str) {
-        if let Some(mut group) = self.classic(turn, group) {
+    /// Restarts the session of a member that has committed offsets: the commit counts as a heartbeat.
+    pub(super) fn restart_classic_session(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &str,
+        member: &str,
+    ) {
+        if let Some(mut group) = self.classic(ctx, group) {
             match group.group.state {
                 State::Stable | State::PreparingRebalance => group.restart_session(member),
                 State::Empty | State::CompletingRebalance => {}
@@ -148,66 +153,70 @@ impl Groups {
         }
     }
 
-    pub(super) fn on_classic_timer(&mut self, turn: &mut Turn, timer: Timer) {
+    pub(super) fn on_classic_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
         match timer {
             Timer::Session { group, member } => {
-                if let Some(mut group) = self.classic(turn, &group) {
-                    group.on_session_over(&member);
+                if let Some(mut group) = self.classic(ctx, &group) {
+                    group.on_session_timeout(&member);
                 }
             }
             Timer::Join { group } => {
-                if let Some(mut group) = self.classic(turn, &group) {
-                    group.on_join_over();
+                if let Some(mut group) = self.classic(ctx, &group) {
+                    group.on_join_timeout();
                 }
             }
             Timer::Sync { group } => {
-                if let Some(mut group) = self.classic(turn, &group) {
-                    group.on_sync_over();
+                if let Some(mut group) = self.classic(ctx, &group) {
+                    group.on_sync_timeout();
                 }
             }
         }
     }
 
-    /// The coordinator has loaded its partition and begins to serve: the members that records tell of are given their session time-outs.
-    /// Also for a group that was a consumer group until now, and has the members that it had.
-    pub(super) fn resume_classic(&mut self, turn: &mut Turn, group: &str) {
-        if let Some(mut group) = self.classic(turn, group) {
+    /// Starts the session timers of the group's members. Called after the partition has loaded, and after a downgrade from a consumer group.
+    pub(super) fn resume_classic(&mut self, ctx: &mut CoordinatorContext, group: &str) {
+        if let Some(mut group) = self.classic(ctx, group) {
             group.resume();
         }
     }
 
-    /// The members of a group that was a consumer group until now are to join anew: what they were assigned is out of date.
+    /// Forces a rebalance, as if the assignments were out of date after a downgrade.
     #[cfg(test)]
-    pub(super) fn rebalance_classic(&mut self, turn: &mut Turn, group: &str) {
-        if let Some(mut group) = self.classic(turn, group) {
+    pub(super) fn rebalance_classic(&mut self, ctx: &mut CoordinatorContext, group: &str) {
+        if let Some(mut group) = self.classic(ctx, group) {
             group.prepare_rebalance(crate::event::RebalanceReason::AssignmentMissing, None);
         }
     }
 
-    /// What the leader of a group is told that was a consumer group until now and goes on as it is. `None` if its members are to join anew.
-    pub(in crate::group) fn told_to_lead_on(
+    /// The JoinGroup response for the leader of a group that was just downgraded and keeps its assignment. `None` if the members must rejoin.
+    pub(in crate::group) fn downgraded_leader_response(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &str,
         leader: &Str,
     ) -> Option<JoinGroupResponse> {
-        let group = self.classic(turn, group)?;
+        let group = self.classic(ctx, group)?;
         (group.group.state == State::Stable).then(|| JoinGroupResponse {
             skip_assignment: true,
-            ..group.joined(leader)
+            ..group.join_response(leader)
         })
     }
 
-    /// The coordinator ends, or the group is about to go or to become a consumer group: everybody who waits in it is answered with
-    /// `error`, and nothing is due any more.
-    pub(super) fn release_classic(&mut self, turn: &mut Turn, group: &str, error: ErrorCode) {
-        if let Some(mut group) = self.classic(turn, group) {
+    /// Fails the group's pending requests with `error` and cancels its timers. Called when the coordinator unloads, and before the group is
+    /// deleted or upgraded to a consumer group.
+    pub(super) fn release_classic(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &str,
+        error: ErrorCode,
+    ) {
+        if let Some(mut group) = self.classic(ctx, group) {
             group.release(error);
         }
     }
 }
 
-/// What a timeout of a request or a property says; a negative one is over at once.
+/// Converts a timeout from a request or a property. A negative one becomes zero.
 fn millis(ms: impl Into<i64>) -> Duration {
     Duration::from_millis(u64::try_from(ms.into()).unwrap_or(0))
 }

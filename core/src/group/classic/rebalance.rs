@@ -1,24 +1,24 @@
-//! From one generation to the next: who is waited for, and what happens when the time is over.
+//! Rebalances of a classic group: the transitions between generations, and their timeouts.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::join::{answer_join, refuse_join};
-use super::member::Joining;
-use super::sync::refuse_sync;
-use super::{FirstWait, GroupTurn, Member, State, Timer, millis};
+use super::join::{reject_join, respond_join};
+use super::member::PendingJoin;
+use super::sync::reject_sync;
+use super::{GroupContext, InitialDelay, Member, State, Timer, millis};
 use crate::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use crate::group;
 use crate::mutant::Mutant;
 use crate::wire::join_group_response::JoinGroupResponseMember;
 use crate::wire::{ErrorCode, JoinGroupResponse, Str};
 
-/// Until a group of which nobody has joined is looked at again, at least.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// The minimum delay before rechecking a rebalance that no member has joined.
+const RECHECK_DELAY_MIN: Duration = Duration::from_secs(1);
 
-impl GroupTurn<'_, '_> {
-    /// Somebody has joined: the others are to join, too, or the rebalance under way may be complete now.
+impl GroupContext<'_, '_> {
+    /// Starts a rebalance after a membership change, or completes the current one if all members have now joined.
     pub(super) fn rebalance(&mut self, reason: RebalanceReason, member: Option<&Str>) {
         match self.group.state {
             State::Empty | State::CompletingRebalance | State::Stable => {
@@ -28,8 +28,8 @@ impl GroupTurn<'_, '_> {
         }
     }
 
-    /// Somebody has gone: what was his goes to the others.
-    pub(super) fn rebalance_without_leavers(
+    /// Rebalances after members were removed, unless the group's state is already Empty.
+    pub(super) fn rebalance_after_removal(
         &mut self,
         reason: RebalanceReason,
         member: Option<&Str>,
@@ -39,7 +39,7 @@ impl GroupTurn<'_, '_> {
         }
     }
 
-    /// Calls the members to join anew. An empty group gives the first ones time to come together.
+    /// Starts a rebalance, in which all members must rejoin. An empty group first waits for the initial rebalance delay.
     pub(super) fn prepare_rebalance(&mut self, reason: RebalanceReason, member: Option<&Str>) {
         self.report(GroupEvent::RebalanceStarted {
             generation: self.group.generation,
@@ -56,64 +56,66 @@ impl GroupTurn<'_, '_> {
         let was_empty = self.group.state == State::Empty;
         self.enter(State::PreparingRebalance);
         if was_empty {
-            let delay = self.first_delay();
-            self.group.first_wait = Some(FirstWait {
+            let delay = self.configured_initial_delay();
+            self.group.initial_delay = Some(InitialDelay {
                 delay,
                 remaining: self.group.rebalance_timeout().saturating_sub(delay),
-                somebody_came: false,
+                has_new_member: false,
             });
             self.wait_for_joins(delay);
-        } else if self.group.all_joined() || self.turn.mutants.has(Mutant::BeginWithoutOthers) {
+        } else if self.group.all_joined() || self.ctx.mutants.has(Mutant::BeginWithoutOthers) {
             self.complete_rebalance();
         } else {
             self.wait_for_joins(self.group.rebalance_timeout());
         }
     }
 
-    fn first_delay(&self) -> Duration {
-        millis(self.turn.config.int("group.initial.rebalance.delay.ms"))
+    fn configured_initial_delay(&self) -> Duration {
+        millis(self.ctx.config.int("group.initial.rebalance.delay.ms"))
     }
 
-    /// Ends the wait for members when nobody is missing; but the first wait of an empty group takes its time.
+    /// Completes the join phase if all members have joined, except during the initial delay.
     pub(super) fn complete_if_all_joined(&mut self) {
-        if self.group.first_wait.is_none() {
-            self.complete_if_nobody_is_missing();
+        if self.group.initial_delay.is_none() {
+            self.try_complete_join();
         }
     }
 
-    fn complete_if_nobody_is_missing(&mut self) {
+    fn try_complete_join(&mut self) {
         if self.group.state == State::PreparingRebalance && self.group.all_joined() {
             self.complete_rebalance();
         }
     }
 
-    pub(super) fn on_join_over(&mut self) {
+    pub(super) fn on_join_timeout(&mut self) {
         if self.group.state != State::PreparingRebalance {
             return;
         }
-        if let Some(wait) = self.group.first_wait
-            && wait.somebody_came
+        if let Some(wait) = self.group.initial_delay
+            && wait.has_new_member
             && !wait.remaining.is_zero()
         {
-            let delay = self.first_delay().min(wait.remaining);
-            self.group.first_wait = Some(FirstWait {
+            let delay = self.configured_initial_delay().min(wait.remaining);
+            self.group.initial_delay = Some(InitialDelay {
                 delay,
                 remaining: wait.remaining.saturating_sub(wait.delay),
-                somebody_came: false,
+                has_new_member: false,
             });
             return self.wait_for_joins(delay);
         }
         self.complete_rebalance();
     }
 
-    /// Begins the next generation with those who have joined, and with static members: they may be restarting.
+    /// Starts the next generation with the members that have joined. Static members are kept even if they have not, because they may be
+    /// restarting.
     fn complete_rebalance(&mut self) {
         self.cancel(Timer::Join {
             group: self.name.clone(),
         });
-        self.group.first_wait = None;
+        self.group.initial_delay = None;
         let members = self.group.members.iter();
-        let missing = members.filter(|(_, own)| own.join.is_none() && own.instance.is_none());
+        let missing =
+            members.filter(|(_, member)| member.join.is_none() && member.instance.is_none());
         let missing: Vec<Str> = missing.map(|(id, _)| id.clone()).collect();
         for id in missing {
             self.evict(&id, EvictionReason::RebalanceTimeout);
@@ -122,8 +124,9 @@ impl GroupTurn<'_, '_> {
             return self.begin_empty_generation();
         }
         if !self.group.elect_joined_leader() {
-            // Only static members are left, and none has joined: their session time-outs decide. They may ask to be waited for no time at all.
-            return self.wait_for_joins(self.group.rebalance_timeout().max(LOOK_AGAIN));
+            // Only static members are left, and none has joined: wait until one does or their sessions expire. Their rebalance timeout may be
+            // zero.
+            return self.wait_for_joins(self.group.rebalance_timeout().max(RECHECK_DELAY_MIN));
         }
         self.begin_generation();
     }
@@ -144,7 +147,7 @@ impl GroupTurn<'_, '_> {
     }
 
     fn report(&mut self, event: GroupEvent) {
-        self.turn.out.event(Event::Group(self.name.clone(), event));
+        self.ctx.out.event(Event::Group(self.name.clone(), event));
     }
 
     fn begin_empty_generation(&mut self) {
@@ -162,9 +165,9 @@ impl GroupTurn<'_, '_> {
         self.enter(State::CompletingRebalance);
         let ids: Vec<Str> = self.group.members.keys().cloned().collect();
         for id in ids {
-            if let Some(joining) = self.group.take_join(&id) {
-                let response = self.joined(&id);
-                answer_join(self.turn, joining, response);
+            if let Some(pending) = self.group.take_join(&id) {
+                let response = self.join_response(&id);
+                respond_join(self.ctx, pending, response);
             }
             if let Some(member) = self.group.members.get_mut(&id) {
                 member.is_new = false;
@@ -178,12 +181,12 @@ impl GroupTurn<'_, '_> {
         self.set(timer, self.group.rebalance_timeout());
     }
 
-    /// What a member of this generation is told; the leader hears of everybody.
-    pub(super) fn joined(&self, id: &Str) -> JoinGroupResponse {
+    /// The JoinGroup response for a member of this generation. Only the leader's lists the members.
+    pub(super) fn join_response(&self, id: &Str) -> JoinGroupResponse {
         let group = &*self.group;
         let is_leader = group.leader.as_ref() == Some(id);
         let members = if is_leader {
-            self.everybody()
+            self.response_members()
         } else {
             Vec::new()
         };
@@ -198,39 +201,43 @@ impl GroupTurn<'_, '_> {
         }
     }
 
-    fn everybody(&self) -> Vec<JoinGroupResponseMember> {
+    fn response_members(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.group.protocol.as_ref();
         let members = self.group.members.iter();
-        let told = members.map(|(id, member)| JoinGroupResponseMember {
+        let members = members.map(|(id, member)| JoinGroupResponseMember {
             member_id: id.clone(),
             group_instance_id: member.instance.clone(),
             metadata: member.metadata(protocol),
             ..Default::default()
         });
-        told.collect()
+        members.collect()
     }
 
-    /// Who has joined and not asked for its assignment in time, is out.
-    pub(super) fn on_sync_over(&mut self) {
+    /// Evicts the members that did not send SyncGroup in time.
+    pub(super) fn on_sync_timeout(&mut self) {
         let missing = std::mem::take(&mut self.group.unsynced);
-        if missing.is_empty() || self.turn.mutants.has(Mutant::SkipSyncTimeout) {
+        if missing.is_empty() || self.ctx.mutants.has(Mutant::SkipSyncTimeout) {
             return;
         }
         for id in missing {
             self.evict(&id, EvictionReason::RebalanceTimeout);
         }
-        self.rebalance_without_leavers(RebalanceReason::MemberEvicted, None);
+        self.rebalance_after_removal(RebalanceReason::MemberEvicted, None);
     }
 }
 
-/// Members that go, and members that are silent.
-impl GroupTurn<'_, '_> {
-    pub(super) fn on_session_over(&mut self, id: &Str) {
+/// Member removal and session expiry.
+impl GroupContext<'_, '_> {
+    pub(super) fn on_session_timeout(&mut self, id: &Str) {
         if self.drop_pending(id) {
-            return self.complete_if_nobody_is_missing();
+            return self.try_complete_join();
         }
-        if self.group.members.get(id).is_none_or(Member::is_excused)
-            || self.turn.mutants.has(Mutant::KeepSilentMember)
+        if self
+            .group
+            .members
+            .get(id)
+            .is_none_or(Member::is_heartbeat_exempt)
+            || self.ctx.mutants.has(Mutant::KeepSilentMember)
         {
             return;
         }
@@ -239,11 +246,11 @@ impl GroupTurn<'_, '_> {
             State::Stable | State::CompletingRebalance => {
                 self.prepare_rebalance(RebalanceReason::MemberEvicted, Some(id))
             }
-            State::Empty | State::PreparingRebalance => self.complete_if_nobody_is_missing(),
+            State::Empty | State::PreparingRebalance => self.try_complete_join(),
         }
     }
 
-    /// Takes back an id that nobody has used yet. False if there is no such one.
+    /// Removes a pending member. Returns false if `id` is not pending.
     pub(super) fn drop_pending(&mut self, id: &Str) -> bool {
         let was_pending = self.group.remove_pending(id);
         if was_pending {
@@ -252,27 +259,27 @@ impl GroupTurn<'_, '_> {
         was_pending
     }
 
-    /// Takes a member out, and answers what it waits for: should it live, it joins anew. False if there is no such member.
+    /// Removes a member and fails its pending requests, so that it rejoins if it is alive. Returns false if there is no such member.
     pub(super) fn drop_member(&mut self, id: &Str) -> bool {
         let Some(member) = self.group.remove(id) else {
             return false;
         };
         self.cancel_session(id);
-        self.dismiss(&member, &Str::EMPTY, ErrorCode::UNKNOWN_MEMBER_ID);
+        self.fail_pending_requests(&member, &Str::EMPTY, ErrorCode::UNKNOWN_MEMBER_ID);
         true
     }
 
-    /// Answers what somebody waits for who is no member any more.
-    pub(super) fn dismiss(&mut self, member: &Member, id: &Str, error: ErrorCode) {
-        if let Some(joining) = member.join {
-            refuse_join(self.turn, joining, id.clone(), error);
+    /// Fails the pending JoinGroup and SyncGroup of a removed member.
+    pub(super) fn fail_pending_requests(&mut self, member: &Member, id: &Str, error: ErrorCode) {
+        if let Some(pending) = member.join {
+            reject_join(self.ctx, pending, id.clone(), error);
         }
         if let Some(waiter) = member.sync {
-            refuse_sync(self.turn, waiter, error);
+            reject_sync(self.ctx, waiter, error);
         }
     }
 
-    /// No member has an assignment from now on; who waits for one hears why.
+    /// Clears all assignments, and fails the pending SyncGroup requests with `error`.
     pub(super) fn reset_assignments(&mut self, error: ErrorCode) {
         let mut waiting = Vec::new();
         for (id, member) in &mut self.group.members {
@@ -280,29 +287,29 @@ impl GroupTurn<'_, '_> {
             waiting.extend(member.sync.take().map(|waiter| (id.clone(), waiter)));
         }
         for (id, waiter) in waiting {
-            refuse_sync(self.turn, waiter, error);
+            reject_sync(self.ctx, waiter, error);
             self.restart_session(&id);
         }
     }
 }
 
-/// The life of the coordinator.
-impl GroupTurn<'_, '_> {
+/// Coordinator load and unload.
+impl GroupContext<'_, '_> {
     pub(super) fn resume(&mut self) {
         let generation = self.group.generation;
         let rule = Mutant::CountGenerationsAnew;
-        self.group.generation = self.turn.mutants.instead(rule, generation, || 0);
+        self.group.generation = self.ctx.mutants.instead(rule, generation, || 0);
         let ids: Vec<Str> = self.group.members.keys().cloned().collect();
         for id in ids {
-            if !self.turn.mutants.has(Mutant::ForgetMembersAtLoad) {
+            if !self.ctx.mutants.has(Mutant::ForgetMembersAtLoad) {
                 self.restart_session(&id);
             }
         }
         // A record with members and no leader comes from a consumer group whose partitions were not all assigned yet.
         let written = self.group.written.as_ref();
         let is_unfinished =
-            written.is_some_and(|own| own.leader.is_none() && !own.members.is_empty());
-        // Where `group.max.size` is smaller than it was, who joins last stays outside.
+            written.is_some_and(|record| record.leader.is_none() && !record.members.is_empty());
+        // If `group.max.size` was lowered, the rebalance rejects the last members to rejoin.
         if is_unfinished || self.group.members.len() > self.size_max() {
             self.prepare_rebalance(RebalanceReason::AssignmentMissing, None);
         }
@@ -329,23 +336,23 @@ impl GroupTurn<'_, '_> {
                 sync,
                 ..Default::default()
             };
-            self.dismiss(&released, &id, error);
+            self.fail_pending_requests(&released, &id, error);
         }
     }
 
     pub(super) fn size_max(&self) -> usize {
-        usize::try_from(self.turn.config.int("group.max.size")).unwrap_or(usize::MAX)
+        usize::try_from(self.ctx.config.int("group.max.size")).unwrap_or(usize::MAX)
     }
 }
 
 /// State and timers.
-impl GroupTurn<'_, '_> {
+impl GroupContext<'_, '_> {
     pub(super) fn enter(&mut self, state: State) {
-        self.group.enter(state, self.turn.now.wall);
+        self.group.enter(state, self.ctx.now.wall);
     }
 
     fn set(&mut self, timer: Timer, after: Duration) {
-        let at = self.turn.now.mono + after;
+        let at = self.ctx.now.mono + after;
         self.timers.set(group::Timer::Classic(timer), at);
     }
 
@@ -360,7 +367,7 @@ impl GroupTurn<'_, '_> {
         self.set(timer, time);
     }
 
-    /// The member was heard of, or it has just been answered.
+    /// Restarts the member's session timer, after a request from it or a response to it.
     pub(super) fn restart_session(&mut self, id: &str) {
         if let Some((id, member)) = self.group.members.get_key_value(id) {
             let (id, time) = (id.clone(), millis(member.session_timeout_ms));
@@ -380,11 +387,11 @@ impl GroupTurn<'_, '_> {
         });
     }
 
-    /// Answers a JoinGroup that a newer one of the same member takes the place of: it was sent again, and nobody reads this answer.
-    pub(super) fn supersede(&mut self, older: Option<Joining>, id: &Str) {
-        if let Some(joining) = older {
+    /// Fails a pending JoinGroup that a retry from the same member has replaced. The client no longer waits for this response.
+    pub(super) fn supersede(&mut self, older: Option<PendingJoin>, id: &Str) {
+        if let Some(pending) = older {
             let error = ErrorCode::REBALANCE_IN_PROGRESS;
-            refuse_join(self.turn, joining, id.clone(), error);
+            reject_join(self.ctx, pending, id.clone(), error);
         }
     }
 }

@@ -1,21 +1,21 @@
-//! What the log keeps of a classic group: its last finished generation.
+//! The GroupMetadata record of a classic group, which stores its last completed generation.
 
 use bytes::Bytes;
 
-use super::{ClassicGroup, GroupTurn, Member, Protocol, State};
+use super::{ClassicGroup, GroupContext, Member, Protocol, State};
 use crate::group;
 use crate::time::WallMs;
 use crate::wire::group_metadata_value::MemberMetadata;
 use crate::wire::{GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
 
-/// The version that Kafka writes; it reads version 4, too, which says the same.
+/// The version that Kafka writes. Kafka also reads version 4, which has the same fields.
 const VERSION: i16 = 3;
 
-/// What a batch and a record are longer than key and value, generously.
+/// An upper estimate of the batch and record overhead, beyond the key and value.
 const BATCH_BYTES: usize = 128;
 
 impl ClassicGroup {
-    /// A group that somebody is about to join.
+    /// A new, empty group, for its first JoinGroup.
     pub(super) fn created(now: WallMs) -> ClassicGroup {
         ClassicGroup {
             since: Some(now),
@@ -23,20 +23,23 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as a record of an earlier life of the coordinator has it.
+    /// Restores a group from its record.
     #[must_use]
     pub fn restored(value: GroupMetadataValue) -> ClassicGroup {
         let value = detached(&value);
         let mut group = ClassicGroup {
             since: Some(WallMs(value.current_state_timestamp)).filter(|since| since.0 >= 0),
             generation: value.generation,
-            protocol_type: Some(value.protocol_type.clone()).filter(|own| !own.is_empty()),
+            protocol_type: Some(value.protocol_type.clone()).filter(|name| !name.is_empty()),
             protocol: value.protocol.clone(),
             leader: value.leader.clone(),
             ..Default::default()
         };
-        for own in &value.members {
-            group.add(own.member_id.clone(), member(own, value.protocol.as_ref()));
+        for stored in &value.members {
+            group.add(
+                stored.member_id.clone(),
+                member(stored, value.protocol.as_ref()),
+            );
         }
         if !group.members.is_empty() {
             group.state = State::Stable;
@@ -46,7 +49,7 @@ impl ClassicGroup {
         group
     }
 
-    /// The record from which [`ClassicGroup::restored`] makes this group as far as it is persistent; `None` if nothing of it is.
+    /// The record value and version from which [`ClassicGroup::restored`] rebuilds the persistent state; `None` if the group has no record.
     #[must_use]
     pub fn record(&self) -> Option<(GroupMetadataValue, i16)> {
         Some((self.written.clone()?, VERSION))
@@ -76,17 +79,17 @@ impl ClassicGroup {
     }
 }
 
-/// A copy that does not hold the batch in memory which the record was read from.
+/// Copies the value, so that it does not keep the batch that it was read from in memory.
 fn detached(value: &GroupMetadataValue) -> GroupMetadataValue {
-    let members = value.members.iter().map(|own| MemberMetadata {
-        member_id: own.member_id.detached(),
-        group_instance_id: own.group_instance_id.as_ref().map(Str::detached),
-        client_id: own.client_id.detached(),
-        client_host: own.client_host.detached(),
-        rebalance_timeout: own.rebalance_timeout,
-        session_timeout: own.session_timeout,
-        subscription: Bytes::copy_from_slice(&own.subscription),
-        assignment: Bytes::copy_from_slice(&own.assignment),
+    let members = value.members.iter().map(|member| MemberMetadata {
+        member_id: member.member_id.detached(),
+        group_instance_id: member.group_instance_id.as_ref().map(Str::detached),
+        client_id: member.client_id.detached(),
+        client_host: member.client_host.detached(),
+        rebalance_timeout: member.rebalance_timeout,
+        session_timeout: member.session_timeout,
+        subscription: Bytes::copy_from_slice(&member.subscription),
+        assignment: Bytes::copy_from_slice(&member.assignment),
         ..Default::default()
     });
     GroupMetadataValue {
@@ -100,29 +103,29 @@ fn detached(value: &GroupMetadataValue) -> GroupMetadataValue {
     }
 }
 
-fn member(own: &MemberMetadata, protocol: Option<&Str>) -> Member {
+fn member(stored: &MemberMetadata, protocol: Option<&Str>) -> Member {
     let protocol = protocol.map(|name| Protocol {
         name: name.clone(),
-        metadata: own.subscription.clone(),
+        metadata: stored.subscription.clone(),
     });
     Member {
-        instance: own.group_instance_id.clone(),
-        client_id: own.client_id.clone(),
-        client_host: own.client_host.clone(),
-        // Version 0 of the record does not tell.
-        rebalance_timeout_ms: match own.rebalance_timeout {
-            -1 => own.session_timeout,
-            told => told,
+        instance: stored.group_instance_id.clone(),
+        client_id: stored.client_id.clone(),
+        client_host: stored.client_host.clone(),
+        // Version 0 of the record has no rebalance timeout.
+        rebalance_timeout_ms: match stored.rebalance_timeout {
+            -1 => stored.session_timeout,
+            timeout => timeout,
         },
-        session_timeout_ms: own.session_timeout,
+        session_timeout_ms: stored.session_timeout,
         protocols: protocol.into_iter().collect(),
-        assignment: own.assignment.clone(),
+        assignment: stored.assignment.clone(),
         ..Default::default()
     }
 }
 
-impl GroupTurn<'_, '_> {
-    /// Writes the group as it is now. False if the record would be longer than the partition takes: then nothing is written.
+impl GroupContext<'_, '_> {
+    /// Writes the group's current state. Returns false, and writes nothing, if the record exceeds the partition's size limit.
     pub(super) fn write_record(&mut self) -> bool {
         let key = GroupRecordKey::from(GroupMetadataKey {
             group: self.name.clone(),
@@ -134,12 +137,12 @@ impl GroupTurn<'_, '_> {
             return false;
         }
         self.group.written = Some(value);
-        self.turn.records.push(record);
+        self.ctx.records.push(record);
         true
     }
 
-    /// The longest record that the partition takes.
+    /// The largest record that the partition accepts, in bytes.
     pub(super) fn record_bytes_max(&self) -> usize {
-        group::record_bytes_max(self.turn)
+        group::record_bytes_max(self.ctx)
     }
 }

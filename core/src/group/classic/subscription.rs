@@ -1,4 +1,4 @@
-//! What the members of a classic group read. Only those that speak the consumer protocol say it in a way that the coordinator knows.
+//! The subscribed topics of a classic group. The coordinator can decode them only if the protocol type is `consumer`.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,23 @@ use crate::wire::{ApiKey, ConsumerProtocolSubscription, Message, Reader, Str};
 const CONSUMER: &str = "consumer";
 
 impl ClassicGroup {
-    /// Do its members speak the consumer protocol?
+    /// Whether the protocol type is `consumer`.
     #[must_use]
     pub fn has_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Does a member of the group read `topic`? As Kafka's `isSubscribedToTopic`: consumers whose subscriptions cannot be read may read
-    /// anything.
+    /// Whether a member is subscribed to `topic`. As in Kafka's `isSubscribedToTopic`, consumers whose subscriptions cannot be decoded count as
+    /// subscribed to every topic.
     #[must_use]
-    pub fn reads(&self, topic: &str) -> bool {
+    pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.topics {
             Some(topics) => topics.contains(topic),
             None => self.has_consumers(),
         }
     }
 
-    /// What the members read together; `None` if one of them does not tell.
+    /// The union of the members' subscriptions; `None` if the members are not consumers, or a subscription cannot be decoded.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<Str>> {
         if !self.has_consumers() {
             return None;
@@ -44,7 +44,7 @@ impl ClassicGroup {
     }
 }
 
-/// The topics of a subscription. Every version of it begins as version 0 does.
+/// The topics of a subscription. It is decoded as version 0, which is a prefix of every later version.
 fn topics_of(metadata: Bytes) -> Option<Vec<Str>> {
     let mut reader = Reader::new(metadata);
     // A subscription has the same limits in both group protocols.

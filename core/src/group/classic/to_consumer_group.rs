@@ -1,9 +1,9 @@
-//! Members of the classic protocol in a consumer group: its own rules decide, and the answers are those of the classic protocol.
+//! Routes classic protocol requests to a consumer group, and turns the results into classic protocol responses.
 
-use super::join::{answer_join, refuse_join};
-use super::member::Joining;
-use super::sync::refuse_sync;
-use super::{Asked, Groups, Response, Turn};
+use super::join::{reject_join, respond_join};
+use super::member::PendingJoin;
+use super::sync::reject_sync;
+use super::{CoordinatorContext, Groups, RequestContext, Response};
 use crate::wire::{
     ErrorCode, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, Str, SyncGroupRequest,
 };
@@ -11,41 +11,41 @@ use crate::wire::{
 impl Groups {
     pub(super) fn classic_join_to_consumer_group(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: JoinGroupRequest,
     ) {
-        let to = Joining::of(&asked);
-        match self.join_consumer_group(turn, &asked, &request) {
-            Ok(response) => answer_join(turn, to, response),
-            // Other than in a classic group the member's id is not repeated.
-            Err(error) => refuse_join(turn, to, Str::EMPTY, error),
+        let pending = PendingJoin::of(&request_ctx);
+        match self.join_consumer_group(ctx, &request_ctx, &request) {
+            Ok(response) => respond_join(ctx, pending, response),
+            // Unlike in a classic group, the error response does not echo the member id.
+            Err(error) => reject_join(ctx, pending, Str::EMPTY, error),
         }
     }
 
     pub(super) fn classic_sync_to_consumer_group(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: SyncGroupRequest,
     ) {
-        match self.sync_consumer_group(turn, &request) {
-            Ok(response) => turn.reply(asked.waiter, Response::SyncGroup(response)),
-            Err(error) => refuse_sync(turn, asked.waiter, error),
+        match self.sync_consumer_group(ctx, &request) {
+            Ok(response) => ctx.reply(request_ctx.waiter, Response::SyncGroup(response)),
+            Err(error) => reject_sync(ctx, request_ctx.waiter, error),
         }
     }
 
     pub(super) fn classic_heartbeat_to_consumer_group(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: HeartbeatRequest,
     ) {
-        let heard = self.beat_in_consumer_group(turn, &request);
+        let result = self.heartbeat_consumer_group(ctx, &request);
         let response = HeartbeatResponse {
-            error_code: heard.err().unwrap_or(ErrorCode::NONE),
+            error_code: result.err().unwrap_or(ErrorCode::NONE),
             ..Default::default()
         };
-        turn.reply(asked.waiter, Response::Heartbeat(response));
+        ctx.reply(request_ctx.waiter, Response::Heartbeat(response));
     }
 }

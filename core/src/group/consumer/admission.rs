@@ -1,72 +1,76 @@
-//! Which heartbeats are refused, and why: everything that is checked before anything changes.
+//! Validation of ConsumerGroupHeartbeat. Every check runs before any state changes.
 
 use std::borrow::Cow;
 
-use super::member::{AWAY, JOIN, LEAVE, Member, MemberState, Position};
+use super::member::{CurrentAssignment, JOIN, LEAVE, Member, MemberState, STATIC_LEAVE};
 use super::migration::upgraded;
 use super::{ConsumerGroup, TopicPartition, target};
-use crate::group::{Group, Groups, Turn, record_bytes_max};
+use crate::group::{CoordinatorContext, Group, Groups, record_bytes_max};
 use crate::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, Str};
 
-/// The version from which a member makes its own id (KIP-1082).
-const OWN_MEMBER_ID_FROM: i16 = 1;
+/// From this version on, the client generates its member id (KIP-1082).
+const CLIENT_MEMBER_ID_FROM: i16 = 1;
 
-/// Why a heartbeat is refused.
-pub(super) struct Refused {
+/// The error with which a heartbeat is rejected.
+pub(super) struct Rejection {
     pub(super) error_code: ErrorCode,
-    /// A sentence for people.
-    pub(super) why: String,
+    /// The error message for the client.
+    pub(super) message: String,
 }
 
-pub(super) fn refuse(error_code: ErrorCode, why: impl Into<String>) -> Refused {
-    let why = why.into();
-    Refused { error_code, why }
+pub(super) fn reject(error_code: ErrorCode, message: impl Into<String>) -> Rejection {
+    let message = message.into();
+    Rejection {
+        error_code,
+        message,
+    }
 }
 
-/// Do the cluster's feature level and this broker's configuration let consumer groups be?
-pub(super) fn is_offered(turn: &Turn) -> bool {
-    let protocols = turn.config.list("group.coordinator.rebalance.protocols");
-    let finalized = turn.image.features.get("group.version");
+/// Whether the cluster's feature level and this broker's configuration enable consumer groups.
+pub(super) fn is_enabled(ctx: &CoordinatorContext) -> bool {
+    let protocols = ctx.config.list("group.coordinator.rebalance.protocols");
+    let finalized = ctx.image.features.get("group.version");
     finalized.is_some_and(|level| *level >= 1) && protocols.iter().any(|name| name == "consumer")
 }
 
 impl Groups {
-    /// The group that a member speaks of. If it joins, that may be a new one, or what a classic group would be as a consumer group.
-    pub(super) fn heard_group(
+    /// The group that a heartbeat addresses. For a joining member this can be a new group or an upgraded classic group, which is not stored
+    /// yet.
+    pub(super) fn group_for_heartbeat(
         &self,
-        turn: &Turn,
+        ctx: &CoordinatorContext,
         name: &Str,
         joins: bool,
-    ) -> Result<Cow<'_, ConsumerGroup>, Refused> {
+    ) -> Result<Cow<'_, ConsumerGroup>, Rejection> {
         match self.groups.get(name) {
             Some(Group::Consumer(group)) => Ok(Cow::Borrowed(group)),
             None if joins => Ok(Cow::Owned(ConsumerGroup::default())),
-            Some(Group::Classic(group)) if joins => upgraded(turn, group).map(Cow::Owned),
+            Some(Group::Classic(group)) if joins => upgraded(ctx, group).map(Cow::Owned),
             Some(Group::Classic(_)) | None => {
-                let why = format!("There is no consumer group {name}.");
-                Err(refuse(ErrorCode::GROUP_ID_NOT_FOUND, why))
+                let message = format!("There is no consumer group {name}.");
+                Err(reject(ErrorCode::GROUP_ID_NOT_FOUND, message))
             }
         }
     }
 }
 
-/// What may not be asked, whatever the group is.
+/// Validates the parts of a request that do not depend on the group's state.
 pub(super) fn check(
-    turn: &Turn,
+    ctx: &CoordinatorContext,
     version: i16,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<(), Refused> {
-    if !is_offered(turn) {
-        let why = "Consumer groups are not enabled in this cluster.";
-        return Err(refuse(ErrorCode::UNSUPPORTED_VERSION, why));
+) -> Result<(), Rejection> {
+    if !is_enabled(ctx) {
+        let message = "Consumer groups are not enabled in this cluster.";
+        return Err(reject(ErrorCode::UNSUPPORTED_VERSION, message));
     }
-    let invalid = |why: &str| Err(refuse(ErrorCode::INVALID_REQUEST, why));
+    let invalid = |message: &str| Err(reject(ErrorCode::INVALID_REQUEST, message));
     let is_blank = |text: &Option<Str>| {
         text.as_ref()
             .is_some_and(|text| text.trim_ascii().is_empty())
     };
     let epoch = request.member_epoch;
-    let needs_id = version >= OWN_MEMBER_ID_FROM || epoch > JOIN || epoch == LEAVE;
+    let needs_id = version >= CLIENT_MEMBER_ID_FROM || epoch > JOIN || epoch == LEAVE;
     if needs_id && request.member_id.trim_ascii().is_empty() {
         return invalid("MemberId must not be empty.");
     }
@@ -79,7 +83,7 @@ pub(super) fn check(
     if is_blank(&request.rack_id) {
         return invalid("RackId must not be empty.");
     }
-    if !fits_a_record(turn, request) {
+    if !fits_a_record(ctx, request) {
         return invalid("The subscribed topic names are too long.");
     }
     match epoch {
@@ -89,7 +93,7 @@ pub(super) fn check(
         JOIN if request
             .topic_partitions
             .as_ref()
-            .is_none_or(|own| !own.is_empty()) =>
+            .is_none_or(|partitions| !partitions.is_empty()) =>
         {
             return invalid("TopicPartitions must be empty when joining.");
         }
@@ -100,116 +104,128 @@ pub(super) fn check(
                 "SubscribedTopicNames or SubscribedTopicRegex is required when joining.",
             );
         }
-        AWAY if request.instance_id.is_none() => {
+        STATIC_LEAVE if request.instance_id.is_none() => {
             return invalid("Only a member with an InstanceId leaves with epoch -2.");
         }
-        ..AWAY => return invalid("Invalid MemberEpoch."),
+        ..STATIC_LEAVE => return invalid("Invalid MemberEpoch."),
         _ => {}
     }
     let Some(named) = &request.server_assignor else {
         return Ok(());
     };
-    let offered: Vec<&str> = target::offered(turn.config).map(|own| own.name()).collect();
+    let offered: Vec<&str> = target::configured_assignors(ctx.config)
+        .map(|assignor| assignor.name())
+        .collect();
     if offered.contains(&named.as_str()) {
         return Ok(());
     }
-    let why = format!(
+    let message = format!(
         "There is no assignor {named}; this cluster has: {}.",
         offered.join(", ")
     );
-    Err(refuse(ErrorCode::UNSUPPORTED_ASSIGNOR, why))
+    Err(reject(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
 }
 
-/// What a member is subscribed to is kept in one record, and the partition takes no longer one than `max.message.bytes`. Half of it is for the
-/// member's other texts.
-fn fits_a_record(turn: &Turn, request: &ConsumerGroupHeartbeatRequest) -> bool {
+/// A member's subscription is stored in one record, which `max.message.bytes` limits. The topic names may use half of that; the other half is
+/// for the member's other strings.
+fn fits_a_record(ctx: &CoordinatorContext, request: &ConsumerGroupHeartbeatRequest) -> bool {
     let names = request.subscribed_topic_names.iter().flatten();
     let bytes: usize = names.map(|name| name.len() + 3).sum();
-    let most = record_bytes_max(turn);
-    bytes <= most / 2
+    let max = record_bytes_max(ctx);
+    bytes <= max / 2
 }
 
-/// Who may speak.
+/// Member validation.
 impl ConsumerGroup {
-    /// Is there a place for this member? A static member has its own, whichever id it comes with.
+    /// Checks the group's size limit. A known member always passes, and so does a known instance id with any member id.
     pub(super) fn check_size(
         &self,
         id: &Str,
         instance: Option<&Str>,
-        most: i64,
-    ) -> Result<(), Refused> {
+        max: i64,
+    ) -> Result<(), Rejection> {
         let members = i64::try_from(self.members.len()).unwrap_or(i64::MAX);
-        let returns = instance.is_some_and(|own| self.static_members.contains_key(own));
-        if members < most || returns || self.members.contains_key(id) {
+        let returns = instance.is_some_and(|instance| self.static_members.contains_key(instance));
+        if members < max || returns || self.members.contains_key(id) {
             return Ok(());
         }
-        let why = format!("The group has {most} members: more are not allowed.");
-        Err(refuse(ErrorCode::GROUP_MAX_SIZE_REACHED, why))
+        let message = format!("The group has {max} members: more are not allowed.");
+        Err(reject(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
     }
 
-    /// The static member whose place this one takes.
+    /// Validates the member id, instance id and epoch. Returns the id of the static member that this one replaces, if any.
     pub(super) fn check_member(
         &self,
         id: &Str,
         request: &ConsumerGroupHeartbeatRequest,
         owned: Option<&[TopicPartition]>,
-    ) -> Result<Option<Str>, Refused> {
+    ) -> Result<Option<Str>, Rejection> {
         let joins = request.member_epoch == JOIN;
         let member = match &request.instance_id {
-            Some(instance) if joins => return self.check_return(instance),
+            Some(instance) if joins => return self.check_static_join(instance),
             Some(instance) => self.static_member(instance, id)?,
             None if joins => return Ok(None),
             None => self.member(id)?,
         };
         member
-            .position
+            .current
             .check_heartbeat(request.member_epoch, owned)?;
         Ok(None)
     }
 
-    /// A static member may take the place of another that has told to be away.
-    fn check_return(&self, instance: &Str) -> Result<Option<Str>, Refused> {
+    /// A joining static member may replace the holder of its instance id only if that has left with epoch -2, or uses the classic protocol.
+    fn check_static_join(&self, instance: &Str) -> Result<Option<Str>, Rejection> {
         let Some(id) = self.static_members.get(instance) else {
             return Ok(None);
         };
         let member = self.members.get(id);
-        if member.is_some_and(|member| member.position.epoch == AWAY || member.is_classic()) {
+        if member.is_some_and(|member| member.current.epoch == STATIC_LEAVE || member.is_classic())
+        {
             return Ok(Some(id.clone()));
         }
-        let why = format!("Member {id} has the instance id {instance} and has not left.");
-        Err(refuse(ErrorCode::UNRELEASED_INSTANCE_ID, why))
+        let message = format!("Member {id} has the instance id {instance} and has not left.");
+        Err(reject(ErrorCode::UNRELEASED_INSTANCE_ID, message))
     }
 
-    pub(super) fn member(&self, id: &Str) -> Result<&Member, Refused> {
-        let why = || format!("The group has no member {id}.");
+    pub(super) fn member(&self, id: &Str) -> Result<&Member, Rejection> {
+        let message = || format!("The group has no member {id}.");
         let member = self.members.get(id);
-        member.ok_or_else(|| refuse(ErrorCode::UNKNOWN_MEMBER_ID, why()))
+        member.ok_or_else(|| reject(ErrorCode::UNKNOWN_MEMBER_ID, message()))
     }
 
-    pub(super) fn static_member(&self, instance: &Str, id: &Str) -> Result<&Member, Refused> {
-        let Some(own) = self.static_members.get(instance) else {
-            let why = format!("The group has no member with the instance id {instance}.");
-            return Err(refuse(ErrorCode::UNKNOWN_MEMBER_ID, why));
+    pub(super) fn static_member(&self, instance: &Str, id: &Str) -> Result<&Member, Rejection> {
+        let Some(owner) = self.static_members.get(instance) else {
+            let message = format!("The group has no member with the instance id {instance}.");
+            return Err(reject(ErrorCode::UNKNOWN_MEMBER_ID, message));
         };
-        if own != id {
-            let why = format!("Member {own} has the instance id {instance} now.");
-            return Err(refuse(ErrorCode::FENCED_INSTANCE_ID, why));
+        if owner != id {
+            let message = format!("Member {owner} has the instance id {instance} now.");
+            return Err(reject(ErrorCode::FENCED_INSTANCE_ID, message));
         }
         self.member(id)
     }
 }
 
-impl Position {
-    /// May a member that believes to be at `epoch` go on?
-    fn check_heartbeat(&self, epoch: i32, owned: Option<&[TopicPartition]>) -> Result<(), Refused> {
-        let fenced = |why: String| {
-            let why = format!("{why} The member must give up its partitions and rejoin.");
-            Err(refuse(ErrorCode::FENCED_MEMBER_EPOCH, why))
+impl CurrentAssignment {
+    /// Checks the member epoch of a heartbeat.
+    fn check_heartbeat(
+        &self,
+        epoch: i32,
+        owned: Option<&[TopicPartition]>,
+    ) -> Result<(), Rejection> {
+        let fenced = |message: String| {
+            let message = format!("{message} The member must give up its partitions and rejoin.");
+            Err(reject(ErrorCode::FENCED_MEMBER_EPOCH, message))
         };
-        // The answer that told the new epoch may have been lost: the member then owns nothing that it was not assigned.
-        let missed_answer = epoch == self.previous_epoch
-            && owned.is_some_and(|owned| owned.iter().all(|own| self.assigned.contains_key(own)));
-        if epoch > self.epoch || (epoch < self.epoch && !missed_answer) {
+        // The response with the new epoch may have been lost. Accept the previous epoch if the member owns only partitions that are assigned
+        // to it.
+        let missed_response = epoch == self.previous_epoch
+            && owned.is_some_and(|owned| {
+                owned
+                    .iter()
+                    .all(|partition| self.assigned.contains_key(partition))
+            });
+        if epoch > self.epoch || (epoch < self.epoch && !missed_response) {
             return fenced(format!("The epoch is {}, not {epoch}.", self.epoch));
         }
         if self.state == MemberState::Unknown && owned.is_none_or(|owned| !owned.is_empty()) {

@@ -1,43 +1,43 @@
-//! Members leave, for good or for a while, or are fenced because they were silent for too long.
+//! Members that leave, permanently or temporarily, and members that are fenced after a timeout.
 
-use super::admission::Refused;
-use super::member::{AWAY, Position};
+use super::admission::Rejection;
+use super::member::{CurrentAssignment, STATIC_LEAVE};
 use super::timers::Awaited;
 use crate::event::RebalanceReason;
-use crate::group::{Groups, Turn};
+use crate::group::{CoordinatorContext, Groups};
 use crate::mutant::Mutant;
 use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, Str};
 
 impl Groups {
     pub(super) fn leave(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refused> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, Rejection> {
         let (name, id) = (&request.group_id, &request.member_id);
-        let group = self.heard_group(turn, name, false)?;
+        let group = self.group_for_heartbeat(ctx, name, false)?;
         let member = match &request.instance_id {
             None => group.member(id)?,
             Some(instance) => group.static_member(instance, id)?,
         };
-        if request.instance_id.is_some() && request.member_epoch == AWAY {
-            // Its next life gets its partitions, and what this one commits from now on does not count.
-            let position = Position {
-                epoch: AWAY,
+        if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE {
+            // Keep the partitions for the instance's next incarnation. Epoch -2 fences further commits from this one.
+            let current = CurrentAssignment {
+                epoch: STATIC_LEAVE,
                 assigned: member
-                    .position
+                    .current
                     .assigned
                     .keys()
-                    .map(|own| (*own, 0))
+                    .map(|partition| (*partition, 0))
                     .collect(),
                 revoking: Default::default(),
-                ..member.position.clone()
+                ..member.current.clone()
             };
-            self.put_position(turn, name, id, &position);
+            self.put_current_assignment(ctx, name, id, &current);
             self.stop_awaiting(name, id, Awaited::Revocation);
         } else {
             self.fence_members(
-                turn,
+                ctx,
                 name,
                 std::slice::from_ref(id),
                 RebalanceReason::MemberLeft,
@@ -50,21 +50,21 @@ impl Groups {
         })
     }
 
-    /// Nothing is left to assign, and who joins next need not wait for `consumer.assignment.interval.ms`.
-    fn forget_assignment_time_if_empty(&mut self, turn: &mut Turn, name: &Str) {
+    /// Clears the assignment timestamp of an empty group, so that its next member need not wait for `consumer.assignment.interval.ms`.
+    fn forget_assignment_time_if_empty(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         if let Some(group) = self.consumer_group(name)
             && group.members.is_empty()
         {
             let epoch = group.epoch;
-            self.put_assignment(turn, name, epoch, 0);
+            self.put_target_metadata(ctx, name, epoch, 0);
         }
     }
 
-    /// Members are members no longer: what they owned is free, and the others share it. If all of those speak the classic protocol, the
-    /// group becomes a classic one.
+    /// Removes members, and bumps the group epoch so that their partitions are reassigned. If all remaining members use the classic protocol,
+    /// the group is downgraded instead, where allowed.
     pub(super) fn fence_members(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         name: &Str,
         members: &[Str],
         reason: RebalanceReason,
@@ -73,21 +73,21 @@ impl Groups {
         for member in members {
             let group = self.consumer_group(name);
             if group.is_some_and(|group| group.members.contains_key(member)) {
-                self.delete_member(turn, name, member);
+                self.delete_member(ctx, name, member);
                 self.stop_awaiting_all(name, member);
                 any = true;
             }
         }
         if any {
-            self.forget_abandoned_expressions(turn, name);
-            if !self.downgrade_if_due(turn, name) && !turn.mutants.has(Mutant::LeaveShareOfGone) {
+            self.forget_abandoned_expressions(ctx, name);
+            if !self.downgrade_if_due(ctx, name) && !ctx.mutants.has(Mutant::LeaveShareOfGone) {
                 self.bump_epoch(
-                    turn,
+                    ctx,
                     name,
                     reason,
                     members.first().filter(|_| members.len() == 1),
                 );
-                self.forget_assignment_time_if_empty(turn, name);
+                self.forget_assignment_time_if_empty(ctx, name);
             }
         }
     }

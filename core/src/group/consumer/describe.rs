@@ -1,58 +1,65 @@
-//! What ConsumerGroupDescribe tells of a group.
+//! ConsumerGroupDescribe.
 
-use super::member::{Member, Position};
+use super::member::{CurrentAssignment, Member};
 use super::records::by_topic;
-use super::{Asked, ConsumerGroup, Target, TopicPartition};
-use crate::group::{Groups, Response, Turn};
+use super::{ConsumerGroup, RequestContext, Target, TopicPartition};
+use crate::group::{CoordinatorContext, Groups, Response};
 use crate::metadata::Image;
 use crate::wire::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
 };
 use crate::wire::{ErrorCode, Str};
 
-/// A member's type: it speaks the classic protocol, or the consumer protocol.
+/// The values of `MemberType`: the member uses the classic protocol or the consumer protocol.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 impl Groups {
     pub(in crate::group) fn describe_consumer_group(
         &self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         group: Str,
     ) {
-        let refused = |error_code, why: Option<String>| DescribedGroup {
+        let failed = |error_code, message: Option<String>| DescribedGroup {
             error_code,
-            error_message: why.map(Str::sentence),
+            error_message: message.map(Str::sentence),
             group_id: group.clone(),
             ..Default::default()
         };
-        let described = if !super::admission::is_offered(turn) {
-            let why = "Consumer groups are not enabled in this cluster.".to_owned();
-            refused(ErrorCode::UNSUPPORTED_VERSION, Some(why))
+        let described = if !super::admission::is_enabled(ctx) {
+            let message = "Consumer groups are not enabled in this cluster.".to_owned();
+            failed(ErrorCode::UNSUPPORTED_VERSION, Some(message))
         } else if group.is_empty() {
-            refused(ErrorCode::INVALID_GROUP_ID, None)
+            failed(ErrorCode::INVALID_GROUP_ID, None)
         } else if let Some(state) = self.consumer_group(&group) {
-            state.described(&group, turn)
+            state.described(&group, ctx)
         } else {
-            let why = format!("There is no consumer group {group}.");
-            refused(ErrorCode::GROUP_ID_NOT_FOUND, Some(why))
+            let message = format!("There is no consumer group {group}.");
+            failed(ErrorCode::GROUP_ID_NOT_FOUND, Some(message))
         };
-        turn.reply(asked.waiter, Response::ConsumerGroupDescribe(described));
+        ctx.reply(
+            request_ctx.waiter,
+            Response::ConsumerGroupDescribe(described),
+        );
     }
 }
 
 impl ConsumerGroup {
-    pub(in crate::group) fn described(&self, name: &Str, turn: &Turn) -> DescribedGroup {
+    pub(in crate::group) fn described(
+        &self,
+        name: &Str,
+        ctx: &CoordinatorContext,
+    ) -> DescribedGroup {
         let members = self.members.iter();
         DescribedGroup {
             group_id: name.clone(),
             group_state: self.state().into(),
             group_epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
-            assignor_name: self.assignor(turn.config).name().into(),
+            assignor_name: self.assignor(ctx.config).name().into(),
             members: members
-                .map(|(id, member)| member.described(id, self.targets.get(id), turn.image))
+                .map(|(id, member)| member.described(id, self.targets.get(id), ctx.image))
                 .collect(),
             ..Default::default()
         }
@@ -61,17 +68,17 @@ impl ConsumerGroup {
 
 impl Member {
     fn described(&self, id: &Str, target: Option<&Target>, image: &Image) -> DescribedMember {
-        let own = &self.subscription;
+        let subscription = &self.subscription;
         DescribedMember {
             member_id: id.clone(),
-            instance_id: own.instance.clone(),
-            rack_id: own.rack.clone(),
-            member_epoch: self.position.epoch,
-            client_id: own.client_id.clone(),
-            client_host: own.client_host.clone(),
-            subscribed_topic_names: own.topics.to_vec(),
-            subscribed_topic_regex: Some(own.regex.clone()),
-            assignment: assignment(answered_for(&self.position), image),
+            instance_id: subscription.instance.clone(),
+            rack_id: subscription.rack.clone(),
+            member_epoch: self.current.epoch,
+            client_id: subscription.client_id.clone(),
+            client_host: subscription.client_host.clone(),
+            subscribed_topic_names: subscription.topics.to_vec(),
+            subscribed_topic_regex: Some(subscription.regex.clone()),
+            assignment: assignment(owned_partitions(&self.current), image),
             target_assignment: assignment(target.into_iter().flatten().copied(), image),
             member_type: if self.is_classic() { CLASSIC } else { CONSUMER },
             ..Default::default()
@@ -79,13 +86,13 @@ impl Member {
     }
 }
 
-/// Until a member has given up a partition, it answers for it.
-fn answered_for(position: &Position) -> impl Iterator<Item = TopicPartition> {
-    let all: Target = position.owned().copied().collect();
+/// The assigned partitions and those pending revocation, sorted. A member owns a partition until it has revoked it.
+fn owned_partitions(current: &CurrentAssignment) -> impl Iterator<Item = TopicPartition> {
+    let all: Target = current.owned().copied().collect();
     all.into_iter()
 }
 
-/// Topics that are gone are left out.
+/// Omits deleted topics.
 fn assignment(partitions: impl Iterator<Item = TopicPartition>, image: &Image) -> Assignment {
     let topics = by_topic(partitions).into_iter();
     let topics = topics.filter_map(|(topic_id, partitions)| {

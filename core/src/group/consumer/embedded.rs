@@ -1,4 +1,4 @@
-//! What members of the classic protocol say and hear within JoinGroup and SyncGroup: Kafka's `ConsumerProtocol`.
+//! Kafka's `ConsumerProtocol`: the subscriptions and assignments that classic members embed in JoinGroup and SyncGroup.
 
 use bytes::Bytes;
 
@@ -10,18 +10,18 @@ use crate::wire::{
     ApiKey, ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
 };
 
-/// What a member reads and owns; `None` if it cannot be read.
+/// Decodes a member's subscription and owned partitions; `None` if they are malformed.
 pub(super) fn subscription(metadata: &Bytes) -> Option<ConsumerProtocolSubscription> {
     decoded(metadata)
 }
 
-/// The partitions that a leader gave a member; `None` if they cannot be read, or if there is more that would be lost.
+/// Decodes an assignment from a classic leader; `None` if it is malformed, or has user data, which an upgrade would lose.
 pub(super) fn assignment(bytes: &Bytes, image: &Image) -> Option<Target> {
     if bytes.is_empty() {
         return Some(Target::new());
     }
     let assignment: ConsumerProtocolAssignment = decoded(bytes)?;
-    if assignment.user_data.is_some_and(|own| !own.is_empty()) {
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
         return None;
     }
     let topics = assignment.assigned_partitions.iter();
@@ -29,7 +29,7 @@ pub(super) fn assignment(bytes: &Bytes, image: &Image) -> Option<Target> {
     Some(by_id(topics, image).collect())
 }
 
-/// An assignment as a member understands it that sent `metadata`.
+/// Encodes an assignment in the version of the member's subscription, `metadata`.
 pub(super) fn assigned(
     partitions: impl Iterator<Item = TopicPartition>,
     metadata: &Bytes,
@@ -48,8 +48,8 @@ pub(super) fn assigned(
         assigned_partitions: topics.collect(),
         ..Default::default()
     };
-    let told = Reader::new(metadata.clone()).int16("the version of a subscription");
-    let version = told
+    let subscription_version = Reader::new(metadata.clone()).int16("the version of a subscription");
+    let version = subscription_version
         .unwrap_or(0)
         .clamp(0, ConsumerProtocolAssignment::MAX_VERSION);
     let mut writer = Writer::new();
@@ -60,7 +60,7 @@ pub(super) fn assigned(
     }
 }
 
-/// Topics by name; those that do not exist are left out.
+/// Maps topic names to ids, and omits topics that do not exist.
 pub(super) fn by_id<'a>(
     topics: impl Iterator<Item = (&'a Str, &'a [i32])>,
     image: &'a Image,
@@ -72,7 +72,7 @@ pub(super) fn by_id<'a>(
     })
 }
 
-/// A later version begins as the last one that is known does.
+/// Decodes a version-prefixed message. A newer version is read as the latest known one, which is its prefix.
 fn decoded<M: Message>(bytes: &Bytes) -> Option<M> {
     let mut reader = Reader::new(bytes.clone());
     // Subscriptions and assignments have the same limits in both group protocols.

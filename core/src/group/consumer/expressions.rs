@@ -1,6 +1,6 @@
-//! Subscriptions by regular expression: which topics each matches, and when somebody looks again.
+//! Subscriptions by regular expression: resolves each expression to topics, and refreshes the result.
 //!
-//! All expressions of a group are looked at together, so that new topics lead to one new assignment, not to several.
+//! All expressions of a group are resolved together, so that new topics cause one new assignment, not several.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,44 +12,45 @@ use super::{GroupTimer, Timer};
 use crate::acl::{Access, Operation, ResourceType};
 use crate::config::Config;
 use crate::event::RebalanceReason;
-use crate::group::{Asked, Groups, Turn};
+use crate::group::{CoordinatorContext, Groups, RequestContext};
 use crate::metadata::Image;
 use crate::wire::{ErrorCode, Str};
 
-use super::admission::{Refused, refuse};
+use super::admission::{Rejection, reject};
 
-/// The longest expression that a member may have, in bytes.
+/// The maximum length of an expression, in bytes.
 const BYTES_MAX: usize = 4096;
 /// How many different expressions the members of a group may have.
 const EXPRESSIONS_MAX: usize = 100;
-/// The memory of a compiled expression, in bytes: the longest list of names fits. Each byte of a topic's name may cost as much time.
+/// The maximum size of a compiled expression, in bytes. The longest list of topic names fits. Matching time per byte of a topic name can be
+/// proportional to this size.
 const COMPILED_BYTES_MAX: usize = 1 << 18;
-/// A compiled expression above this is a large one.
+/// An expression that compiles to more bytes than this counts as large.
 const SMALL_BYTES: usize = 1 << 14;
-/// How many topics are held against a small expression in one step.
-const TOPICS_A_STEP: usize = if cfg!(test) { 100 } else { 1_000 };
-/// One topic and a large expression count as so many and a small one.
-const LARGE: usize = 20;
-/// To compile an expression counts as so many topics.
-const COMPILING: usize = 5;
-/// How long the topics of all expressions stand at least, in milliseconds.
+/// The budget of one step: how many topics are matched against a small expression.
+const TOPICS_PER_STEP: usize = if cfg!(test) { 100 } else { 1_000 };
+/// The cost of matching a topic against a large expression. A small one costs 1.
+const LARGE_COST: usize = 20;
+/// The cost of compiling an expression, as a number of topics.
+const COMPILE_COST: usize = 5;
+/// The minimum time between refreshes that new topics cause, in milliseconds.
 const REFRESH_AFTER_MS: i64 = 10_000;
-/// Until the next step: others go on meanwhile.
+/// The delay between two steps, which lets other work run.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The expressions of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Expressions {
     all: BTreeMap<Str, Expression>,
-    /// All topics of the metadata have been looked at, and none is new since. Not persistent.
+    /// No topic has changed since the last full refresh began. Not persistent.
     are_topics_known: bool,
-    /// Under way. Not persistent.
+    /// The resolution in progress. Not persistent.
     search: Option<Search>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Expression {
-    /// How many members have it: follows from them.
+    /// The number of members that subscribe with this expression. Derived from the members.
     members: usize,
     resolved: Option<Resolved>,
 }
@@ -57,25 +58,25 @@ struct Expression {
 /// The topics that an expression matched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Resolved {
-    /// Names, in order.
+    /// The topic names, sorted.
     pub(super) topics: Arc<[Str]>,
-    /// The offset of the metadata.
+    /// The offset of the metadata image that was used.
     pub(super) version: i64,
-    /// When, in milliseconds of the wall clock.
+    /// The time of the resolution, in milliseconds since 1970.
     pub(super) timestamp: i64,
 }
 
-/// A walk through all topics for each of some expressions.
+/// A resolution in progress: a scan of all topics for each of several expressions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Search {
     /// The principal and address of the member whose heartbeat began the search. As in Kafka, only topics that it may describe match.
     user: Str,
     address: Str,
-    /// Those to come; the last one is in work.
+    /// The expressions that remain. The last one is in progress.
     left: Vec<Str>,
-    /// The last topic that the one in work was held against.
+    /// The last topic that the expression in progress was matched against.
     after: Str,
-    /// What it matched.
+    /// The topics that the expression in progress has matched so far.
     topics: Vec<Str>,
     version: i64,
     timestamp: i64,
@@ -83,7 +84,7 @@ struct Search {
 }
 
 impl Expressions {
-    /// The topics that an expression matches, as far as anybody looked.
+    /// The topics of the expression's last resolution; empty if it is unresolved.
     pub(super) fn topics(&self, expression: &str) -> &[Str] {
         let resolved = self.resolved(expression);
         resolved.map_or(&[], |resolved| &resolved.topics)
@@ -97,15 +98,15 @@ impl Expressions {
         self.all.get(expression)?.resolved.as_ref()
     }
 
-    /// Those that were resolved, with their topics.
+    /// The resolved expressions, with their topics.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Str, &Resolved)> {
         let all = self.all.iter();
-        all.filter_map(|(text, own)| Some((text, own.resolved.as_ref()?)))
+        all.filter_map(|(text, entry)| Some((text, entry.resolved.as_ref()?)))
     }
 
-    /// Those that were resolved and that no member has any more.
+    /// The resolved expressions that no member uses any more.
     pub(super) fn abandoned(&self) -> Vec<Str> {
-        let abandoned = self.all.iter().filter(|(_, own)| own.members == 0);
+        let abandoned = self.all.iter().filter(|(_, entry)| entry.members == 0);
         abandoned.map(|(text, _)| text.clone()).collect()
     }
 
@@ -116,21 +117,21 @@ impl Expressions {
     }
 
     pub(super) fn remove_member(&mut self, expression: &Str) {
-        if let Some(own) = self.all.get_mut(expression) {
-            own.members -= 1;
-            if own.members == 0 && own.resolved.is_none() {
+        if let Some(entry) = self.all.get_mut(expression) {
+            entry.members -= 1;
+            if entry.members == 0 && entry.resolved.is_none() {
                 self.all.remove(expression);
             }
         }
     }
 
-    /// The topics of an expression as a record has them. Returns what it had before.
+    /// Sets an expression's topics from a record. Returns its previous topics.
     pub(super) fn set(&mut self, expression: &Str, resolved: Option<Resolved>) -> Arc<[Str]> {
         let known = self.all.get_key_value(expression);
         let text = known.map_or_else(|| expression.detached(), |(text, _)| text.clone());
-        let own = self.all.entry(text).or_default();
-        let before = std::mem::replace(&mut own.resolved, resolved);
-        if own.members == 0 && own.resolved.is_none() {
+        let entry = self.all.entry(text).or_default();
+        let before = std::mem::replace(&mut entry.resolved, resolved);
+        if entry.members == 0 && entry.resolved.is_none() {
             self.all.remove(expression);
         }
         before.map(|before| before.topics).unwrap_or_default()
@@ -140,28 +141,34 @@ impl Expressions {
         self.are_topics_known = false;
     }
 
-    /// May a member have this expression?
-    pub(super) fn check(&self, expression: &str) -> Result<(), Refused> {
+    /// Checks that the expression is valid and within the limits.
+    pub(super) fn check(&self, expression: &str) -> Result<(), Rejection> {
         if expression.is_empty() || self.all.contains_key(expression) {
             return Ok(());
         }
-        let invalid = |why: String| refuse(ErrorCode::INVALID_REGULAR_EXPRESSION, why);
+        let invalid = |message: String| reject(ErrorCode::INVALID_REGULAR_EXPRESSION, message);
         if self.all.len() >= EXPRESSIONS_MAX {
-            let why = format!(
+            let message = format!(
                 "The members of this group have {EXPRESSIONS_MAX} different regular expressions: more are not allowed."
             );
-            return Err(invalid(why));
+            return Err(invalid(message));
         }
         if expression.len() > BYTES_MAX {
-            let why = format!("A regular expression may have {BYTES_MAX} bytes at most.");
-            return Err(invalid(why));
+            let message = format!("A regular expression may have {BYTES_MAX} bytes at most.");
+            return Err(invalid(message));
         }
         compile(expression).map(drop).map_err(invalid)
     }
 
-    /// Begins to look through the topics if that is due: for expressions that nobody has looked up yet, and for all of them when topics
-    /// are new or `refresh_ms` have passed.
-    fn begin(&mut self, asked: &Asked, image: &Image, now: i64, refresh_ms: i64) -> bool {
+    /// Starts a search if one is due, and returns whether it did. It covers the unresolved expressions, or all of them if topics have changed
+    /// or `refresh_ms` have passed.
+    fn begin(
+        &mut self,
+        request_ctx: &RequestContext,
+        image: &Image,
+        now: i64,
+        refresh_ms: i64,
+    ) -> bool {
         if self.all.is_empty() || self.search.is_some() {
             return false;
         }
@@ -169,16 +176,20 @@ impl Expressions {
         // A clock that was set back must not keep new topics from the group.
         let is_older = |than: i64| oldest.is_none_or(|oldest| !(0..than).contains(&(now - oldest)));
         let is_due = is_older(refresh_ms) || (!self.are_topics_known && is_older(REFRESH_AFTER_MS));
-        let all = self.all.iter().filter(|(_, own)| own.members > 0);
-        let left = all.filter(|(_, own)| is_due || own.resolved.is_none());
+        let all = self.all.iter().filter(|(_, entry)| entry.members > 0);
+        let left = all.filter(|(_, entry)| is_due || entry.resolved.is_none());
         let left: Vec<Str> = left.map(|(text, _)| text.clone()).collect();
         if left.is_empty() {
             return false;
         }
         self.are_topics_known |= is_due;
         self.search = Some(Search {
-            user: asked.user.clone(),
-            address: asked.client_host.trim_start_matches('/').to_owned().into(),
+            user: request_ctx.user.clone(),
+            address: request_ctx
+                .client_host
+                .trim_start_matches('/')
+                .to_owned()
+                .into(),
             left,
             version: image.offset.0,
             timestamp: now,
@@ -187,34 +198,34 @@ impl Expressions {
         true
     }
 
-    /// Looks at some more topics. What was found, when everything was looked at.
-    fn go_on(&mut self, config: &Config, image: &Image) -> Option<Vec<(Str, Resolved)>> {
+    /// Runs one step of the search. Returns the results once it is complete.
+    fn resume(&mut self, config: &Config, image: &Image) -> Option<Vec<(Str, Resolved)>> {
         let search = self.search.as_mut()?;
         let access = Access::new(config, Some(&image.acls), &search.user, &search.address);
-        let mut budget = TOPICS_A_STEP;
+        let mut budget = TOPICS_PER_STEP;
         while budget > 0
             && let Some(expression) = search.left.last()
         {
-            // It was compiled when a member came with it.
+            // The expression was validated when a member subscribed with it.
             let compiled = compile(expression).ok();
             let cost = cost(expression);
-            let most = (budget / cost).max(1);
-            let mut looked = 0;
+            let max = (budget / cost).max(1);
+            let mut scanned = 0;
             let after = search.after.clone();
-            for topic in image.topics.after(&after).take(most) {
-                looked += 1;
+            for topic in image.topics.after(&after).take(max) {
+                scanned += 1;
                 search.after = topic.name.clone();
-                let matches = |own: &Regex| own.is_match(topic.name.as_bytes());
+                let matches = |regex: &Regex| regex.is_match(topic.name.as_bytes());
                 if compiled.as_ref().is_some_and(matches)
                     && access.allows(Operation::Describe, ResourceType::Topic, &topic.name)
                 {
                     search.topics.push(topic.name.clone());
                 }
             }
-            if looked == most {
+            if scanned == max {
                 return None;
             }
-            budget = budget.saturating_sub((looked + COMPILING) * cost);
+            budget = budget.saturating_sub((scanned + COMPILE_COST) * cost);
             let resolved = Resolved {
                 topics: std::mem::take(&mut search.topics).into(),
                 version: search.version,
@@ -232,46 +243,49 @@ impl Expressions {
 }
 
 impl Groups {
-    /// Looks up what the group's expressions match, if that is due. True if the group has other topics by that. With many topics the rest is
-    /// done later, and without `at_once` all of it: then the group's epoch is bumped in the end.
+    /// Resolves the group's expressions if that is due. Returns true if their topics changed within this call. With many topics, or without
+    /// `at_once`, the search continues on a timer, and bumps the group epoch itself if the topics changed.
     pub(super) fn resolve_if_due(
         &mut self,
-        turn: &mut Turn,
-        asked: &Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
         name: &Str,
         at_once: bool,
     ) -> bool {
-        let refresh_ms = turn.config.int("group.consumer.regex.refresh.interval.ms");
-        let now = turn.now.wall.0;
+        let refresh_ms = ctx.config.int("group.consumer.regex.refresh.interval.ms");
+        let now = ctx.now.wall.0;
         let Some(group) = self.consumer_group_mut(name) else {
             return false;
         };
-        if !group.expressions.begin(asked, turn.image, now, refresh_ms) {
+        if !group
+            .expressions
+            .begin(request_ctx, ctx.image, now, refresh_ms)
+        {
             return false;
         }
         if at_once {
-            return self.resolve(turn, name);
+            return self.resolve(ctx, name);
         }
-        self.resolve_later(turn, name);
+        self.resolve_later(ctx, name);
         false
     }
 
-    fn resolve_later(&mut self, turn: &Turn, name: &Str) {
+    fn resolve_later(&mut self, ctx: &CoordinatorContext, name: &Str) {
         if let Some((group, _)) = self.groups.get_key_value(name) {
             let group = group.clone();
             let timer = GroupTimer::Consumer(Timer::Resolve { group });
-            self.timers.set(timer, turn.now.mono + PAUSE);
+            self.timers.set(timer, ctx.now.mono + PAUSE);
         }
     }
 
-    /// The next step of a long search.
-    pub(super) fn go_on_resolving(&mut self, turn: &mut Turn, name: &Str) {
-        if self.resolve(turn, name) {
-            self.bump_epoch(turn, name, RebalanceReason::TopicsChanged, None);
+    /// Runs the next step of a search that did not fit in one.
+    pub(super) fn resume_resolving(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
+        if self.resolve(ctx, name) {
+            self.bump_epoch(ctx, name, RebalanceReason::TopicsChanged, None);
         }
     }
 
-    fn resolve(&mut self, turn: &mut Turn, name: &Str) -> bool {
+    fn resolve(&mut self, ctx: &mut CoordinatorContext, name: &Str) -> bool {
         let Some(group) = self.consumer_group_mut(name) else {
             return false;
         };
@@ -279,8 +293,8 @@ impl Groups {
         if group.expressions.search.is_none() {
             return false;
         }
-        let Some(found) = group.expressions.go_on(turn.config, turn.image) else {
-            self.resolve_later(turn, name);
+        let Some(found) = group.expressions.resume(ctx.config, ctx.image) else {
+            self.resolve_later(ctx, name);
             return false;
         };
         let mut changed = false;
@@ -288,29 +302,29 @@ impl Groups {
             let Some(group) = self.consumer_group(name) else {
                 return false;
             };
-            let own = group.expressions.all.get(&expression);
-            if own.is_some_and(|own| own.members > 0) {
+            let entry = group.expressions.all.get(&expression);
+            if entry.is_some_and(|entry| entry.members > 0) {
                 changed |= *group.expressions.topics(&expression) != *resolved.topics;
-                self.put_expression(turn, name, &expression, Some(&resolved));
+                self.put_expression(ctx, name, &expression, Some(&resolved));
             }
         }
         changed
     }
 }
 
-/// An expression that matches whole names of topics. Its syntax is that of RE2, as in Apache Kafka; `\p{…}` has no meaning here, as
-/// topics have ASCII names.
+/// Compiles an expression that must match an entire topic name. The syntax is RE2's, as in Apache Kafka. `\p{…}` is not supported, because
+/// topic names are ASCII.
 pub(crate) fn compile(expression: &str) -> Result<Regex, String> {
     let expression = unquoted(expression);
     let build = |text: &str| {
         build(text, COMPILED_BYTES_MAX).map_err(|error| {
             let error = error.to_string();
-            let why = error.lines().last().unwrap_or_default();
-            let why = why.trim_start_matches("error: ");
-            format!("Invalid regular expression: {why}.")
+            let message = error.lines().last().unwrap_or_default();
+            let message = message.trim_start_matches("error: ");
+            format!("Invalid regular expression: {message}.")
         })
     };
-    // On its own first: the group around it must not close what it leaves open.
+    // Compile it alone first: the enclosing group could otherwise balance its unmatched parentheses.
     build(&expression)?;
     build(&format!(r"\A(?:{expression})\z"))
 }
@@ -320,15 +334,15 @@ fn build(text: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
     builder.unicode(false).size_limit(bytes_max).build()
 }
 
-/// What it costs to hold a topic's name against an expression. A short one may be large: `(.{0,40}){40}`.
+/// The cost of matching one topic name. A short expression can be large: `(.{0,40}){40}`.
 fn cost(expression: &str) -> usize {
     match build(&unquoted(expression), SMALL_BYTES) {
         Ok(_) => 1,
-        Err(_) => LARGE,
+        Err(_) => LARGE_COST,
     }
 }
 
-/// RE2 takes what stands between `\Q` and `\E` as it is.
+/// Escapes the text between `\Q` and `\E`, which RE2 treats as a literal.
 fn unquoted(expression: &str) -> String {
     let mut text = String::with_capacity(expression.len());
     let mut rest = expression;
@@ -354,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_matches_whole_names() {
+    fn an_expression_must_match_the_entire_name() {
         let matches =
             |expression: &str, name: &str| compile(expression).unwrap().is_match(name.as_bytes());
         assert!(matches("a|ab", "ab"));
@@ -369,17 +383,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_or_too_much_is_refused_quickly() {
-        for (expression, why) in [
+    fn invalid_and_oversized_expressions_are_rejected_quickly() {
+        for (expression, message) in [
             ("a)(b", "unopened group"),
             ("(a", "unclosed group"),
             ("*", "repetition operator missing expression"),
             ("((a{1000}){1000}){1000}", "exceeds size limit"),
-            // One name of a topic would take this one a third of a second.
+            // This one would need a third of a second per topic name.
             ("(.{0,90}){90}", "exceeds size limit"),
         ] {
             let error = compile(expression).unwrap_err();
-            assert!(error.contains(why), "{expression}: {error}");
+            assert!(error.contains(message), "{expression}: {error}");
         }
         let long = "a".repeat(BYTES_MAX + 1);
         assert!(Expressions::default().check(&long).is_err());

@@ -1,13 +1,13 @@
-//! ConsumerGroupHeartbeat: a member joins, stays, moves towards its assignment, and leaves.
+//! ConsumerGroupHeartbeat: joins, session renewal, reconciliation and leaves.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::admission::{Refused, check, refuse};
-use super::member::{AWAY, JOIN, LEAVE, Position, Subscription};
+use super::admission::{Rejection, check, reject};
+use super::member::{CurrentAssignment, JOIN, LEAVE, STATIC_LEAVE, Subscription};
 use super::records::by_topic;
-use super::{Asked, TopicPartition, settings};
-use crate::group::{Groups, Response, Turn};
+use super::{RequestContext, TopicPartition, settings};
+use crate::group::{CoordinatorContext, Groups, Response};
 use crate::wire::consumer_group_heartbeat_request::TopicPartitions as OwnedPartitions;
 use crate::wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, Str};
@@ -15,48 +15,50 @@ use crate::wire::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 impl Groups {
     pub(in crate::group) fn consumer_group_heartbeat(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: ConsumerGroupHeartbeatRequest,
     ) {
-        let heard =
-            check(turn, asked.version, &request).and_then(|()| match request.member_epoch {
-                LEAVE | AWAY => self.leave(turn, &request),
-                _ => self.hear(turn, &asked, &request),
+        let result =
+            check(ctx, request_ctx.version, &request).and_then(|()| match request.member_epoch {
+                LEAVE | STATIC_LEAVE => self.leave(ctx, &request),
+                _ => self.join_or_heartbeat(ctx, &request_ctx, &request),
             });
-        let response = heard.unwrap_or_else(|refused| ConsumerGroupHeartbeatResponse {
-            error_code: refused.error_code,
-            error_message: Some(Str::sentence(refused.why)),
+        let response = result.unwrap_or_else(|rejection| ConsumerGroupHeartbeatResponse {
+            error_code: rejection.error_code,
+            error_message: Some(Str::sentence(rejection.message)),
             ..Default::default()
         });
-        turn.reply(asked.waiter, Response::ConsumerGroupHeartbeat(response));
+        ctx.reply(
+            request_ctx.waiter,
+            Response::ConsumerGroupHeartbeat(response),
+        );
     }
 
-    /// A member joins or stays. Everything that may refuse it comes before the first record.
-    fn hear(
+    /// Handles a join or a regular heartbeat. All validation comes before the first record is written.
+    fn join_or_heartbeat(
         &mut self,
-        turn: &mut Turn,
-        asked: &Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: &RequestContext,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refused> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, Rejection> {
         let joins = request.member_epoch == JOIN;
         let owned = request.topic_partitions.as_deref().map(flattened);
         let owned = owned.as_deref();
-        let group = self.heard_group(turn, &request.group_id, joins)?;
-        self.check_limits(turn, &request.group_id)
-            .map_err(|limit| {
-                let why = format!(
-                    "The coordinator accepts no new group, because it has reached {}.",
-                    limit.property()
-                );
-                refuse(ErrorCode::POLICY_VIOLATION, why)
-            })?;
+        let group = self.group_for_heartbeat(ctx, &request.group_id, joins)?;
+        self.check_limits(ctx, &request.group_id).map_err(|limit| {
+            let message = format!(
+                "The coordinator accepts no new group, because it has reached {}.",
+                limit.property()
+            );
+            reject(ErrorCode::POLICY_VIOLATION, message)
+        })?;
         let id = match &request.member_id {
-            id if id.is_empty() => Str::from(turn.new_id().to_string()),
+            id if id.is_empty() => Str::from(ctx.new_id().to_string()),
             id => id.clone(),
         };
-        let most = turn.config.int("group.consumer.max.size");
-        group.check_size(&id, request.instance_id.as_ref(), most)?;
+        let max = ctx.config.int("group.consumer.max.size");
+        group.check_size(&id, request.instance_id.as_ref(), max)?;
         let replaced = group.check_member(&id, request, owned)?;
         if let Some(expression) = &request.subscribed_topic_regex {
             group.expressions.check(expression)?;
@@ -66,60 +68,65 @@ impl Groups {
             Cow::Owned(group) => Some(group),
             Cow::Borrowed(_) => None,
         };
-        let name = self.open_consumer_group(turn, &request.group_id, upgraded);
+        let name = self.open_consumer_group(ctx, &request.group_id, upgraded);
         if let Some(replaced) = replaced {
-            self.replace_member(turn, &name, &replaced, &id);
+            self.replace_member(ctx, &name, &replaced, &id);
         }
-        let change =
-            self.update_subscription(turn, &name, &id, |before| before.told(asked, request));
-        self.bump_epoch_if_due(turn, asked, &name, &id, change);
-        self.assign_if_due(turn, &name);
-        let reassigned = self.reconcile(turn, &name, &id, change, owned);
-        self.await_heartbeat(turn, &name, &id);
+        let change = self.update_subscription(ctx, &name, &id, |before| {
+            before.updated_by_heartbeat(request_ctx, request)
+        });
+        self.bump_epoch_if_due(ctx, request_ctx, &name, &id, change);
+        self.assign_if_due(ctx, &name);
+        let reassigned = self.reconcile(ctx, &name, &id, change, owned);
+        self.await_heartbeat(ctx, &name, &id);
 
         let subscribes =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
         let is_full = request.rebalance_timeout_ms != -1 && subscribes && owned.is_some();
         let group = self.consumer_group(&name);
         let member = group.and_then(|group| group.members.get(&id));
-        let position = member.map(|member| &member.position);
-        let tells_assignment = joins || is_full || reassigned;
+        let current = member.map(|member| &member.current);
+        let sends_assignment = joins || is_full || reassigned;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.clone()),
-            member_epoch: position.map_or(0, |position| position.epoch),
-            heartbeat_interval_ms: heartbeat_interval_ms(turn, &name),
-            assignment: position.filter(|_| tells_assignment).map(assignment),
+            member_epoch: current.map_or(0, |current| current.epoch),
+            heartbeat_interval_ms: heartbeat_interval_ms(ctx, &name),
+            assignment: current.filter(|_| sends_assignment).map(assignment),
             ..Default::default()
         })
     }
 }
 
 impl Subscription {
-    /// With what a heartbeat tells; what it leaves out stays.
-    fn told(mut self, asked: &Asked, request: &ConsumerGroupHeartbeatRequest) -> Subscription {
-        let told = |before: Option<Str>, told: &Option<Str>| told.clone().or(before);
-        self.instance = told(self.instance, &request.instance_id);
-        self.rack = told(self.rack, &request.rack_id);
-        self.assignor = told(self.assignor, &request.server_assignor);
+    /// Updates the subscription from a heartbeat. Omitted fields keep their values.
+    fn updated_by_heartbeat(
+        mut self,
+        request_ctx: &RequestContext,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Subscription {
+        let merge = |before: Option<Str>, new: &Option<Str>| new.clone().or(before);
+        self.instance = merge(self.instance, &request.instance_id);
+        self.rack = merge(self.rack, &request.rack_id);
+        self.assignor = merge(self.assignor, &request.server_assignor);
         if request.rebalance_timeout_ms != -1 {
             self.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
         if let Some(names) = &request.subscribed_topic_names {
-            self.name_topics(names.clone());
+            self.set_topics(names.clone());
         }
         if let Some(regex) = &request.subscribed_topic_regex {
             self.regex = regex.clone();
         }
-        self.client_id = asked.client_id.clone();
-        self.client_host = asked.client_host.clone();
+        self.client_id = request_ctx.client_id.clone();
+        self.client_host = request_ctx.client_host.clone();
         self.classic = None;
         self
     }
 }
 
 impl Subscription {
-    /// The member reads these topics, and no others by name.
-    pub(super) fn name_topics(&mut self, mut names: Vec<Str>) {
+    /// Replaces the topics that the member subscribes to by name.
+    pub(super) fn set_topics(&mut self, mut names: Vec<Str>) {
         names.sort_unstable();
         names.dedup();
         if *names != *self.topics {
@@ -128,8 +135,8 @@ impl Subscription {
     }
 }
 
-fn heartbeat_interval_ms(turn: &Turn, group: &Str) -> i32 {
-    let interval = settings::HEARTBEAT_INTERVAL.ms(turn, group);
+fn heartbeat_interval_ms(ctx: &CoordinatorContext, group: &Str) -> i32 {
+    let interval = settings::HEARTBEAT_INTERVAL.ms(ctx, group);
     i32::try_from(interval).unwrap_or(i32::MAX)
 }
 
@@ -145,8 +152,8 @@ fn flattened(topics: &[OwnedPartitions]) -> Vec<TopicPartition> {
         .collect()
 }
 
-fn assignment(position: &Position) -> Assignment {
-    let topics = by_topic(position.assigned.keys().copied()).into_iter();
+fn assignment(current: &CurrentAssignment) -> Assignment {
+    let topics = by_topic(current.assigned.keys().copied()).into_iter();
     let topics = topics.map(|(topic_id, partitions)| TopicPartitions {
         topic_id,
         partitions,

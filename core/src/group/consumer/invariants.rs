@@ -17,20 +17,20 @@ impl ConsumerGroup {
         );
         let (mut owned, mut static_members) = (0, 0);
         for (id, member) in &self.members {
-            let position = &member.position;
+            let current = &member.current;
             require(
-                position.epoch <= self.assignment_epoch,
+                current.epoch <= self.assignment_epoch,
                 "a member is ahead of the assignment",
             );
             require(
-                !position
+                !current
                     .revoking
                     .keys()
-                    .any(|partition| position.assigned.contains_key(partition)),
+                    .any(|partition| current.assigned.contains_key(partition)),
                 "a partition is both assigned and being revoked",
             );
             // A classic leader may have given one partition to several members before an upgrade; the index names one of them.
-            owned += position
+            owned += current
                 .owned()
                 .filter(|partition| self.owners.get(partition) == Some(id))
                 .count();

@@ -1,4 +1,4 @@
-//! A member as its two records tell of it: what it is subscribed to, and how far it has come towards its target assignment.
+//! A member of a consumer group. Its two parts, the subscription and the current assignment, are one record each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use super::TopicPartition;
 use crate::wire::consumer_group_member_metadata_value::ClassicMemberMetadata;
 use crate::wire::{ErrorCode, Str};
 
-/// The epoch of a member that joins, or joins anew.
+/// The epoch with which a member joins or rejoins.
 pub(super) const JOIN: i32 = 0;
-/// The epoch of a member that leaves, and of one whose assignment was deleted.
+/// The epoch with which a member leaves. Also the epoch of a member whose current assignment was deleted.
 pub(super) const LEAVE: i32 = -1;
-/// A member's epoch while it is away: a static member that left with epoch -2 and is expected back within its session timeout.
-pub(super) const AWAY: i32 = -2;
+/// The epoch of a static member that has left temporarily, and is expected back within its session timeout.
+pub(super) const STATIC_LEAVE: i32 = -2;
 
 /// One member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) subscription: Subscription,
-    pub(super) position: Position,
+    pub(super) current: CurrentAssignment,
 }
 
-/// What a member tells of itself.
+/// The subscription and other metadata that a member reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subscription {
     /// `group.instance.id` of a static member.
@@ -29,15 +29,15 @@ pub(super) struct Subscription {
     pub(super) rack: Option<Str>,
     pub(super) client_id: Str,
     pub(super) client_host: Str,
-    /// Names, in order and none twice. Members with the same share them.
+    /// The topic names, sorted and distinct. Members with equal lists share one allocation.
     pub(super) topics: Arc<[Str]>,
-    /// Empty if it has none.
+    /// The subscribed regular expression; empty if there is none.
     pub(super) regex: Str,
-    /// -1 before it told.
+    /// -1 until the member has sent one.
     pub(super) rebalance_timeout_ms: i32,
-    /// The assignor that it votes for.
+    /// The server-side assignor that the member prefers.
     pub(super) assignor: Option<Str>,
-    /// Of a member that speaks the classic protocol.
+    /// Set only for a member that uses the classic protocol.
     pub(super) classic: Option<ClassicMemberMetadata>,
 }
 
@@ -57,23 +57,23 @@ impl Default for Subscription {
     }
 }
 
-/// How far a member has come.
+/// A member's current assignment, and its progress towards the target assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    /// The epoch that the member was told last; 0 before the first, [`AWAY`] while a static member is.
+pub(super) struct CurrentAssignment {
+    /// The member epoch: 0 before the first reconciliation, and [`STATIC_LEAVE`] while a static member has left temporarily.
     pub(super) epoch: i32,
-    /// The one before: an answer may have been lost.
+    /// The previous member epoch. A member that lost a response still sends it.
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
-    /// What it reads, and the epoch in which it got each partition.
+    /// The assigned partitions, each with the epoch in which it was assigned.
     pub(super) assigned: BTreeMap<TopicPartition, i32>,
-    /// What it was told to give up and has not, with the same epochs.
+    /// The partitions pending revocation, each with the epoch in which it was assigned.
     pub(super) revoking: BTreeMap<TopicPartition, i32>,
 }
 
-impl Default for Position {
-    fn default() -> Position {
-        Position {
+impl Default for CurrentAssignment {
+    fn default() -> CurrentAssignment {
+        CurrentAssignment {
             epoch: 0,
             previous_epoch: -1,
             state: MemberState::Stable,
@@ -83,28 +83,28 @@ impl Default for Position {
     }
 }
 
-/// Kafka's states of a member.
+/// A member's reconciliation state, as in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has what it shall have at its epoch.
+    /// The member has its full assignment for its epoch.
     Stable,
-    /// It has yet to give up partitions.
+    /// The member must revoke partitions.
     UnrevokedPartitions,
-    /// It waits for partitions that others have yet to give up.
+    /// The member waits for partitions that other members have not revoked yet.
     UnreleasedPartitions,
-    /// A later release wrote it: the member starts anew.
+    /// A newer release wrote this state. The member must give up its partitions and rejoin.
     Unknown,
 }
 
 impl Member {
-    /// Does it speak the classic protocol?
+    /// Whether the member uses the classic protocol.
     pub(super) fn is_classic(&self) -> bool {
         self.subscription.classic.is_some()
     }
 
-    /// Is `epoch` the member's own?
+    /// Checks that `epoch` is the member's current epoch.
     pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
-        if epoch == self.position.epoch {
+        if epoch == self.current.epoch {
             Ok(())
         } else if self.is_classic() {
             Err(ErrorCode::ILLEGAL_GENERATION)
@@ -114,18 +114,18 @@ impl Member {
     }
 }
 
-impl Position {
-    /// Is there nothing to do for this member at the epoch of the target assignment?
+impl CurrentAssignment {
+    /// Whether the member is stable at the epoch of the target assignment.
     pub(super) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// Every partition that nobody else may have.
+    /// The partitions that no other member may get: those assigned and those pending revocation.
     pub(super) fn owned(&self) -> impl Iterator<Item = &TopicPartition> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
-    /// The epoch in which the member got a partition that it still answers for.
+    /// The epoch in which the member was assigned `partition`, if it still owns it.
     pub(super) fn assigned_since(&self, partition: &TopicPartition) -> Option<i32> {
         let since = self.assigned.get(partition);
         since.or_else(|| self.revoking.get(partition)).copied()

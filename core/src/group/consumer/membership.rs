@@ -1,22 +1,22 @@
-//! Changes of the members of a group, with everything that follows from them: who owns a partition, what the group is subscribed to.
+//! Updates the members of a group together with the derived indexes: partition owners, subscribed topics and static members.
 
 use std::sync::Arc;
 
 use super::ConsumerGroup;
 use super::expressions::Resolved;
-use super::member::{Position, Subscription};
+use super::member::{CurrentAssignment, Subscription};
 use crate::wire::Str;
 
 impl ConsumerGroup {
-    /// The member's id as the group has it already, or a copy that holds nobody's memory.
-    pub(super) fn own_id(&self, member: &Str) -> Str {
+    /// The group's existing copy of the member id, or a new copy that keeps no frame or batch in memory.
+    pub(super) fn interned_id(&self, member: &Str) -> Str {
         let known = self.members.get_key_value(member);
         known.map_or_else(|| member.detached(), |(id, _)| id.clone())
     }
 
-    /// A member is new or tells something else of itself.
+    /// Adds a member, or replaces its subscription.
     pub(super) fn subscribe(&mut self, member: &Str, mut subscription: Subscription) {
-        // Most members of a group have the same topics: one list serves them all.
+        // Most members of a group subscribe to the same topics, so they share one list.
         let first = self.members.values().next();
         if let Some(first) = first.filter(|first| first.subscription.topics == subscription.topics)
         {
@@ -26,7 +26,7 @@ impl ConsumerGroup {
             subscription.topics = names.map(|name| self.topics.interned(name)).collect();
         }
 
-        let id = self.own_id(member);
+        let id = self.interned_id(member);
         self.topics.add(&subscription.topics);
         self.expressions.add_member(&subscription.regex);
         if let Some(instance) = &subscription.instance {
@@ -45,7 +45,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The topics of a regular expression are known, are others, or are forgotten.
+    /// Sets or clears the resolved topics of a regular expression.
     pub(super) fn resolve(&mut self, expression: &Str, resolved: Option<Resolved>) {
         if let Some(resolved) = &resolved {
             self.topics.add(&resolved.topics);
@@ -54,27 +54,27 @@ impl ConsumerGroup {
         self.topics.remove(&before);
     }
 
-    /// A member has come further, or was taken everything from.
-    pub(super) fn place(&mut self, member: &Str, position: Position) {
-        let id = self.own_id(member);
+    /// Replaces a member's current assignment, and updates `owners`.
+    pub(super) fn set_current_assignment(&mut self, member: &Str, current: CurrentAssignment) {
+        let id = self.interned_id(member);
         let member = self.members.entry(id.clone()).or_default();
-        for partition in member.position.owned() {
+        for partition in member.current.owned() {
             if self.owners.get(partition) == Some(&id) {
                 self.owners.remove(partition);
             }
         }
-        for partition in position.owned() {
+        for partition in current.owned() {
             self.owners.insert(*partition, id.clone());
         }
-        member.position = position;
+        member.current = current;
     }
 
-    /// A member is gone.
+    /// Removes a member and its index entries.
     pub(super) fn remove_member(&mut self, id: &Str) {
         let Some(member) = self.members.remove(id) else {
             return;
         };
-        for partition in member.position.owned() {
+        for partition in member.current.owned() {
             if self.owners.get(partition) == Some(id) {
                 self.owners.remove(partition);
             }

@@ -1,20 +1,20 @@
-//! A classic group becomes a consumer group when the first member of the consumer protocol joins, and a classic one again when the last of them
-//! has gone. `group.consumer.migration.policy` allows each way.
+//! Online migration. A classic group is upgraded when the first member of the consumer protocol joins, and downgraded when the last one leaves.
+//! `group.consumer.migration.policy` enables each direction.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::admission::{Refused, refuse};
-use super::member::{Member, MemberState, Position, Subscription};
+use super::admission::{Rejection, reject};
+use super::member::{CurrentAssignment, Member, MemberState, Subscription};
 use super::{ConsumerGroup, Target, embedded};
 use crate::group::classic::{ClassicGroup, Member as ClassicMember, Protocol};
-use crate::group::{Group, Groups, Turn, encode, record_bytes_max};
+use crate::group::{CoordinatorContext, Group, Groups, encode, record_bytes_max};
 use crate::wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use crate::wire::group_metadata_value::MemberMetadata;
 use crate::wire::{ErrorCode, GroupMetadataKey, GroupMetadataValue, GroupRecordKey, Str};
 
-/// What a batch and a record are longer than key and value, generously.
+/// An upper estimate of the batch and record overhead, beyond the key and value.
 const BATCH_BYTES: usize = 128;
 
 /// `group.consumer.migration.policy`.
@@ -24,8 +24,8 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    pub(super) fn of(turn: &Turn) -> Policy {
-        let policy = turn.config.text("group.consumer.migration.policy");
+    pub(super) fn of(ctx: &CoordinatorContext) -> Policy {
+        let policy = ctx.config.text("group.consumer.migration.policy");
         let is = |name| policy.eq_ignore_ascii_case(name);
         Policy {
             upgrade: is("bidirectional") || is("upgrade"),
@@ -34,26 +34,29 @@ impl Policy {
     }
 }
 
-/// What a classic group is as a consumer group: everybody has what the leader assigned last.
-pub(super) fn upgraded(turn: &Turn, group: &ClassicGroup) -> Result<ConsumerGroup, Refused> {
+/// Converts a classic group to a consumer group. Each member keeps the assignment that the leader last gave it.
+pub(super) fn upgraded(
+    ctx: &CoordinatorContext,
+    group: &ClassicGroup,
+) -> Result<ConsumerGroup, Rejection> {
     if group.is_empty() {
         return Ok(ConsumerGroup::default());
     }
-    let refused = |why: &str| {
-        let why = format!("The classic group cannot become a consumer group: {why}.");
-        Err(refuse(ErrorCode::GROUP_ID_NOT_FOUND, why))
+    let rejected = |message: &str| {
+        let message = format!("The classic group cannot become a consumer group: {message}.");
+        Err(reject(ErrorCode::GROUP_ID_NOT_FOUND, message))
     };
-    let most = usize::try_from(turn.config.int("group.consumer.max.size")).unwrap_or(0);
-    if !Policy::of(turn).upgrade {
-        return refused("group.consumer.migration.policy does not allow it");
+    let max = usize::try_from(ctx.config.int("group.consumer.max.size")).unwrap_or(0);
+    if !Policy::of(ctx).upgrade {
+        return rejected("group.consumer.migration.policy does not allow it");
     }
     if !group.has_consumers() {
-        return refused("its members do not use the consumer protocol");
+        return rejected("its members do not use the consumer protocol");
     }
-    if group.members().len() > most {
-        return refused("it has more members than group.consumer.max.size");
+    if group.members().len() > max {
+        return rejected("it has more members than group.consumer.max.size");
     }
-    // A group whose first generation is not complete; a member in epoch 0 would be one that joins.
+    // The generation is 0 before the first rebalance completes, but member epoch 0 means that a member is joining.
     let epoch = group.generation().max(1);
     let mut upgraded = ConsumerGroup {
         epoch,
@@ -61,40 +64,40 @@ pub(super) fn upgraded(turn: &Turn, group: &ClassicGroup) -> Result<ConsumerGrou
         ..ConsumerGroup::default()
     };
     for (id, member) in group.members() {
-        let Some(target) = embedded::assignment(&member.assignment, turn.image) else {
-            return refused("its assignor puts user data in the assignments");
+        let Some(target) = embedded::assignment(&member.assignment, ctx.image) else {
+            return rejected("its assignor puts user data in the assignments");
         };
         let Some(subscription) = subscription(member, group.protocol()) else {
-            return refused("the subscription of a member cannot be read");
+            return rejected("the subscription of a member cannot be read");
         };
         upgraded.subscribe(id, subscription);
-        let position = Position {
+        let current = CurrentAssignment {
             epoch,
             previous_epoch: epoch,
             state: MemberState::Stable,
-            assigned: target.iter().map(|own| (*own, epoch)).collect(),
+            assigned: target.iter().map(|partition| (*partition, epoch)).collect(),
             revoking: BTreeMap::new(),
         };
-        upgraded.place(id, position);
+        upgraded.set_current_assignment(id, current);
         upgraded.targets.insert(id.clone(), target);
     }
-    // The member that assigned may have known other partitions than there are: the next heartbeat asks for an assignment.
+    // The classic leader may have assigned from stale metadata. A zero hash makes the next heartbeat trigger a new assignment.
     upgraded.metadata_hash = 0;
     Ok(upgraded)
 }
 
-/// A group whose first generation is not complete has no protocol yet: then the member's first choice tells.
+/// Before its first rebalance completes, a group has no protocol. The member's first choice is used then.
 fn subscription(member: &ClassicMember, protocol: Option<&Str>) -> Option<Subscription> {
-    let first = member.protocols.first().map(|own| &own.name);
-    let told = embedded::subscription(&member.metadata(protocol.or(first)))?;
-    let protocols = member.protocols.iter().map(|own| ClassicProtocol {
-        name: own.name.clone(),
-        metadata: own.metadata.clone(),
+    let first = member.protocols.first().map(|protocol| &protocol.name);
+    let decoded = embedded::subscription(&member.metadata(protocol.or(first)))?;
+    let protocols = member.protocols.iter().map(|protocol| ClassicProtocol {
+        name: protocol.name.clone(),
+        metadata: protocol.metadata.clone(),
         ..Default::default()
     });
     let mut subscription = Subscription {
         instance: member.instance.clone(),
-        rack: told.rack_id.filter(|rack| !rack.is_empty()),
+        rack: decoded.rack_id.filter(|rack| !rack.is_empty()),
         client_id: member.client_id.clone(),
         client_host: member.client_host.clone(),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
@@ -105,15 +108,16 @@ fn subscription(member: &ClassicMember, protocol: Option<&Str>) -> Option<Subscr
         }),
         ..Subscription::default()
     };
-    subscription.name_topics(told.topics);
+    subscription.set_topics(decoded.topics);
     Some(subscription)
 }
 
 impl Groups {
-    /// A classic group of this name makes room for the consumer group that it becomes. Returns the name without the memory of the request.
+    /// Replaces a classic group of this id, if there is one, with `upgraded`. Returns a copy of the group id that does not keep the request in
+    /// memory.
     pub(super) fn open_consumer_group(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         name: &Str,
         upgraded: Option<ConsumerGroup>,
     ) -> Str {
@@ -125,46 +129,51 @@ impl Groups {
             return name;
         };
         let is_written = group.record().is_some();
-        // Who waits for the others joins anew, and finds the new group.
-        self.release_classic(turn, &name, ErrorCode::REBALANCE_IN_PROGRESS);
+        // Members with pending requests rejoin, and find the consumer group.
+        self.release_classic(ctx, &name, ErrorCode::REBALANCE_IN_PROGRESS);
         if is_written {
-            self.put(turn, classic_key(&name), None);
+            self.put(ctx, classic_key(&name), None);
         }
         let upgraded = upgraded.filter(|group| !group.members.is_empty());
         if let Some(group) = upgraded {
             for (key, value) in group.records(&name) {
-                self.put(turn, key, Some(value));
+                self.put(ctx, key, Some(value));
             }
             for member in group.members.keys() {
-                self.await_heartbeat(turn, &name, member);
+                self.await_heartbeat(ctx, &name, member);
             }
         }
         name
     }
 
-    /// Makes a classic group of one whose members all speak the classic protocol. They are to join anew. False if it stays as it is.
-    pub(super) fn downgrade_if_due(&mut self, turn: &mut Turn, name: &Str) -> bool {
+    /// Downgrades the group if all its members use the classic protocol. They must then rejoin. Returns false if it was not downgraded.
+    pub(super) fn downgrade_if_due(&mut self, ctx: &mut CoordinatorContext, name: &Str) -> bool {
         let group = self.consumer_group(name);
-        let is_due = group.is_some_and(|group| group.may_be_classic(turn));
-        is_due && self.downgrade(turn, name, None)
+        let is_due = group.is_some_and(|group| group.can_downgrade(ctx));
+        is_due && self.downgrade(ctx, name, None)
     }
 
-    /// The members go on, and `leader` leads them. Without one, or where somebody has not come to his share yet, they are to join anew: who
-    /// still waits for partitions of others would wait for ever. False if the group is too large for one record.
-    pub(super) fn downgrade(&mut self, turn: &mut Turn, name: &Str, leader: Option<&Str>) -> bool {
+    /// Converts the group to a classic one. If `leader` is given and the group is stable, the members keep their assignments. Otherwise they
+    /// must rejoin, or a member that waits for unreleased partitions would wait forever. Returns false if the group does not fit in one record.
+    pub(super) fn downgrade(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        name: &Str,
+        leader: Option<&Str>,
+    ) -> bool {
         let Some(group) = self.consumer_group(name) else {
             return false;
         };
         let leader = leader.filter(|_| group.state() == "Stable");
-        let classic = ClassicGroup::restored(group.to_classic(turn, leader));
+        let classic = ClassicGroup::restored(group.to_classic(ctx, leader));
         let Some((value, version)) = classic.record() else {
             return false;
         };
         let (key, value) = (classic_key(name), (value.into(), version));
         let record = encode(&key, Some(&value));
         let bytes = record.key.len() + record.value.map_or(0, |value| value.len());
-        let most = record_bytes_max(turn);
-        if bytes + BATCH_BYTES > most {
+        let max = record_bytes_max(ctx);
+        if bytes + BATCH_BYTES > max {
             return false;
         }
         let members = group.members.iter();
@@ -172,16 +181,16 @@ impl Groups {
             .map(|(id, member)| (id.clone(), protocols(member)))
             .collect();
         for (key, _) in group.records(name).into_iter().rev() {
-            self.put(turn, key, None);
+            self.put(ctx, key, None);
         }
-        self.put(turn, key, Some(value));
+        self.put(ctx, key, Some(value));
         for (member, protocols) in members {
             self.stop_awaiting_all(name, &member);
             if let Some(Group::Classic(group)) = self.groups.get_mut(name) {
                 group.set_protocols(&member, protocols);
             }
         }
-        self.resume_classic(turn, name);
+        self.resume_classic(ctx, name);
         true
     }
 }
@@ -195,31 +204,31 @@ fn classic_key(group: &Str) -> GroupRecordKey {
 }
 
 impl ConsumerGroup {
-    /// Do all members speak the classic protocol, and may they have a classic group?
-    pub(super) fn may_be_classic(&self, turn: &Turn) -> bool {
-        let most = usize::try_from(turn.config.int("group.max.size")).unwrap_or(0);
-        Policy::of(turn).downgrade
-            && (1..=most).contains(&self.members.len())
+    /// Whether all members use the classic protocol, and the policy and `group.max.size` allow a downgrade.
+    pub(super) fn can_downgrade(&self, ctx: &CoordinatorContext) -> bool {
+        let max = usize::try_from(ctx.config.int("group.max.size")).unwrap_or(0);
+        Policy::of(ctx).downgrade
+            && (1..=max).contains(&self.members.len())
             && self.members.values().all(Member::is_classic)
     }
 
-    fn to_classic(&self, turn: &Turn, leader: Option<&Str>) -> GroupMetadataValue {
+    fn to_classic(&self, ctx: &CoordinatorContext, leader: Option<&Str>) -> GroupMetadataValue {
         let protocol = self.voted_protocol();
         let members = self.members.iter().filter_map(|(id, member)| {
-            let own = &member.subscription;
-            let classic = own.classic.as_ref()?;
+            let subscription = &member.subscription;
+            let classic = subscription.classic.as_ref()?;
             let metadata = metadata(classic, protocol.as_ref());
-            // What it owns, not what it shall have: should the group become a consumer group again before everybody has joined, others
-            // must wait for it.
-            let owned: Target = member.position.owned().copied().collect();
+            // Store the owned partitions, not the target. If the group is upgraded again before all members have rejoined, the others must
+            // wait for this member to revoke them.
+            let owned: Target = member.current.owned().copied().collect();
             Some(MemberMetadata {
                 member_id: id.clone(),
-                group_instance_id: own.instance.clone(),
-                client_id: own.client_id.clone(),
-                client_host: own.client_host.clone(),
-                rebalance_timeout: own.rebalance_timeout_ms,
+                group_instance_id: subscription.instance.clone(),
+                client_id: subscription.client_id.clone(),
+                client_host: subscription.client_host.clone(),
+                rebalance_timeout: subscription.rebalance_timeout_ms,
                 session_timeout: classic.session_timeout_ms,
-                assignment: embedded::assigned(owned.into_iter(), &metadata, turn.image),
+                assignment: embedded::assigned(owned.into_iter(), &metadata, ctx.image),
                 subscription: metadata,
                 ..Default::default()
             })
@@ -229,18 +238,21 @@ impl ConsumerGroup {
             generation: self.epoch,
             protocol: protocol.clone(),
             leader: leader.cloned(),
-            current_state_timestamp: turn.now.wall.0,
+            current_state_timestamp: ctx.now.wall.0,
             members: members.collect(),
             ..Default::default()
         }
     }
 
-    /// Each member votes for the first of its protocols that all have.
+    /// Selects the protocol. Each member votes for its first protocol that all members support.
     fn voted_protocol(&self) -> Option<Str> {
         let supporters = self.classic_protocols();
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for classic in self.classic_members() {
-            let mut names = classic.supported_protocols.iter().map(|own| &own.name);
+            let mut names = classic
+                .supported_protocols
+                .iter()
+                .map(|protocol| &protocol.name);
             let is_common = |name: &&Str| supporters.get(name) == Some(&self.members.len());
             if let Some(name) = names.find(is_common) {
                 *votes.entry(name).or_default() += 1;
@@ -250,18 +262,18 @@ impl ConsumerGroup {
         winner.map(|(name, _)| name.clone())
     }
 
-    /// What the members of the classic protocol tell of themselves.
+    /// The metadata of the members that use the classic protocol.
     pub(super) fn classic_members(&self) -> impl Iterator<Item = &ClassicMemberMetadata> {
         let members = self.members.values();
         members.filter_map(|member| member.subscription.classic.as_ref())
     }
 
-    /// How many members support each way of assigning.
+    /// The number of classic members that support each protocol.
     pub(super) fn classic_protocols(&self) -> BTreeMap<&Str, usize> {
         let mut supporters = BTreeMap::new();
         for classic in self.classic_members() {
-            for own in &classic.supported_protocols {
-                *supporters.entry(&own.name).or_default() += 1;
+            for protocol in &classic.supported_protocols {
+                *supporters.entry(&protocol.name).or_default() += 1;
             }
         }
         supporters
@@ -271,15 +283,15 @@ impl ConsumerGroup {
 fn protocols(member: &Member) -> Vec<Protocol> {
     let classic = member.subscription.classic.iter();
     let all = classic.flat_map(|classic| &classic.supported_protocols);
-    all.map(|own| Protocol {
-        name: own.name.clone(),
-        metadata: own.metadata.clone(),
+    all.map(|protocol| Protocol {
+        name: protocol.name.clone(),
+        metadata: protocol.metadata.clone(),
     })
     .collect()
 }
 
 fn metadata(classic: &ClassicMemberMetadata, protocol: Option<&Str>) -> Bytes {
-    let mut own = classic.supported_protocols.iter();
-    let own = own.find(|own| Some(&own.name) == protocol);
-    own.map_or_else(Bytes::new, |own| own.metadata.clone())
+    let mut protocols = classic.supported_protocols.iter();
+    let supported = protocols.find(|supported| Some(&supported.name) == protocol);
+    supported.map_or_else(Bytes::new, |supported| supported.metadata.clone())
 }

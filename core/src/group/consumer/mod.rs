@@ -1,8 +1,8 @@
-//! Consumer groups: the coordinator assigns the partitions, and each member moves towards its share on its own. KIP-848.
+//! Consumer groups: the coordinator assigns the partitions, and each member converges on its assignment independently. KIP-848.
 //!
-//! A change of what is subscribed to, of who is a member or of the topics bumps the *group epoch*. A *target assignment* is computed for
-//! that epoch, and each member is reconciled towards its part of it, one heartbeat after the other: it first gives up what is not its
-//! own any more, then gets what others have given up. So no partition is ever owned by two members.
+//! A change of the subscriptions, the members or the topics bumps the *group epoch*. A *target assignment* is computed for that epoch, and each
+//! member is reconciled towards its part of it, heartbeat by heartbeat: it first revokes the partitions that it loses, then gets those that
+//! other members have revoked. So no partition is ever owned by two members.
 
 mod admission;
 mod assignors;
@@ -28,7 +28,7 @@ pub use target::unknown_assignors;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Asked, Group, Groups, Timer as GroupTimer, Turn};
+use super::{CoordinatorContext, Group, Groups, RequestContext, Timer as GroupTimer};
 use crate::event::{Event, EvictionReason, GroupEvent, RebalanceReason};
 use crate::ids::Uuid;
 use crate::mutant::Mutant;
@@ -41,30 +41,30 @@ use topics::Topics;
 pub(crate) use expressions::compile as compile_expression;
 pub use timers::Awaited;
 
-/// A topic's id and a partition's number.
+/// A topic id and a partition index.
 type TopicPartition = (Uuid, i32);
 
-/// What a member shall have.
+/// The target assignment of one member.
 type Target = BTreeSet<TopicPartition>;
 
-/// The version from which OffsetCommit knows member epochs.
+/// The first version of OffsetCommit that supports member epochs.
 const COMMIT_WITH_EPOCH_FROM: i16 = 9;
 
-/// What is due in a consumer group.
+/// A timer of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A member has not done what was awaited of it.
+    /// A deadline for a member, which is fenced if it expires.
     Member {
-        /// Whose.
+        /// The group id.
         group: Str,
-        /// Who.
+        /// The member id.
         member: Str,
-        /// What.
-        what: Awaited,
+        /// The action that the member must take.
+        awaited: Awaited,
     },
-    /// More topics are to be held against the group's regular expressions.
+    /// The next step of resolving the group's regular expressions.
     Resolve {
-        /// Whose.
+        /// The group id.
         group: Str,
     },
 }
@@ -72,30 +72,30 @@ pub enum Timer {
 /// One consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// Grows with everything that asks for another assignment.
+    /// The group epoch. Every change that needs a new assignment increments it.
     epoch: i32,
-    /// Of the topics that are subscribed to, as they were at `epoch`.
+    /// The hash of the subscribed topics' metadata at `epoch`.
     metadata_hash: i64,
     /// The epoch that `targets` were computed for: at most `epoch`; -1 while the group is being deleted.
     assignment_epoch: i32,
-    /// When that was, in milliseconds of the wall clock; 0 if nobody knows.
+    /// When `targets` were computed, in milliseconds since 1970; 0 if unknown.
     assigned_at: i64,
     members: BTreeMap<Str, Member>,
-    /// By member.
+    /// The target assignment, by member id.
     targets: BTreeMap<Str, Target>,
-    /// A release before 4.1 left a record of the topics' metadata that nobody needs any more.
+    /// The log has an obsolete ConsumerGroupPartitionMetadata record, which Kafka wrote before 4.1.
     has_partition_metadata: bool,
     /// The topics that each regular expression of `members` matches.
     expressions: Expressions,
 
-    /// What members are subscribed to: follows from `members` and `expressions`.
+    /// The subscribed topics. Derived from `members` and `expressions`.
     topics: Topics,
-    /// The member of each `group.instance.id`: follows from `members`.
+    /// The member id of each `group.instance.id`. Derived from `members`.
     static_members: BTreeMap<Str, Str>,
-    /// The member that each partition is assigned to or has yet to be revoked from: follows from `members`.
+    /// The member that each partition is assigned to, or is pending revocation from. Derived from `members`.
     owners: BTreeMap<TopicPartition, Str>,
 
-    /// Has `metadata_hash` been compared since topics changed? Not persistent.
+    /// Whether `metadata_hash` has been checked since topics last changed. Not persistent.
     is_metadata_current: bool,
 }
 
@@ -125,10 +125,10 @@ impl ConsumerGroup {
         self.members.len()
     }
 
-    /// `Empty`, `Assigning`, `Reconciling`, `Stable` or `Dead`.
+    /// `Empty`, `Assigning`, `Reconciling` or `Stable`.
     #[must_use]
     pub fn state(&self) -> &'static str {
-        let reconciled = |member: &Member| member.position.is_reconciled_to(self.assignment_epoch);
+        let reconciled = |member: &Member| member.current.is_reconciled_to(self.assignment_epoch);
         if self.members.is_empty() {
             "Empty"
         } else if self.epoch > self.assignment_epoch {
@@ -140,10 +140,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// May this member commit offsets now? As Kafka's `ConsumerGroup.validateOffsetCommit`.
+    /// Checks that the member can commit offsets now, like Kafka's `ConsumerGroup.validateOffsetCommit`.
     ///
-    /// STALE_MEMBER_EPOCH (for a member of the classic protocol ILLEGAL_GENERATION) may still let single partitions pass:
-    /// [`ConsumerGroup::check_commit_of`].
+    /// After STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for a classic member), individual partitions may still be accepted: see
+    /// [`ConsumerGroup::check_partition_commit`].
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH and the others that Kafka gives.
@@ -154,7 +154,7 @@ impl ConsumerGroup {
         epoch: i32,
         version: i16,
     ) -> Result<(), ErrorCode> {
-        // An administrator, or a consumer that manages its partitions by itself.
+        // An admin client, or a consumer that assigns its partitions manually.
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
@@ -168,12 +168,12 @@ impl ConsumerGroup {
         member.check_epoch(epoch)
     }
 
-    /// May a member that [`ConsumerGroup::check_commit`] found at an older epoch commit the offset of this partition all the same? It may if it
-    /// has had the partition since `epoch` or longer (KIP-1251).
+    /// Accepts a commit with a stale member epoch, which [`ConsumerGroup::check_commit`] rejected, if the member has owned the partition since
+    /// `epoch` or earlier (KIP-1251).
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
-    pub fn check_commit_of(
+    pub fn check_partition_commit(
         &self,
         member: &str,
         epoch: i32,
@@ -184,14 +184,14 @@ impl ConsumerGroup {
             .members
             .get(member)
             .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let since = member.position.assigned_since(&(topic, partition));
-        if epoch < member.position.epoch && since.is_some_and(|since| since <= epoch) {
+        let since = member.current.assigned_since(&(topic, partition));
+        if epoch < member.current.epoch && since.is_some_and(|since| since <= epoch) {
             return Ok(());
         }
         member.check_epoch(epoch)
     }
 
-    /// May this member fetch offsets? As Kafka's `ConsumerGroup.validateOffsetFetch`.
+    /// Checks that the member can fetch offsets, like Kafka's `ConsumerGroup.validateOffsetFetch`.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
@@ -205,20 +205,20 @@ impl ConsumerGroup {
         }
     }
 
-    /// Does a member of the group read `topic`?
+    /// Whether a member of the group is subscribed to `topic`.
     #[must_use]
-    pub fn reads(&self, topic: &str) -> bool {
+    pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.topics.contains(topic)
     }
 
-    /// Is this member subscribed to `topic`, by name or by regular expression?
-    fn is_subscribed(&self, member: &Member, topic: &str) -> bool {
+    /// Whether this member is subscribed to `topic`, by name or by regular expression.
+    fn is_member_subscribed(&self, member: &Member, topic: &str) -> bool {
         let has = |names: &[Str]| {
-            let found = names.binary_search_by(|own| own.as_str().cmp(topic));
+            let found = names.binary_search_by(|name| name.as_str().cmp(topic));
             found.is_ok()
         };
-        let own = &member.subscription;
-        has(&own.topics) || has(self.expressions.topics(&own.regex))
+        let subscription = &member.subscription;
+        has(&subscription.topics) || has(self.expressions.topics(&subscription.regex))
     }
 }
 
@@ -237,18 +237,18 @@ impl Groups {
         }
     }
 
-    pub(super) fn on_consumer_timer(&mut self, turn: &mut Turn, timer: Timer) {
+    pub(super) fn on_consumer_timer(&mut self, ctx: &mut CoordinatorContext, timer: Timer) {
         match timer {
             Timer::Member {
-                what: Awaited::Revocation,
+                awaited: Awaited::Revocation,
                 ..
-            } if turn.mutants.has(Mutant::SkipRevocationTimeout) => {}
+            } if ctx.mutants.has(Mutant::SkipRevocationTimeout) => {}
             Timer::Member {
                 group,
                 member,
-                what,
+                awaited,
             } => {
-                let reason = match what {
+                let reason = match awaited {
                     Awaited::Heartbeat => EvictionReason::SessionTimeout,
                     Awaited::Revocation | Awaited::Join | Awaited::Sync => {
                         EvictionReason::RebalanceTimeout
@@ -258,38 +258,43 @@ impl Groups {
                     member: member.clone(),
                     reason,
                 };
-                turn.out.event(Event::Group(group.clone(), evicted));
-                self.fence_members(turn, &group, &[member], RebalanceReason::MemberEvicted);
+                ctx.out.event(Event::Group(group.clone(), evicted));
+                self.fence_members(ctx, &group, &[member], RebalanceReason::MemberEvicted);
             }
-            Timer::Resolve { group } => self.go_on_resolving(turn, &group),
+            Timer::Resolve { group } => self.resume_resolving(ctx, &group),
         }
     }
 
-    /// The coordinator has loaded its partition and begins to serve: the members that records tell of are given their time-outs.
-    pub(super) fn resume_consumer(&mut self, turn: &mut Turn, group: &str) {
+    /// Starts the session and revocation timers of the group's members, after the partition has loaded.
+    pub(super) fn resume_consumer(&mut self, ctx: &mut CoordinatorContext, group: &str) {
         let Some((group, Group::Consumer(state))) = self.groups.get_key_value(group) else {
             return;
         };
         let group = group.clone();
         let members = state.members.iter().map(|(id, member)| {
-            let revokes = member.position.state == MemberState::UnrevokedPartitions;
+            let revokes = member.current.state == MemberState::UnrevokedPartitions;
             (id.clone(), revokes && !member.is_classic())
         });
         for (member, revokes) in members.collect::<Vec<_>>() {
-            self.await_heartbeat(turn, &group, &member);
+            self.await_heartbeat(ctx, &group, &member);
             if revokes {
-                self.await_revocation(turn, &group, &member);
+                self.await_revocation(ctx, &group, &member);
             }
         }
     }
 
-    /// Everybody who waits in a consumer group would be answered with `error`; but also members of the classic protocol are answered at
-    /// once here.
-    pub(super) fn release_consumer(&mut self, _turn: &mut Turn, _group: &str, _error: ErrorCode) {}
+    /// Does nothing: a consumer group has no pending requests to fail, because even its classic members get their responses at once.
+    pub(super) fn release_consumer(
+        &mut self,
+        _ctx: &mut CoordinatorContext,
+        _group: &str,
+        _error: ErrorCode,
+    ) {
+    }
 
-    /// Committed metadata has other topics or partitions than before. The next heartbeat of a group that reads them looks whether it needs
-    /// another assignment.
-    pub(super) fn topics_changed(&mut self, _turn: &mut Turn, changed: &[Str]) {
+    /// Records that topics or partitions have changed in the committed metadata. The next heartbeat of each subscribed group checks whether it
+    /// needs a new assignment.
+    pub(super) fn topics_changed(&mut self, _ctx: &mut CoordinatorContext, changed: &[Str]) {
         let changed: BTreeSet<&Str> = changed.iter().collect();
         for group in self.groups.values_mut() {
             if let Group::Consumer(group) = group {

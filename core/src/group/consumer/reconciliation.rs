@@ -1,54 +1,54 @@
-//! How a member moves towards its target assignment: a pure function from where it stands to where it stands next.
+//! Reconciliation: a pure function from a member's current assignment to its next one.
 //!
-//! A member first gives up what it shall not have, and says so by naming what it still owns. Then it takes its target's epoch and gets what
-//! is free; what others still own it gets later.
+//! A member first revokes the partitions that are not in its target, and acknowledges that by reporting the partitions that it still owns. It
+//! then moves to the target's epoch and gets the free partitions. It gets the others once their owners have revoked them.
 
 use std::collections::BTreeMap;
 
-use super::member::{MemberState, Position};
+use super::member::{CurrentAssignment, MemberState};
 use super::{Target, TopicPartition};
 use crate::ids::Uuid;
 
-/// Where a member is going.
+/// The inputs of one reconciliation step.
 pub(super) struct Goal<'a> {
     /// The epoch of the target assignment.
     pub(super) epoch: i32,
-    /// The member's part of it.
+    /// The member's target assignment.
     pub(super) target: &'a Target,
-    /// Is the member subscribed to this topic now? The target may be older than its subscription.
+    /// Whether the member is subscribed to a topic now. The target may be older than the subscription.
     pub(super) is_subscribed: &'a dyn Fn(Uuid) -> bool,
-    /// Does another member own this partition?
+    /// Whether another member owns a partition.
     pub(super) is_taken: &'a dyn Fn(&TopicPartition) -> bool,
-    /// The subscription has changed in this very heartbeat.
+    /// This heartbeat has changed the subscription.
     pub(super) subscription_changed: bool,
-    /// What the member says that it owns; `None` if it does not say.
+    /// The partitions that the member reports as owned; `None` if the heartbeat omits them.
     pub(super) owned: Option<&'a [TopicPartition]>,
 }
 
-/// Where the member stands after this heartbeat.
-pub(super) fn next(position: &Position, goal: &Goal) -> Position {
-    let waits = match position.state {
-        MemberState::Stable => position.epoch == goal.epoch,
-        MemberState::UnrevokedPartitions => goal.still_owns(&position.revoking),
+/// The member's current assignment after this heartbeat.
+pub(super) fn next(current: &CurrentAssignment, goal: &Goal) -> CurrentAssignment {
+    let waits = match current.state {
+        MemberState::Stable => current.epoch == goal.epoch,
+        MemberState::UnrevokedPartitions => goal.still_owns(&current.revoking),
         MemberState::UnreleasedPartitions | MemberState::Unknown => false,
     };
     if !waits {
-        advance(position, goal)
+        advance(current, goal)
     } else if goal.subscription_changed {
-        give_up_unsubscribed(position, goal)
+        revoke_unsubscribed(current, goal)
     } else {
-        position.clone()
+        current.clone()
     }
 }
 
-/// Towards the target: first what is to be revoked, then what is free.
-fn advance(position: &Position, goal: &Goal) -> Position {
-    let wanted = goal.wanted();
-    let (kept, dropped) = split(&position.assigned, |partition| wanted.contains(partition));
+/// Moves towards the target: revokes partitions first, then assigns the free ones.
+fn advance(current: &CurrentAssignment, goal: &Goal) -> CurrentAssignment {
+    let target = goal.subscribed_target();
+    let (kept, dropped) = split(&current.assigned, |partition| target.contains(partition));
     if goal.still_owns(&dropped) {
-        return Position {
-            epoch: position.epoch,
-            previous_epoch: position.epoch,
+        return CurrentAssignment {
+            epoch: current.epoch,
+            previous_epoch: current.epoch,
             state: MemberState::UnrevokedPartitions,
             assigned: kept,
             revoking: dropped,
@@ -56,7 +56,7 @@ fn advance(position: &Position, goal: &Goal) -> Position {
     }
     let mut assigned = kept;
     let mut state = MemberState::Stable;
-    for partition in wanted {
+    for partition in target {
         if assigned.contains_key(&partition) {
             continue;
         }
@@ -66,29 +66,28 @@ fn advance(position: &Position, goal: &Goal) -> Position {
             assigned.insert(partition, goal.epoch);
         }
     }
-    Position {
+    CurrentAssignment {
         epoch: goal.epoch,
-        previous_epoch: position.epoch,
+        previous_epoch: current.epoch,
         state,
         assigned,
         revoking: BTreeMap::new(),
     }
 }
 
-/// Nothing but what the member is not subscribed to any more is taken from it: the target that regards its new subscription is yet to
-/// come.
-fn give_up_unsubscribed(position: &Position, goal: &Goal) -> Position {
+/// Revokes only the partitions of unsubscribed topics. The target assignment for the new subscription has not been computed yet.
+fn revoke_unsubscribed(current: &CurrentAssignment, goal: &Goal) -> CurrentAssignment {
     let mut is_subscribed = memo(goal.is_subscribed);
-    let (kept, dropped) = split(&position.assigned, |(topic, _)| is_subscribed(*topic));
+    let (kept, dropped) = split(&current.assigned, |(topic, _)| is_subscribed(*topic));
     if dropped.is_empty() {
-        return position.clone();
+        return current.clone();
     }
-    let mut next = Position {
-        previous_epoch: position.epoch,
+    let mut next = CurrentAssignment {
+        previous_epoch: current.epoch,
         assigned: kept,
-        ..position.clone()
+        ..current.clone()
     };
-    let mut revoking = position.revoking.clone();
+    let mut revoking = current.revoking.clone();
     revoking.extend(dropped);
     if goal.still_owns(&revoking) {
         next.state = MemberState::UnrevokedPartitions;
@@ -98,34 +97,36 @@ fn give_up_unsubscribed(position: &Position, goal: &Goal) -> Position {
 }
 
 impl Goal<'_> {
-    /// Has the member yet to give up any of these? It has if it does not say what it owns.
+    /// Whether the member still owns any partition of `revoking`. If it does not report its partitions, assume that it does.
     fn still_owns(&self, revoking: &BTreeMap<TopicPartition, i32>) -> bool {
         !revoking.is_empty()
-            && self
-                .owned
-                .is_none_or(|owned| owned.iter().any(|own| revoking.contains_key(own)))
+            && self.owned.is_none_or(|owned| {
+                owned
+                    .iter()
+                    .any(|partition| revoking.contains_key(partition))
+            })
     }
 
-    /// The target without topics that the member has unsubscribed from since.
-    fn wanted(&self) -> Target {
+    /// The target assignment without the topics that the member has since unsubscribed from.
+    fn subscribed_target(&self) -> Target {
         let mut is_subscribed = memo(self.is_subscribed);
-        let wanted = self.target.iter();
-        wanted
+        let partitions = self.target.iter();
+        partitions
             .filter(|(topic, _)| is_subscribed(*topic))
             .copied()
             .collect()
     }
 }
 
-/// Asks once for partitions of the same topic in a row.
-fn memo<'a>(ask: &'a dyn Fn(Uuid) -> bool) -> impl FnMut(Uuid) -> bool + 'a {
+/// Caches the last result of `lookup`, for consecutive partitions of the same topic.
+fn memo<'a>(lookup: &'a dyn Fn(Uuid) -> bool) -> impl FnMut(Uuid) -> bool + 'a {
     let mut last = None;
     move |topic| match last {
-        Some((known, answer)) if known == topic => answer,
+        Some((known, result)) if known == topic => result,
         _ => {
-            let answer = ask(topic);
-            last = Some((topic, answer));
-            answer
+            let result = lookup(topic);
+            last = Some((topic, result));
+            result
         }
     }
 }

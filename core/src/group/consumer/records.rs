@@ -1,14 +1,14 @@
-//! The records of a consumer group: how each is written, and what replaying it does to the state.
+//! The records of a consumer group: their encoding and replay.
 //!
-//! Replay takes what a log may hold while it is compacted: a tombstone of something that is gone, or a member that got a partition before the
-//! record by which another gave it up is read. The later record holds.
+//! Replay tolerates the effects of compaction: a tombstone for something that does not exist, or a partition that is assigned to one member
+//! before the record in which another revoked it. The later record wins.
 
 use std::collections::BTreeMap;
 
 use super::expressions::Resolved;
-use super::member::{LEAVE, MemberState, Position, Subscription};
+use super::member::{CurrentAssignment, LEAVE, MemberState, Subscription};
 use super::{ConsumerGroup, Target, TopicPartition};
-use crate::group::{Group, Groups, Turn};
+use crate::group::{CoordinatorContext, Group, Groups};
 use crate::ids::Uuid;
 use crate::wire::consumer_group_current_member_assignment_value::TopicPartitions;
 use crate::wire::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
@@ -26,9 +26,9 @@ use crate::wire::{
 /// Every value of a consumer group has one version.
 const VERSION: i16 = 0;
 
-/// What is written of a group.
+/// The persistent state as records.
 impl ConsumerGroup {
-    /// The records from which replay makes this group as far as it is persistent. Tombstones of their keys in the opposite order delete it.
+    /// The records whose replay rebuilds this group's persistent state. Tombstones of their keys, in reverse order, delete the group.
     #[must_use]
     pub fn records(&self, group: &Str) -> Vec<(GroupRecordKey, (GroupRecordValue, i16))> {
         let mut records = vec![(
@@ -45,13 +45,13 @@ impl ConsumerGroup {
         for (expression, resolved) in self.expressions.iter() {
             records.push((expression_key(group, expression), resolved.value()));
         }
-        let value = assignment_value(self.assignment_epoch, self.assigned_at);
-        records.push((assignment_key(group), value));
+        let value = target_metadata_value(self.assignment_epoch, self.assigned_at);
+        records.push((target_metadata_key(group), value));
         for (id, target) in &self.targets {
             records.push((target_key(group, id), target_value(target)));
         }
         for (id, member) in &self.members {
-            records.push((position_key(group, id), member.position.value()));
+            records.push((current_assignment_key(group, id), member.current.value()));
         }
         records
     }
@@ -59,77 +59,94 @@ impl ConsumerGroup {
 
 /// Writing.
 impl Groups {
-    pub(super) fn put_epoch(&mut self, turn: &mut Turn, group: &Str, epoch: i32, hash: i64) {
-        self.put(turn, group_key(group), Some(group_value(epoch, hash)));
+    pub(super) fn put_epoch(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &Str,
+        epoch: i32,
+        hash: i64,
+    ) {
+        self.put(ctx, group_key(group), Some(group_value(epoch, hash)));
     }
 
-    pub(super) fn delete_partition_metadata(&mut self, turn: &mut Turn, group: &Str) {
-        self.put(turn, partition_metadata_key(group), None);
+    pub(super) fn delete_partition_metadata(&mut self, ctx: &mut CoordinatorContext, group: &Str) {
+        self.put(ctx, partition_metadata_key(group), None);
     }
 
     pub(super) fn put_subscription(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &Str,
         member: &Str,
         subscription: &Subscription,
     ) {
         let value = subscription.value();
-        self.put(turn, member_key(group, member), Some(value));
+        self.put(ctx, member_key(group, member), Some(value));
     }
 
-    /// The topics that an expression matches; `None` if nobody needs them any more.
+    /// Writes the resolved topics of an expression, or with `None` a tombstone.
     pub(super) fn put_expression(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &Str,
         expression: &Str,
         resolved: Option<&Resolved>,
     ) {
         let value = resolved.map(Resolved::value);
-        self.put(turn, expression_key(group, expression), value);
+        self.put(ctx, expression_key(group, expression), value);
     }
 
-    pub(super) fn put_position(
+    pub(super) fn put_current_assignment(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &Str,
         member: &Str,
-        position: &Position,
+        current: &CurrentAssignment,
     ) {
-        let value = position.value();
-        self.put(turn, position_key(group, member), Some(value));
+        let value = current.value();
+        self.put(ctx, current_assignment_key(group, member), Some(value));
     }
 
     pub(super) fn put_target(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &Str,
         member: &Str,
         target: &Target,
     ) {
-        self.put(turn, target_key(group, member), Some(target_value(target)));
+        self.put(ctx, target_key(group, member), Some(target_value(target)));
     }
 
-    pub(super) fn put_assignment(&mut self, turn: &mut Turn, group: &Str, epoch: i32, at: i64) {
+    pub(super) fn put_target_metadata(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &Str,
+        epoch: i32,
+        at: i64,
+    ) {
         self.put(
-            turn,
-            assignment_key(group),
-            Some(assignment_value(epoch, at)),
+            ctx,
+            target_metadata_key(group),
+            Some(target_metadata_value(epoch, at)),
         );
     }
 
-    /// In the order that Apache Kafka's replay asks for.
-    pub(super) fn delete_member(&mut self, turn: &mut Turn, group: &Str, member: &Str) {
-        self.put(turn, position_key(group, member), None);
-        self.put(turn, target_key(group, member), None);
-        self.put(turn, member_key(group, member), None);
+    /// Writes a member's tombstones in the order that Apache Kafka's replay requires.
+    pub(super) fn delete_member(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &Str,
+        member: &Str,
+    ) {
+        self.put(ctx, current_assignment_key(group, member), None);
+        self.put(ctx, target_key(group, member), None);
+        self.put(ctx, member_key(group, member), None);
     }
 }
 
 /// Replay.
 impl Groups {
-    /// Replays a record of a consumer group, from the log or of our own.
+    /// Replays a record of a consumer group, either loaded from the log or just written.
     pub(in crate::group) fn replay_consumer(
         &mut self,
         key: GroupRecordKey,
@@ -142,7 +159,7 @@ impl Groups {
                 group.epoch = value.epoch;
                 group.metadata_hash = value.metadata_hash;
             }
-            // A pass may have removed the group's own records but not yet its offsets, whose replay has created a simple group.
+            // Compaction may have removed the group's records but not yet its offsets, whose replay has created a simple group.
             (Key::ConsumerGroupMetadata(key), _)
                 if match self.groups.get(&key.group_id) {
                     Some(Group::Consumer(_)) => true,
@@ -212,7 +229,7 @@ impl Groups {
                 Some(Value::ConsumerGroupTargetAssignmentMember(value)),
             ) => {
                 let group = self.replayed_group(&key.group_id);
-                let member = group.own_id(&key.member_id);
+                let member = group.interned_id(&key.member_id);
                 group.targets.insert(member, target(&value));
             }
             (Key::ConsumerGroupTargetAssignmentMember(key), _) => {
@@ -225,25 +242,26 @@ impl Groups {
                 Some(Value::ConsumerGroupCurrentMemberAssignment(value)),
             ) => {
                 let group = self.replayed_group(&key.group_id);
-                group.place(&key.member_id, Position::of(&value));
+                group.set_current_assignment(&key.member_id, CurrentAssignment::of(&value));
             }
             (Key::ConsumerGroupCurrentMemberAssignment(key), _) => {
                 if let Some(group) = self.consumer_group_mut(&key.group_id)
                     && group.members.contains_key(&key.member_id)
                 {
-                    let gone = Position {
+                    let gone = CurrentAssignment {
                         epoch: LEAVE,
                         previous_epoch: LEAVE,
-                        ..Position::default()
+                        ..CurrentAssignment::default()
                     };
-                    group.place(&key.member_id, gone);
+                    group.set_current_assignment(&key.member_id, gone);
                 }
             }
             _ => {}
         }
     }
 
-    /// The group of a record that says something of it. A classic group of the name has only offsets, or its tombstone was compacted away.
+    /// The consumer group of a record, created if needed. It replaces a classic group of the same id, which is either a simple group or one
+    /// whose tombstone was compacted away.
     fn replayed_group(&mut self, name: &Str) -> &mut ConsumerGroup {
         if self.consumer_group(name).is_none() {
             let group = Group::Consumer(ConsumerGroup::default());
@@ -311,7 +329,7 @@ impl Resolved {
     }
 }
 
-fn assignment_key(group: &Str) -> GroupRecordKey {
+fn target_metadata_key(group: &Str) -> GroupRecordKey {
     let key = ConsumerGroupTargetAssignmentMetadataKey {
         group_id: group.clone(),
         ..Default::default()
@@ -319,7 +337,7 @@ fn assignment_key(group: &Str) -> GroupRecordKey {
     key.into()
 }
 
-fn assignment_value(assignment_epoch: i32, at: i64) -> (GroupRecordValue, i16) {
+fn target_metadata_value(assignment_epoch: i32, at: i64) -> (GroupRecordValue, i16) {
     let value = ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch,
         assignment_timestamp: at,
@@ -365,7 +383,7 @@ fn target(value: &ConsumerGroupTargetAssignmentMemberValue) -> Target {
         .collect()
 }
 
-fn position_key(group: &Str, member: &Str) -> GroupRecordKey {
+fn current_assignment_key(group: &Str, member: &Str) -> GroupRecordKey {
     let key = ConsumerGroupCurrentMemberAssignmentKey {
         group_id: group.clone(),
         member_id: member.clone(),
@@ -374,7 +392,7 @@ fn position_key(group: &Str, member: &Str) -> GroupRecordKey {
     key.into()
 }
 
-impl Position {
+impl CurrentAssignment {
     fn value(&self) -> (GroupRecordValue, i16) {
         let value = ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
@@ -392,9 +410,9 @@ impl Position {
         (value.into(), VERSION)
     }
 
-    fn of(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Position {
+    fn of(value: &ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
         let epoch = value.member_epoch;
-        Position {
+        CurrentAssignment {
             epoch,
             previous_epoch: value.previous_member_epoch,
             state: match value.state {
@@ -403,8 +421,8 @@ impl Position {
                 2 => MemberState::UnreleasedPartitions,
                 _ => MemberState::Unknown,
             },
-            assigned: without_gaps(&value.assigned_partitions, epoch),
-            revoking: without_gaps(&value.partitions_pending_revocation, epoch),
+            assigned: assignment_epochs(&value.assigned_partitions, epoch),
+            revoking: assignment_epochs(&value.partitions_pending_revocation, epoch),
         }
     }
 }
@@ -427,8 +445,11 @@ fn with_epochs(partitions: &BTreeMap<TopicPartition, i32>) -> Vec<TopicPartition
     topics
 }
 
-/// A release before 4.3 wrote no epochs: then the member has had its partitions since its own.
-fn without_gaps(topics: &[TopicPartitions], member_epoch: i32) -> BTreeMap<TopicPartition, i32> {
+/// Maps each partition to its assignment epoch. Kafka wrote none before 4.3: the member epoch is used then.
+fn assignment_epochs(
+    topics: &[TopicPartitions],
+    member_epoch: i32,
+) -> BTreeMap<TopicPartition, i32> {
     let mut partitions = BTreeMap::new();
     for topic in topics {
         let epochs = topic.assignment_epochs.as_deref().unwrap_or_default();
@@ -443,7 +464,7 @@ fn without_gaps(topics: &[TopicPartitions], member_epoch: i32) -> BTreeMap<Topic
     partitions
 }
 
-/// Partitions in order, gathered by their topics.
+/// Groups sorted partitions by topic.
 pub(super) fn by_topic(partitions: impl Iterator<Item = TopicPartition>) -> Vec<(Uuid, Vec<i32>)> {
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for (topic, partition) in partitions {
@@ -472,7 +493,7 @@ impl Subscription {
         (value.into(), VERSION)
     }
 
-    /// Only the names of the topics still hold the record's memory.
+    /// Copies every field out of the record's buffer, except the topic names.
     fn of(value: &ConsumerGroupMemberMetadataValue) -> Subscription {
         let detached = |text: &Option<Str>| text.as_ref().map(Str::detached);
         let mut subscription = Subscription {
@@ -486,7 +507,7 @@ impl Subscription {
             assignor: detached(&value.server_assignor),
             classic: value.classic_member_metadata.as_ref().map(detached_classic),
         };
-        subscription.name_topics(value.subscribed_topic_names.clone());
+        subscription.set_topics(value.subscribed_topic_names.clone());
         subscription
     }
 }

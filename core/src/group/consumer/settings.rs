@@ -1,63 +1,63 @@
-//! The properties of a consumer group: its own ones, kept within the broker's bounds, else the broker's.
+//! The configuration of a consumer group: a group-level override within the broker's bounds, or else the broker's default.
 
 use std::time::Duration;
 
-use crate::group::Turn;
+use crate::group::CoordinatorContext;
 use crate::metadata::Resource;
 use crate::wire::Str;
 
-/// One property.
+/// The property names of one setting.
 pub(super) struct Setting {
-    /// Among the group's own.
-    own: &'static str,
+    /// The name of the group-level property.
+    group: &'static str,
     broker: &'static str,
     min: &'static str,
     max: &'static str,
 }
 
-/// How long a member may be silent.
+/// How long a member may go without a heartbeat.
 pub(super) const SESSION_TIMEOUT: Setting = Setting {
-    own: "consumer.session.timeout.ms",
+    group: "consumer.session.timeout.ms",
     broker: "group.consumer.session.timeout.ms",
     min: "group.consumer.min.session.timeout.ms",
     max: "group.consumer.max.session.timeout.ms",
 };
 
-/// How often a member shall be heard of.
+/// How often a member should send a heartbeat.
 pub(super) const HEARTBEAT_INTERVAL: Setting = Setting {
-    own: "consumer.heartbeat.interval.ms",
+    group: "consumer.heartbeat.interval.ms",
     broker: "group.consumer.heartbeat.interval.ms",
     min: "group.consumer.min.heartbeat.interval.ms",
     max: "group.consumer.max.heartbeat.interval.ms",
 };
 
-/// How long a target assignment stands at least.
+/// The minimum time between two target assignments.
 pub(super) const ASSIGNMENT_INTERVAL: Setting = Setting {
-    own: "consumer.assignment.interval.ms",
+    group: "consumer.assignment.interval.ms",
     broker: "group.consumer.assignment.interval.ms",
     min: "group.consumer.min.assignment.interval.ms",
     max: "group.consumer.max.assignment.interval.ms",
 };
 
 impl Setting {
-    /// In milliseconds.
-    pub(super) fn ms(&self, turn: &Turn, group: &Str) -> i64 {
+    /// The group's effective value, in milliseconds.
+    pub(super) fn ms(&self, ctx: &CoordinatorContext, group: &Str) -> i64 {
         let resource = Resource {
             kind: Resource::GROUP,
             name: group.clone(),
         };
-        let own = turn.image.config(&resource).get(self.own);
-        match own.and_then(|own| own.trim().parse::<i64>().ok()) {
+        let value = ctx.image.config(&resource).get(self.group);
+        match value.and_then(|value| value.trim().parse::<i64>().ok()) {
             // The bounds of the broker may have changed since the property was set.
-            Some(own) => own
-                .min(turn.config.int(self.max))
-                .max(turn.config.int(self.min)),
-            None => turn.config.int(self.broker),
+            Some(value) => value
+                .min(ctx.config.int(self.max))
+                .max(ctx.config.int(self.min)),
+            None => ctx.config.int(self.broker),
         }
     }
 }
 
-/// A time that a client or a property gives; none at all if it is negative.
+/// Converts a timeout from a request or a property. A negative one becomes zero.
 pub(super) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! The target assignment: when it is computed, with which assignor, and what changes by it.
+//! The target assignment: when it is computed, with which assignor, and which records that writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use super::member::Subscription;
 use super::{ConsumerGroup, Target, settings};
 use crate::config::Config;
 use crate::event::{Event, GroupEvent};
-use crate::group::{Groups, Turn};
+use crate::group::{CoordinatorContext, Groups};
 use crate::ids::Uuid;
 use crate::metadata::Image;
 use crate::mutant::Mutant;
 use crate::wire::Str;
 
 impl Groups {
-    /// The assignor of a group, also of one that is yet to be made.
-    pub(super) fn assignor_of(&self, turn: &Turn, group: &Str) -> Assignor {
+    /// The assignor of a group, or the default if the group does not exist yet.
+    pub(super) fn assignor_of(&self, ctx: &CoordinatorContext, group: &Str) -> Assignor {
         let group = self.consumer_group(group);
         group.map_or_else(
-            || ConsumerGroup::default().assignor(turn.config),
-            |group| group.assignor(turn.config),
+            || ConsumerGroup::default().assignor(ctx.config),
+            |group| group.assignor(ctx.config),
         )
     }
 
-    /// Computes a new target assignment if the group's epoch asks for one. Many members that join at once are assigned together: the last
-    /// target assignment stands for `consumer.assignment.interval.ms` at least.
-    pub(super) fn assign_if_due(&mut self, turn: &mut Turn, name: &Str) {
+    /// Computes a new target assignment if the group epoch is ahead of it, but at most once per `consumer.assignment.interval.ms`. Members that
+    /// join in a burst are thus assigned together.
+    pub(super) fn assign_if_due(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         let Some(group) = self.consumer_group(name) else {
             return;
         };
-        let now = turn.now.wall.0;
-        let interval = settings::ASSIGNMENT_INTERVAL.ms(turn, name);
+        let now = ctx.now.wall.0;
+        let interval = settings::ASSIGNMENT_INTERVAL.ms(ctx, name);
         let age = now - group.assigned_at;
         // A clock that was set back must not keep the group from an assignment.
         let is_recent = group.assigned_at != 0 && 0 <= age && age < interval;
@@ -44,18 +44,18 @@ impl Groups {
             generation: epoch,
             members: group.members.len(),
         };
-        turn.out.event(Event::Group(name.clone(), completed));
-        let assignor = group.assignor(turn.config);
-        let is_sticky = assignor == Assignor::Range || !turn.mutants.has(Mutant::AssignFromScratch);
-        for (member, target) in group.changed_targets(assignor, is_sticky, turn.image) {
-            self.put_target(turn, name, &member, &target);
+        ctx.out.event(Event::Group(name.clone(), completed));
+        let assignor = group.assignor(ctx.config);
+        let is_sticky = assignor == Assignor::Range || !ctx.mutants.has(Mutant::AssignFromScratch);
+        for (member, target) in group.changed_targets(assignor, is_sticky, ctx.image) {
+            self.put_target(ctx, name, &member, &target);
         }
-        self.put_assignment(turn, name, epoch, now);
+        self.put_target_metadata(ctx, name, epoch, now);
     }
 }
 
 impl ConsumerGroup {
-    /// The one that most members vote for, else the first of `group.consumer.assignors`.
+    /// The assignor that most members prefer, or else the first of `group.consumer.assignors`.
     pub(super) fn assignor(&self, config: &Config) -> Assignor {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -64,12 +64,15 @@ impl ConsumerGroup {
             }
         }
         let votes = |assignor: &Assignor| votes.get(assignor.name()).copied().unwrap_or(0);
-        // Of those with as many votes the last one is taken: the first of the list, then.
-        let offered = offered(config).collect::<Vec<_>>().into_iter().rev();
+        // `max_by_key` returns the last maximum, which in reverse order is the first configured.
+        let offered = configured_assignors(config)
+            .collect::<Vec<_>>()
+            .into_iter()
+            .rev();
         offered.max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
-    /// The members whose target is another one than before.
+    /// Runs the assignor, and returns the members whose target assignment changed.
     fn changed_targets(
         &self,
         assignor: Assignor,
@@ -81,7 +84,7 @@ impl ConsumerGroup {
             id,
             instance: member.subscription.instance.as_ref(),
             topics: subscriptions.topics(&member.subscription, &self.expressions, image),
-            before: self.targets.get(id).filter(|_| is_sticky),
+            previous: self.targets.get(id).filter(|_| is_sticky),
         });
         let group = Group {
             subscribers: subscribers.collect(),
@@ -90,14 +93,14 @@ impl ConsumerGroup {
         let targets = assignor.assign(&group).into_iter();
         let members = group.subscribers.iter().zip(targets);
         members
-            .filter(|(subscriber, target)| subscriber.before != Some(target))
+            .filter(|(subscriber, target)| subscriber.previous != Some(target))
             .map(|(subscriber, target)| (subscriber.id.clone(), target))
             .collect()
     }
 }
 
-/// `group.consumer.assignors` as far as they are Kafka's own, by their name or class.
-pub(super) fn offered(config: &Config) -> impl Iterator<Item = Assignor> {
+/// The built-in assignors that `group.consumer.assignors` lists, by name or by class.
+pub(super) fn configured_assignors(config: &Config) -> impl Iterator<Item = Assignor> {
     let names = config.list("group.consumer.assignors").iter();
     names.filter_map(|name| built_in(name))
 }
@@ -116,7 +119,7 @@ fn built_in(name: &str) -> Option<Assignor> {
     }
 }
 
-/// The ids of the topics of each different subscription: members with the same share them.
+/// Caches the topic ids of each distinct subscription, and collects the partition counts of those topics.
 #[derive(Default)]
 struct Subscriptions {
     known: BTreeMap<(Arc<[Str]>, Str), Arc<[Uuid]>>,

@@ -1,4 +1,4 @@
-//! What the members of a group are subscribed to, and a hash that tells whether those topics have changed.
+//! The subscribed topics of a group, and a hash that detects changes to their metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ pub(super) struct Topics {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Subscribed {
-    /// Members that name the topic, and regular expressions that it matches: at least 1.
+    /// The number of members that name the topic, plus the regular expressions that match it. At least 1.
     subscribers: u32,
-    /// Of the topic as committed metadata has it: `Some(None)` if it does not exist, `None` before somebody looked.
+    /// The cached hash of the topic's committed metadata: `Some(None)` if the topic does not exist, `None` if not yet computed.
     hash: Option<Option<u64>>,
 }
 
@@ -24,7 +24,7 @@ impl Topics {
         self.subscribed.contains_key(name)
     }
 
-    /// The text `name` as the group has it already, or a copy of its own.
+    /// The group's existing copy of `name`, or a new copy.
     pub(super) fn interned(&self, name: &Str) -> Str {
         let known = self.subscribed.get_key_value(name.as_str());
         known.map_or_else(|| name.detached(), |(known, _)| known.clone())
@@ -48,7 +48,7 @@ impl Topics {
         }
     }
 
-    /// These topics are not what they were. True if the group has any of them.
+    /// Invalidates the cached hashes of changed topics. Returns true if the group subscribes to any of them.
     pub(super) fn forget_hashes(&mut self, changed: &BTreeSet<&Str>) -> bool {
         let mut any = false;
         if changed.len() < self.subscribed.len() {
@@ -69,20 +69,20 @@ impl Topics {
         any
     }
 
-    /// Changes with the ids, partitions and racks of the topics that exist; 0 if none does. Only coordinators of this program compare it, so
-    /// it needs not be the number that Apache Kafka computes: after a move between the two a group is assigned once more.
+    /// A hash of the ids, partitions and racks of the subscribed topics that exist; 0 if none does. It is only compared with itself, so it need
+    /// not equal Apache Kafka's hash: a migration between the two causes one extra assignment.
     pub(super) fn hash(&mut self, image: &Image) -> i64 {
         let mut hash = Hash::default();
         let mut any = false;
         for (name, subscribed) in &mut self.subscribed {
-            let own = subscribed.hash.get_or_insert_with(|| {
+            let cached = subscribed.hash.get_or_insert_with(|| {
                 image
                     .topics
                     .by_name(name)
                     .map(|topic| topic_hash(topic, image))
             });
-            if let Some(own) = own {
-                hash.add(&own.to_be_bytes());
+            if let Some(cached) = cached {
+                hash.add(&cached.to_be_bytes());
                 any = true;
             }
         }

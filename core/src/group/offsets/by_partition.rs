@@ -1,4 +1,4 @@
-//! A map by group, topic and partition that keeps each name once, not once a partition.
+//! A map by group, topic and partition that stores each name once, not once per partition.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,7 +8,7 @@ use crate::wire::Str;
 /// A group id, a topic and a partition.
 pub type OffsetKey = (Str, Str, i32);
 
-/// What a group has in each partition, by topic.
+/// The values of one group, by topic and partition.
 pub(super) type Topics<V> = BTreeMap<Str, BTreeMap<i32, V>>;
 
 /// Values by group, topic and partition. No inner map is empty.
@@ -33,15 +33,17 @@ impl<V> ByPartition<V> {
         self.len
     }
 
-    /// Everything of `group`.
+    /// All values of `group`.
     pub(super) fn group(&self, group: &str) -> Option<&Topics<V>> {
         self.groups.get(group)
     }
 
-    /// The topics and partitions in which `group` has something.
+    /// The topics and partitions for which `group` has a value.
     pub(super) fn partitions(&self, group: &str) -> impl Iterator<Item = (&Str, i32)> {
         let topics = self.groups.get(group).into_iter().flatten();
-        topics.flat_map(|(topic, own)| own.keys().map(move |partition| (topic, *partition)))
+        topics.flat_map(|(topic, partitions)| {
+            partitions.keys().map(move |partition| (topic, *partition))
+        })
     }
 
     /// The first group after `after`, by name.
@@ -82,7 +84,7 @@ impl<V> ByPartition<V> {
         self.groups.get(group)?.get(topic)?.get(&partition)
     }
 
-    /// The partition's value, made if there is none. The names are copied, so that they hold no frame or batch in memory.
+    /// The partition's value, inserted if absent. The names are copied, so that they keep no frame or batch in memory.
     pub(super) fn entry(&mut self, group: &Str, topic: &Str, partition: i32) -> &mut V
     where
         V: Default,
@@ -110,7 +112,7 @@ impl<V> ByPartition<V> {
 }
 
 fn named<'a, V: Default>(map: &'a mut BTreeMap<Str, V>, name: &Str) -> &'a mut V {
-    let own = map.get_key_value(name).map(|(own, _)| own.clone());
-    map.entry(own.unwrap_or_else(|| name.detached()))
+    let key = map.get_key_value(name).map(|(key, _)| key.clone());
+    map.entry(key.unwrap_or_else(|| name.detached()))
         .or_default()
 }

@@ -1,8 +1,8 @@
-//! OffsetCommit and TxnOffsetCommit: which partitions exist, whether the member may commit, and the records.
+//! OffsetCommit and TxnOffsetCommit: validates the partitions and the member, and writes the offset records.
 
 use std::collections::BTreeMap;
 
-use super::super::{Asked, Group, Groups, Response, Turn};
+use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use super::{NO_EXPIRY, key, version};
 use crate::ids::{ProducerId, Uuid};
 use crate::metadata::{Image, Topic};
@@ -19,79 +19,89 @@ const TOPIC_IDS: i16 = 10;
 const GROUP_ID_NOT_FOUND: i16 = 9;
 /// From this version on, TxnOffsetCommit names topics by id and has the error codes of OffsetCommit (KIP-1319).
 const TRANSACTIONAL_TOPIC_IDS: i16 = 6;
-/// A commit whose records would take more than about so many bytes is refused, as by Kafka: each partition repeats the group's name.
+/// A commit whose records would exceed roughly this many bytes is rejected, as in Kafka. Each partition's record repeats the group id.
 const COMMIT_BYTES_MAX: usize = 16 << 20;
-/// The client leaves it to the broker how long offsets are kept.
+/// The `retention_time_ms` that selects the broker's retention.
 const DEFAULT_RETENTION: i64 = -1;
 
-/// One topic of a request after a look at the metadata.
-struct Checked<'a> {
+/// One topic of a request, with its partitions split by whether they exist in the metadata.
+struct CheckedTopic<'a> {
     name: Str,
     topic_id: Uuid,
     exists: bool,
     known: Vec<&'a OffsetCommitRequestPartition>,
-    /// The answer to the other partitions.
+    /// The error responses for the partitions that do not exist.
     unknown: Vec<OffsetCommitResponsePartition>,
 }
 
-impl<'a> Checked<'a> {
-    fn new(image: &Image, version: i16, asked: &'a OffsetCommitRequestTopic) -> Checked<'a> {
+impl<'a> CheckedTopic<'a> {
+    fn new(
+        image: &Image,
+        version: i16,
+        requested: &'a OffsetCommitRequestTopic,
+    ) -> CheckedTopic<'a> {
         let (topic, error) = if version >= TOPIC_IDS {
-            let topic = image.topics.by_id(asked.topic_id);
+            let topic = image.topics.by_id(requested.topic_id);
             (topic, ErrorCode::UNKNOWN_TOPIC_ID)
         } else {
-            let topic = image.topics.by_name(&asked.name);
+            let topic = image.topics.by_name(&requested.name);
             (topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         };
         let exists = |topic: &Topic, partition: &OffsetCommitRequestPartition| {
             topic.partitions.contains_key(&partition.partition_index)
         };
-        let (known, unknown): (Vec<_>, Vec<_>) = asked
+        let (known, unknown): (Vec<_>, Vec<_>) = requested
             .partitions
             .iter()
-            .partition(|own| topic.is_some_and(|topic| exists(topic, own)));
+            .partition(|partition| topic.is_some_and(|topic| exists(topic, partition)));
         let error = topic.map_or(error, |_| ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-        Checked {
-            name: topic.map_or(&asked.name, |topic| &topic.name).clone(),
-            topic_id: topic.map_or(asked.topic_id, |topic| topic.id),
+        CheckedTopic {
+            name: topic.map_or(&requested.name, |topic| &topic.name).clone(),
+            topic_id: topic.map_or(requested.topic_id, |topic| topic.id),
             exists: topic.is_some(),
             known,
-            unknown: unknown.into_iter().map(|own| answer(own, error)).collect(),
+            unknown: unknown
+                .into_iter()
+                .map(|partition| partition_response(partition, error))
+                .collect(),
         }
     }
 
-    /// The partitions that exist and whose metadata is short enough.
-    fn written(&self, turn: &Turn) -> impl Iterator<Item = &'a OffsetCommitRequestPartition> {
+    /// The partitions that exist and whose metadata is within the size limit.
+    fn written(
+        &self,
+        ctx: &CoordinatorContext,
+    ) -> impl Iterator<Item = &'a OffsetCommitRequestPartition> {
         let known = self.known.iter().copied();
-        known.filter(|own| !is_too_large(turn, own.committed_metadata.as_ref()))
+        known.filter(|partition| !is_too_large(ctx, partition.committed_metadata.as_ref()))
     }
 }
 
-/// The topics of an answer, as Kafka puts them together: first what is unknown, then what the group says. A topic has one place in it,
-/// unless the group alone answers: that repeats what the request repeats.
-struct Answered {
+/// Builds the topics of a response in Kafka's order: unknown topics and partitions first, then the group's results. Each topic appears once,
+/// unless nothing is unknown: then a topic that the request repeats is repeated.
+struct ResponseTopics {
     topics: Vec<OffsetCommitResponseTopic>,
-    places: BTreeMap<(Str, Uuid), usize>,
+    indexes: BTreeMap<(Str, Uuid), usize>,
     merges: bool,
 }
 
-impl Default for Answered {
-    fn default() -> Answered {
-        Answered {
+impl Default for ResponseTopics {
+    fn default() -> ResponseTopics {
+        ResponseTopics {
             topics: Vec::new(),
-            places: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             merges: true,
         }
     }
 }
 
-impl Answered {
-    fn add(&mut self, topic: &Checked, partitions: Vec<OffsetCommitResponsePartition>) {
+impl ResponseTopics {
+    fn add(&mut self, topic: &CheckedTopic, partitions: Vec<OffsetCommitResponsePartition>) {
         let key = (topic.name.clone(), topic.topic_id);
-        match self.places.get(&key) {
-            Some(place) if self.merges => self.topics[*place].partitions.extend(partitions),
+        match self.indexes.get(&key) {
+            Some(index) if self.merges => self.topics[*index].partitions.extend(partitions),
             _ => {
-                self.places.insert(key, self.topics.len());
+                self.indexes.insert(key, self.topics.len());
                 self.topics.push(OffsetCommitResponseTopic {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
@@ -103,93 +113,104 @@ impl Answered {
     }
 }
 
-fn answer(
-    asked: &OffsetCommitRequestPartition,
+fn partition_response(
+    partition: &OffsetCommitRequestPartition,
     error_code: ErrorCode,
 ) -> OffsetCommitResponsePartition {
     OffsetCommitResponsePartition {
-        partition_index: asked.partition_index,
+        partition_index: partition.partition_index,
         error_code,
         ..Default::default()
     }
 }
 
 impl Groups {
-    /// Writes offsets that count once the transaction of `producer` commits.
+    /// Writes offsets that take effect when the transaction of `producer` commits.
     pub(in super::super) fn commit_transactional_offsets(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: OffsetCommitRequest,
         producer: (ProducerId, i16),
     ) {
-        let version = match asked.version >= TRANSACTIONAL_TOPIC_IDS {
+        let version = match request_ctx.version >= TRANSACTIONAL_TOPIC_IDS {
             true => TOPIC_IDS,
             false => GROUP_ID_NOT_FOUND,
         };
-        turn.producer = Some(producer);
-        self.commit_offsets(turn, Asked { version, ..asked }, request);
-        if turn.mutants.has(Mutant::PreferTransactionalOffset) {
+        ctx.producer = Some(producer);
+        self.commit_offsets(
+            ctx,
+            RequestContext {
+                version,
+                ..request_ctx
+            },
+            request,
+        );
+        if ctx.mutants.has(Mutant::PreferTransactionalOffset) {
             self.offsets.postdate(producer.0);
         }
     }
 
     pub(in super::super) fn commit_offsets(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: OffsetCommitRequest,
     ) {
         let topics = request.topics.iter();
-        let topics = topics.map(|topic| Checked::new(turn.image, asked.version, topic));
-        let mut topics: Vec<Checked> = topics.collect();
-        let mut answered = Answered::default();
+        let topics = topics.map(|topic| CheckedTopic::new(ctx.image, request_ctx.version, topic));
+        let mut topics: Vec<CheckedTopic> = topics.collect();
+        let mut response_topics = ResponseTopics::default();
         for topic in &mut topics {
             if !topic.exists || !topic.unknown.is_empty() {
                 let partitions = std::mem::take(&mut topic.unknown);
-                answered.add(topic, partitions);
+                response_topics.add(topic, partitions);
             }
         }
-        answered.merges = !answered.topics.is_empty();
+        response_topics.merges = !response_topics.topics.is_empty();
         topics.retain(|topic| !topic.known.is_empty());
-        // Kafka asks the group only if there is something to commit.
-        let refused = if topics.is_empty() {
+        // Kafka validates the group only if there is something to commit.
+        let rejection = if topics.is_empty() {
             None
         } else {
-            self.check_commit(turn, asked.version, &request, &topics)
-                .and_then(|()| check_size(turn, &request, &topics))
+            self.check_commit(ctx, request_ctx.version, &request, &topics)
+                .and_then(|()| check_size(ctx, &request, &topics))
                 .and_then(|()| {
-                    self.check_limits(turn, &request.group_id)
+                    self.check_limits(ctx, &request.group_id)
                         .map_err(|_| ErrorCode::POLICY_VIOLATION)
                 })
                 .err()
         };
         for topic in topics {
-            let partitions = match refused {
-                Some(error) => topic.known.iter().map(|own| answer(own, error)).collect(),
-                None => self.commit_topic(turn, &request, &topic),
+            let partitions = match rejection {
+                Some(error) => topic
+                    .known
+                    .iter()
+                    .map(|partition| partition_response(partition, error))
+                    .collect(),
+                None => self.commit_topic(ctx, &request, &topic),
             };
-            answered.add(&topic, partitions);
+            response_topics.add(&topic, partitions);
         }
         let response = OffsetCommitResponse {
-            topics: answered.topics,
+            topics: response_topics.topics,
             ..Default::default()
         };
-        turn.reply(asked.waiter, Response::OffsetCommit(response));
+        ctx.reply(request_ctx.waiter, Response::OffsetCommit(response));
     }
 
-    /// May the member commit? A commit is a sign of life of a classic member.
+    /// Checks that the member can commit. A non-transactional commit also restarts the session of a classic member.
     fn check_commit(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         version: i16,
         request: &OffsetCommitRequest,
-        topics: &[Checked],
+        topics: &[CheckedTopic],
     ) -> Result<(), ErrorCode> {
         let member = &request.member_id;
         let instance = request.group_instance_id.as_deref();
         let generation = request.generation_id_or_member_epoch;
-        let is_transactional = turn.producer.is_some();
+        let is_transactional = ctx.producer.is_some();
         match self.groups.get(&request.group_id) {
             // Producers from before KIP-447 do not name a member.
             _ if is_transactional
@@ -199,11 +220,11 @@ impl Groups {
             {
                 Ok(())
             }
-            // Who manages its partitions by itself needs no group: one of offsets alone comes with the first.
+            // A client that assigns its partitions manually needs no existing group. Its first offset creates a simple group.
             None if generation < 0 => Ok(()),
             None if version >= GROUP_ID_NOT_FOUND => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
-            // A producer's commit is no sign of life of its consumer, and need not wait for the assignment.
+            // A transactional commit does not restart the consumer's session, and need not wait for the assignment.
             Some(Group::Classic(group)) if is_transactional => {
                 match group.check_commit(member, instance, generation, version) {
                     Err(ErrorCode::REBALANCE_IN_PROGRESS) => Ok(()),
@@ -213,23 +234,32 @@ impl Groups {
             Some(Group::Classic(group)) => {
                 let checked = group.check_commit(member, instance, generation, version);
                 let rule = Mutant::AcceptCommitOfFormerMember;
-                turn.mutants.instead(rule, checked, || Ok(()))?;
-                self.classic_member_lives(turn, &request.group_id, member);
+                ctx.mutants.instead(rule, checked, || Ok(()))?;
+                self.restart_classic_session(ctx, &request.group_id, member);
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
                 match group.check_commit(member, instance, generation, version) {
                     Err(ErrorCode::STALE_MEMBER_EPOCH)
-                        if turn.mutants.has(Mutant::AcceptStaleMemberEpoch) =>
+                        if ctx.mutants.has(Mutant::AcceptStaleMemberEpoch) =>
                     {
                         Ok(())
                     }
-                    // A member that has not heard of its newest epoch may commit what has been its own all the while. (KIP-1251.)
+                    // Accept a stale member epoch if the member has owned each partition since that epoch (KIP-1251).
                     Err(ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::ILLEGAL_GENERATION) => topics
                         .iter()
-                        .flat_map(|topic| topic.written(turn).map(|own| (topic.topic_id, own)))
-                        .try_for_each(|(topic, own)| {
-                            group.check_commit_of(member, generation, topic, own.partition_index)
+                        .flat_map(|topic| {
+                            topic
+                                .written(ctx)
+                                .map(|partition| (topic.topic_id, partition))
+                        })
+                        .try_for_each(|(topic, partition)| {
+                            group.check_partition_commit(
+                                member,
+                                generation,
+                                topic,
+                                partition.partition_index,
+                            )
                         }),
                     known => known,
                 }
@@ -239,40 +269,42 @@ impl Groups {
 
     fn commit_topic(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         request: &OffsetCommitRequest,
-        topic: &Checked,
+        topic: &CheckedTopic,
     ) -> Vec<OffsetCommitResponsePartition> {
         let mut partitions = Vec::with_capacity(topic.known.len());
-        for own in &topic.known {
-            let error = if is_too_large(turn, own.committed_metadata.as_ref()) {
+        for partition in &topic.known {
+            let error = if is_too_large(ctx, partition.committed_metadata.as_ref()) {
                 ErrorCode::OFFSET_METADATA_TOO_LARGE
             } else {
-                let mut value = value(turn, request, topic.topic_id, own);
+                let mut value = value(ctx, request, topic.topic_id, partition);
                 value.leader_epoch =
-                    turn.mutants
+                    ctx.mutants
                         .instead(Mutant::DropOffsetLeaderEpoch, value.leader_epoch, || -1);
                 let version = version(&value);
-                let key = key(&request.group_id, &topic.name, own.partition_index);
-                self.put(turn, key, Some((value.into(), version)));
+                let key = key(&request.group_id, &topic.name, partition.partition_index);
+                self.put(ctx, key, Some((value.into(), version)));
                 ErrorCode::NONE
             };
-            partitions.push(answer(own, error));
+            partitions.push(partition_response(partition, error));
         }
         partitions
     }
 }
 
-/// May the records of a commit be made, all at once?
+/// Checks the total size of a commit's records against [`COMMIT_BYTES_MAX`].
 fn check_size(
-    turn: &Turn,
+    ctx: &CoordinatorContext,
     request: &OffsetCommitRequest,
-    topics: &[Checked],
+    topics: &[CheckedTopic],
 ) -> Result<(), ErrorCode> {
     let sizes = topics.iter().flat_map(|topic| {
         let names = request.group_id.len() + topic.name.len();
-        let metadata = topic.written(turn).map(|own| &own.committed_metadata);
-        metadata.map(move |own| names + own.as_ref().map_or(0, |own| own.len()))
+        let metadata = topic
+            .written(ctx)
+            .map(|partition| &partition.committed_metadata);
+        metadata.map(move |text| names + text.as_ref().map_or(0, |text| text.len()))
     });
     if sizes.sum::<usize>() > COMMIT_BYTES_MAX {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -280,23 +312,23 @@ fn check_size(
     Ok(())
 }
 
-/// Kafka counts as Java does: in UTF-16.
-fn is_too_large(turn: &Turn, metadata: Option<&Str>) -> bool {
-    let is_larger = |own: &Str| {
-        let max = turn.config.int("offset.metadata.max.bytes");
+/// Whether the metadata exceeds `offset.metadata.max.bytes`. Like Kafka, this counts UTF-16 code units.
+fn is_too_large(ctx: &CoordinatorContext, metadata: Option<&Str>) -> bool {
+    let is_larger = |text: &Str| {
+        let max = ctx.config.int("offset.metadata.max.bytes");
         let max = usize::try_from(max).unwrap_or(0);
-        own.len() > max && own.encode_utf16().count() > max
+        text.len() > max && text.encode_utf16().count() > max
     };
-    metadata.is_some_and(|own| !own.is_empty() && is_larger(own))
+    metadata.is_some_and(|text| !text.is_empty() && is_larger(text))
 }
 
 fn value(
-    turn: &Turn,
+    ctx: &CoordinatorContext,
     request: &OffsetCommitRequest,
     topic_id: Uuid,
     partition: &OffsetCommitRequestPartition,
 ) -> OffsetCommitValue {
-    let now = turn.now.wall.0;
+    let now = ctx.now.wall.0;
     let expire_timestamp = match request.retention_time_ms {
         DEFAULT_RETENTION => NO_EXPIRY,
         retention => now.saturating_add(retention),

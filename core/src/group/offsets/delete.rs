@@ -1,6 +1,6 @@
-//! OffsetDelete: a group forgets where it was in topics that nobody of it reads.
+//! OffsetDelete: deletes a group's offsets in topics that no member subscribes to.
 
-use super::super::{Asked, Group, Groups, Response, Turn};
+use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use super::key;
 use crate::mutant::Mutant;
 use crate::wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
@@ -12,18 +12,18 @@ use crate::wire::{ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, Str};
 impl Groups {
     pub(in super::super) fn delete_offsets(
         &mut self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: OffsetDeleteRequest,
     ) {
         let response = match self.check_offset_delete(&request.group_id) {
-            Ok(()) => self.delete_in_topics(turn, &request),
+            Ok(()) => self.delete_in_topics(ctx, &request),
             Err(error_code) => OffsetDeleteResponse {
                 error_code,
                 ..Default::default()
             },
         };
-        turn.reply(asked.waiter, Response::OffsetDelete(response));
+        ctx.reply(request_ctx.waiter, Response::OffsetDelete(response));
     }
 
     fn check_offset_delete(&self, name: &str) -> Result<(), ErrorCode> {
@@ -39,28 +39,39 @@ impl Groups {
 
     fn delete_in_topics(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         request: &OffsetDeleteRequest,
     ) -> OffsetDeleteResponse {
-        let image = turn.image;
-        let exists = |topic: &OffsetDeleteRequestTopic, own: &OffsetDeleteRequestPartition| {
+        let image = ctx.image;
+        let exists = |topic: &OffsetDeleteRequestTopic,
+                      partition: &OffsetDeleteRequestPartition| {
             let topic = image.topics.by_name(&topic.name);
-            topic.is_some_and(|topic| topic.partitions.contains_key(&own.partition_index))
+            topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition_index))
         };
-        let is_whole = |topic: &&OffsetDeleteRequestTopic| {
-            topic.partitions.iter().all(|own| exists(topic, own))
+        let all_exist = |topic: &&OffsetDeleteRequestTopic| {
+            topic
+                .partitions
+                .iter()
+                .all(|partition| exists(topic, partition))
         };
-        // Kafka's order: first the topics of which something is unknown, and in them what is unknown.
-        let (whole, other): (Vec<_>, Vec<_>) = request.topics.iter().partition(is_whole);
-        let topics = other.into_iter().chain(whole).map(|topic| {
-            let (known, unknown): (Vec<_>, Vec<_>) =
-                topic.partitions.iter().partition(|own| exists(topic, own));
-            let unknown = unknown.into_iter().map(|own| (own, false));
-            let all = unknown.chain(known.into_iter().map(|own| (own, true)));
-            let partitions = all.map(|(own, exists)| OffsetDeleteResponsePartition {
-                partition_index: own.partition_index,
+        // Kafka's order: topics with unknown partitions come first, and within a topic the unknown partitions come first.
+        let (valid, other): (Vec<_>, Vec<_>) = request.topics.iter().partition(all_exist);
+        let topics = other.into_iter().chain(valid).map(|topic| {
+            let (known, unknown): (Vec<_>, Vec<_>) = topic
+                .partitions
+                .iter()
+                .partition(|partition| exists(topic, partition));
+            let unknown = unknown.into_iter().map(|partition| (partition, false));
+            let all = unknown.chain(known.into_iter().map(|partition| (partition, true)));
+            let partitions = all.map(|(partition, exists)| OffsetDeleteResponsePartition {
+                partition_index: partition.partition_index,
                 error_code: if exists {
-                    self.delete_offset(turn, &request.group_id, &topic.name, own.partition_index)
+                    self.delete_offset(
+                        ctx,
+                        &request.group_id,
+                        &topic.name,
+                        partition.partition_index,
+                    )
                 } else {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 },
@@ -80,7 +91,7 @@ impl Groups {
 
     fn delete_offset(
         &mut self,
-        turn: &mut Turn,
+        ctx: &mut CoordinatorContext,
         group: &Str,
         topic: &Str,
         partition: i32,
@@ -88,22 +99,26 @@ impl Groups {
         if self
             .groups
             .get(group)
-            .is_some_and(|group| group.reads(topic))
-            && !turn.mutants.has(Mutant::DeleteSubscribedOffsets)
+            .is_some_and(|group| group.is_subscribed_to(topic))
+            && !ctx.mutants.has(Mutant::DeleteSubscribedOffsets)
         {
             return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
         }
         if self.offsets.has_committed(group, topic, partition)
             || self.offsets.has_open_transaction(group, topic, partition)
         {
-            self.put(turn, key(group, topic, partition), None);
+            self.put(ctx, key(group, topic, partition), None);
         }
         ErrorCode::NONE
     }
-    /// With tombstones, as part of the deletion of the group.
-    pub(in super::super) fn delete_all_offsets(&mut self, turn: &mut Turn, group: &Str) {
-        for (topic, partition) in self.offsets.places(group) {
-            self.put(turn, key(group, &topic, partition), None);
+    /// Writes a tombstone for each of the group's offsets, as part of deleting the group.
+    pub(in super::super) fn delete_all_offsets(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        group: &Str,
+    ) {
+        for (topic, partition) in self.offsets.partitions(group) {
+            self.put(ctx, key(group, &topic, partition), None);
         }
     }
 }

@@ -1,170 +1,171 @@
-//! Offsets that nobody needs any more go: those that have expired, and those in topics that were deleted. Groups that have nothing
-//! left go with them.
+//! Deletes expired offsets, offsets of deleted topics, and groups that are left without members and offsets.
 //!
-//! One walk does both, in pieces, so that a turn is short however many offsets there are.
+//! One scan does all of this. It runs in chunks, so that each step is short however many offsets there are.
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::super::{Group, Groups, Timer, Turn};
+use super::super::{CoordinatorContext, Group, Groups, Timer};
 use super::{Committed, NO_EXPIRY, key};
 use crate::mutant::Mutant;
 use crate::time::Instant;
 use crate::wire::Str;
 
-/// How many offsets, topics and groups one turn looks at.
-const PIECE: usize = 1000;
+/// How many offsets, topics and groups one step examines.
+const CHUNK_SIZE: usize = 1000;
 
-/// What is to be cleaned up, and when.
+/// The pending cleanup work and its schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cleanup {
-    /// When offsets may expire next; `None` before the coordinator serves.
+    /// The time of the next expiry check; `None` until the partition has loaded.
     next_check: Option<Instant>,
-    /// Topics that were deleted and that no walk looks for yet; see [`Walk::deleted`].
+    /// Deleted topics that wait for the next scan; see [`Scan::deleted`].
     deleted: BTreeMap<Str, u64>,
-    walk: Option<Walk>,
+    scan: Option<Scan>,
 }
 
-/// A walk through all groups and their offsets.
+/// A scan of all groups and their offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Walk {
-    /// Offsets may expire, and groups that have nothing left go.
+struct Scan {
+    /// Whether this scan expires offsets and deletes unused groups.
     expire: bool,
-    /// Topics that were deleted, and the number of the last record before that: a new topic of the same name keeps its offsets.
+    /// The deleted topics, each with the sequence number of the last offset record before its deletion. Later offsets belong to a new topic of
+    /// the same name, and are kept.
     deleted: BTreeMap<Str, u64>,
-    place: Place,
+    cursor: Cursor,
 }
 
-/// How far a walk is.
+/// The progress of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Cursor {
     /// This group and all before it are done.
-    Behind(Option<Str>),
-    /// All groups before this one are done, and in it everything up to this topic and partition.
+    After(Option<Str>),
+    /// All groups before this one are done, and so are its offsets up to and including this topic and partition.
     Within(Str, (Str, i32)),
 }
 
-impl Default for Place {
-    fn default() -> Place {
-        Place::Behind(None)
+impl Default for Cursor {
+    fn default() -> Cursor {
+        Cursor::After(None)
     }
 }
 
-/// What a walk found in one group.
+/// The result of scanning one group.
 #[derive(Default)]
 struct Found {
-    /// Topics and partitions whose offsets go.
-    useless: Vec<(Str, i32)>,
-    /// The last topic and partition that were looked at, if there may be more.
-    rest: Option<(Str, i32)>,
+    /// The topics and partitions whose offsets must be deleted.
+    to_delete: Vec<(Str, i32)>,
+    /// The last topic and partition that were scanned, if there may be more.
+    resume_after: Option<(Str, i32)>,
 }
 
-/// From when on the retention of a group's offsets runs. Kafka's `OffsetExpirationCondition`.
+/// When the retention period of a group's offsets starts. Kafka's `OffsetExpirationCondition`.
 #[derive(Clone, Copy, PartialEq)]
-enum Start {
-    /// From their commit.
+enum RetentionStart {
+    /// At each offset's commit.
     Commit,
-    /// From the moment when the last member went, in milliseconds since 1970.
+    /// When the group became empty, in milliseconds since 1970.
     Empty(i64),
 }
 
-impl Start {
+impl RetentionStart {
     /// `None`: no offset of the group expires now.
-    fn of(group: Option<&Group>) -> Option<Start> {
+    fn of(group: Option<&Group>) -> Option<RetentionStart> {
         let Some(Group::Classic(group)) = group else {
-            return Some(Start::Commit);
+            return Some(RetentionStart::Commit);
         };
         match (group.protocol_type(), group.state()) {
-            ("", _) | ("consumer", "Stable") => Some(Start::Commit),
+            ("", _) | ("consumer", "Stable") => Some(RetentionStart::Commit),
             (_, "Empty") => {
-                // Records of old releases do not tell when the group became empty.
+                // Old record versions do not store when the group became empty.
                 let since = group.current_state_timestamp();
-                Some(since.map_or(Start::Commit, Start::Empty))
+                Some(since.map_or(RetentionStart::Commit, RetentionStart::Empty))
             }
-            // Members that are about to come back need their offsets. (KAFKA-13636.)
+            // Members that are about to rejoin need their offsets (KAFKA-13636).
             _ => None,
         }
     }
 
-    fn has_expired(self, own: &Committed, age: Age) -> bool {
-        if own.expire_timestamp != NO_EXPIRY {
-            return age.now >= own.expire_timestamp;
+    fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
+        if committed.expire_timestamp != NO_EXPIRY {
+            return retention.now >= committed.expire_timestamp;
         }
         let start = match self {
-            Start::Commit => own.commit_timestamp,
-            Start::Empty(since) => since,
+            RetentionStart::Commit => committed.commit_timestamp,
+            RetentionStart::Empty(since) => since,
         };
-        age.now.saturating_sub(start) >= age.retention_ms
+        retention.now.saturating_sub(start) >= retention.retention_ms
     }
 }
 
-/// How old an offset may be.
+/// The current time and the retention period.
 #[derive(Clone, Copy)]
-struct Age {
+struct Retention {
     /// In milliseconds since 1970.
     now: i64,
     retention_ms: i64,
 }
 
-impl Age {
-    fn of(turn: &Turn) -> Age {
-        Age {
-            now: turn.now.wall.0,
-            retention_ms: turn.config.int("offsets.retention.minutes") * 60_000,
+impl Retention {
+    fn of(ctx: &CoordinatorContext) -> Retention {
+        Retention {
+            now: ctx.now.wall.0,
+            retention_ms: ctx.config.int("offsets.retention.minutes") * 60_000,
         }
     }
 }
 
-/// What becomes of a group's offsets in one topic.
+/// The deletion rule for a group's offsets in one topic.
 #[derive(Clone, Copy)]
 struct Rule {
-    /// The topic was deleted after this record.
+    /// If the topic was deleted: the sequence number of the last offset record before that.
     deleted: Option<u64>,
-    /// From when on their retention runs; `None` if they do not expire now.
-    start: Option<Start>,
+    /// When the retention period starts; `None` if the offsets do not expire now.
+    start: Option<RetentionStart>,
 }
 
 impl Rule {
-    fn spares_all(self) -> bool {
+    fn keeps_all(self) -> bool {
         self.deleted.is_none() && self.start.is_none()
     }
 
-    fn is_deleted(self, own: &Committed) -> bool {
-        self.deleted.is_some_and(|last| own.nth <= last)
+    fn is_deleted(self, committed: &Committed) -> bool {
+        self.deleted.is_some_and(|last| committed.sequence <= last)
     }
 
-    fn has_expired(self, own: &Committed, age: Age) -> bool {
-        self.start.is_some_and(|start| start.has_expired(own, age))
+    fn has_expired(self, committed: &Committed, retention: Retention) -> bool {
+        self.start
+            .is_some_and(|start| start.has_expired(committed, retention))
     }
 }
 
 impl Groups {
-    /// Offsets that have expired, and groups that have nothing left, go. Sets the next look.
+    /// Runs one chunk of the cleanup scan, and schedules the next chunk or check.
     ///
-    /// The first call, when the coordinator begins to serve, only does the latter: clients have that time to come back.
-    pub(in super::super) fn expire_offsets(&mut self, turn: &mut Turn) {
-        let now = turn.now.mono;
-        let interval = turn.config.int("offsets.retention.check.interval.ms");
+    /// The first call, after the partition has loaded, only schedules: this gives clients one check interval to reconnect.
+    pub(in super::super) fn expire_offsets(&mut self, ctx: &mut CoordinatorContext) {
+        let now = ctx.now.mono;
+        let interval = ctx.config.int("offsets.retention.check.interval.ms");
         let next = now + Duration::from_millis(interval.unsigned_abs());
         let cleanup = &mut self.offsets.cleanup;
         let next_check = cleanup.next_check.get_or_insert(next);
-        let mut walk = cleanup.walk.take().unwrap_or_else(|| {
+        let mut scan = cleanup.scan.take().unwrap_or_else(|| {
             let expire = *next_check <= now;
             if expire {
                 *next_check = next;
             }
-            Walk {
+            Scan {
                 expire,
                 deleted: mem::take(&mut cleanup.deleted),
-                place: Place::default(),
+                cursor: Cursor::default(),
             }
         });
         let mut due = *next_check;
-        let has_work = walk.expire || !walk.deleted.is_empty();
-        if has_work && !self.walk(turn, &mut walk) {
-            self.offsets.cleanup.walk = Some(walk);
+        let has_work = scan.expire || !scan.deleted.is_empty();
+        if has_work && !self.scan(ctx, &mut scan) {
+            self.offsets.cleanup.scan = Some(scan);
             due = now;
         }
         if !self.offsets.cleanup.deleted.is_empty() {
@@ -173,98 +174,102 @@ impl Groups {
         self.timers.set(Timer::ExpireOffsets, due);
     }
 
-    /// These topics are gone, and with them every offset in them.
-    pub(in super::super) fn forget_topics(&mut self, turn: &mut Turn, removed: &[Str]) {
+    /// Starts deleting all offsets of these deleted topics.
+    pub(in super::super) fn forget_topics(
+        &mut self,
+        ctx: &mut CoordinatorContext,
+        removed: &[Str],
+    ) {
         let last = self.offsets.replayed;
         let removed = removed.iter().map(|name| (name.detached(), last));
         self.offsets.cleanup.deleted.extend(removed);
-        self.expire_offsets(turn);
+        self.expire_offsets(ctx);
     }
 
-    /// Walks for one piece. True at the end.
-    fn walk(&mut self, turn: &mut Turn, walk: &mut Walk) -> bool {
-        let age = Age::of(turn);
-        let mut budget = PIECE;
+    /// Scans one chunk. Returns true if the scan is complete.
+    fn scan(&mut self, ctx: &mut CoordinatorContext, scan: &mut Scan) -> bool {
+        let retention = Retention::of(ctx);
+        let mut budget = CHUNK_SIZE;
         while budget > 0 {
-            let (name, after) = match mem::take(&mut walk.place) {
-                Place::Within(group, after) => (group, Some(after)),
-                Place::Behind(last) => match self.next_name(last.as_ref()) {
+            let (name, after) = match mem::take(&mut scan.cursor) {
+                Cursor::Within(group, after) => (group, Some(after)),
+                Cursor::After(last) => match self.next_name(last.as_ref()) {
                     Some(next) => (next.clone(), None),
                     None => return true,
                 },
             };
             let group = self.groups.get(&name);
-            let commit = walk.expire.then_some(Start::Commit);
-            let start = Start::of(group).filter(|_| walk.expire);
+            let commit = scan.expire.then_some(RetentionStart::Commit);
+            let start = RetentionStart::of(group).filter(|_| scan.expire);
             let rule = Mutant::ExpireWhileRebalancing;
-            let start = turn.mutants.instead(rule, start, || start.or(commit));
+            let start = ctx.mutants.instead(rule, start, || start.or(commit));
             let rule = Mutant::ExpireFromLastCommit;
-            let start = turn.mutants.instead(rule, start, || start.and(commit));
-            let found = self.look((age, start), walk, &name, after, &mut budget);
-            for (topic, partition) in found.useless {
-                self.put(turn, key(&name, &topic, partition), None);
+            let start = ctx.mutants.instead(rule, start, || start.and(commit));
+            let found = self.scan_group((retention, start), scan, &name, after, &mut budget);
+            for (topic, partition) in found.to_delete {
+                self.put(ctx, key(&name, &topic, partition), None);
             }
-            walk.place = match found.rest {
-                Some(after) => Place::Within(name, after),
+            scan.cursor = match found.resume_after {
+                Some(after) => Cursor::Within(name, after),
                 None => {
-                    if walk.expire {
-                        self.delete_if_useless(turn, &name);
+                    if scan.expire {
+                        self.delete_if_unused(ctx, &name);
                     }
-                    Place::Behind(Some(name))
+                    Cursor::After(Some(name))
                 }
             };
         }
         false
     }
 
-    /// A group without members and offsets goes.
-    fn delete_if_useless(&mut self, turn: &mut Turn, name: &Str) {
+    /// Deletes the group if it has no members and no offsets.
+    fn delete_if_unused(&mut self, ctx: &mut CoordinatorContext, name: &Str) {
         let is_empty = self.groups.get(name).is_some_and(Group::is_empty);
         if is_empty && !self.offsets.has_group(name) {
-            self.delete_records(turn, name);
+            self.delete_records(ctx, name);
         }
     }
 
-    /// Looks through the offsets of a group behind `after`, for as long as the budget lasts. `start`: from when on their retention runs, if
-    /// it does.
-    fn look(
+    /// Scans a group's offsets after `after` until the budget is spent. `start` is the start of their retention period, or `None` if they do
+    /// not expire.
+    fn scan_group(
         &self,
-        (age, start): (Age, Option<Start>),
-        walk: &Walk,
+        (retention, start): (Retention, Option<RetentionStart>),
+        scan: &Scan,
         name: &Str,
         after: Option<(Str, i32)>,
         budget: &mut usize,
     ) -> Found {
         let mut found = Found::default();
         if after.is_none() {
-            found.useless = self.pending_in_deleted(walk, name);
+            found.to_delete = self.pending_in_deleted(scan, name);
         }
         let group = self.groups.get(name);
         let rule = |topic: &Str| Rule {
-            deleted: walk.deleted.get(topic).copied(),
-            start: start.filter(|_| !group.is_some_and(|group| group.reads(topic))),
+            deleted: scan.deleted.get(topic).copied(),
+            start: start.filter(|_| !group.is_some_and(|group| group.is_subscribed_to(topic))),
         };
         let mut seen = 0;
-        for (topic, index, own, rule) in self
-            .offsets_behind(name, after.as_ref(), rule)
+        for (topic, index, committed, rule) in self
+            .group_offsets_after(name, after.as_ref(), rule)
             .take(*budget)
         {
             let is_open = || self.offsets.has_open_transaction(name, topic, index);
-            if rule.is_deleted(own) || rule.has_expired(own, age) && !is_open() {
-                found.useless.push((topic.clone(), index));
+            if rule.is_deleted(committed) || rule.has_expired(committed, retention) && !is_open() {
+                found.to_delete.push((topic.clone(), index));
             }
             seen += 1;
             if seen == *budget {
-                found.rest = Some((topic.clone(), index));
+                found.resume_after = Some((topic.clone(), index));
             }
         }
-        // The group itself costs something, too.
+        // The group itself costs one unit.
         *budget = budget.saturating_sub(seen + 1);
         found
     }
 
-    /// The offsets of a group behind `after`, each with the rule for its topic. Of a topic whose offsets all stay only one comes.
-    fn offsets_behind<'a>(
+    /// A group's offsets after `after`, each with the rule for its topic. A topic whose offsets are all kept yields only one.
+    fn group_offsets_after<'a>(
         &'a self,
         name: &Str,
         after: Option<&'a (Str, i32)>,
@@ -275,23 +280,23 @@ impl Groups {
         let topics = topics.flat_map(move |all| all.range::<Str, _>((from, Bound::Unbounded)));
         topics.flat_map(move |(topic, partitions)| {
             let rule = rule(topic);
-            let behind = match after {
+            let start = match after {
                 Some((same, index)) if same == topic => Bound::Excluded(*index),
                 Some(_) | None => Bound::Unbounded,
             };
-            let most = if rule.spares_all() { 1 } else { usize::MAX };
-            let partitions = partitions.range((behind, Bound::Unbounded)).take(most);
-            partitions.map(move |(index, own)| (topic, *index, own, rule))
+            let max = if rule.keeps_all() { 1 } else { usize::MAX };
+            let partitions = partitions.range((start, Bound::Unbounded)).take(max);
+            partitions.map(move |(index, committed)| (topic, *index, committed, rule))
         })
     }
 
-    /// What open transactions bring for deleted topics where nothing is committed: it must not appear when they are.
-    fn pending_in_deleted(&self, walk: &Walk, name: &Str) -> Vec<(Str, i32)> {
+    /// The partitions of deleted topics that have only pending transactional offsets. These must not appear when the transaction commits.
+    fn pending_in_deleted(&self, scan: &Scan, name: &Str) -> Vec<(Str, i32)> {
         let topics = self.offsets.pending.group(name).into_iter().flatten();
         let topics = topics.filter_map(|(topic, partitions)| {
-            let last = *walk.deleted.get(topic)?;
-            let partitions = partitions.iter().filter(move |(index, own)| {
-                own.values().any(|own| own.nth <= last)
+            let last = *scan.deleted.get(topic)?;
+            let partitions = partitions.iter().filter(move |(index, pending)| {
+                pending.values().any(|offset| offset.sequence <= last)
                     && !self.offsets.has_committed(name, topic, **index)
             });
             Some(partitions.map(|(index, _)| (topic.clone(), *index)))
@@ -302,8 +307,11 @@ impl Groups {
     /// The first group after `after`, with members or offsets.
     fn next_name(&self, after: Option<&Str>) -> Option<&Str> {
         let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut own = self.groups.range::<Str, _>((bound, Bound::Unbounded));
-        let own = own.next().map(|(name, _)| name);
-        own.into_iter().chain(self.offsets.next_group(after)).min()
+        let mut groups = self.groups.range::<Str, _>((bound, Bound::Unbounded));
+        let next_group = groups.next().map(|(name, _)| name);
+        next_group
+            .into_iter()
+            .chain(self.offsets.next_group(after))
+            .min()
     }
 }

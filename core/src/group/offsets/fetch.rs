@@ -1,8 +1,8 @@
-//! OffsetFetch: of some partitions or of all that the group has offsets in.
+//! OffsetFetch, for the requested partitions or for all of a group's offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::{Asked, Group, Groups, Response, Turn};
+use super::super::{CoordinatorContext, Group, Groups, RequestContext, Response};
 use super::Committed;
 use crate::ids::Uuid;
 use crate::metadata::Image;
@@ -18,19 +18,19 @@ const TOPIC_IDS: i16 = 10;
 impl Groups {
     pub(in super::super) fn fetch_offsets(
         &self,
-        turn: &mut Turn,
-        asked: Asked,
+        ctx: &mut CoordinatorContext,
+        request_ctx: RequestContext,
         request: OffsetFetchRequestGroup,
         require_stable: bool,
     ) {
-        let with_ids = asked.version >= TOPIC_IDS;
-        let response = self.fetched(turn, request, with_ids, require_stable);
-        turn.reply(asked.waiter, Response::OffsetFetch(response));
+        let with_ids = request_ctx.version >= TOPIC_IDS;
+        let response = self.fetched(ctx, request, with_ids, require_stable);
+        ctx.reply(request_ctx.waiter, Response::OffsetFetch(response));
     }
 
     pub(in super::super) fn fetched(
         &self,
-        turn: &Turn,
+        ctx: &CoordinatorContext,
         request: OffsetFetchRequestGroup,
         with_ids: bool,
         require_stable: bool,
@@ -38,11 +38,11 @@ impl Groups {
         let (topics, error_code) = match (self.check_fetch(&request), &request.topics) {
             (Err(error), _) => (Vec::new(), error),
             (Ok(()), Some(topics)) => {
-                let topics = self.fetch_some(turn, &request, topics, with_ids, require_stable);
+                let topics = self.fetch_some(ctx, &request, topics, with_ids, require_stable);
                 (topics, ErrorCode::NONE)
             }
             (Ok(()), None) => {
-                let topics = self.fetch_all(turn, &request, with_ids, require_stable);
+                let topics = self.fetch_all(ctx, &request, with_ids, require_stable);
                 (topics, ErrorCode::NONE)
             }
         };
@@ -54,7 +54,7 @@ impl Groups {
         }
     }
 
-    /// May the member fetch? A group that does not exist has no offsets, which is no error.
+    /// Checks that the member can fetch. An unknown group is not an error: it has no offsets.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         match self.groups.get(&request.group_id) {
             None | Some(Group::Classic(_)) => Ok(()),
@@ -66,75 +66,78 @@ impl Groups {
 
     fn fetch_some(
         &self,
-        turn: &Turn,
+        ctx: &CoordinatorContext,
         request: &OffsetFetchRequestGroup,
         topics: &[OffsetFetchRequestTopics],
         with_ids: bool,
         require_stable: bool,
     ) -> Vec<OffsetFetchResponseTopics> {
         let is_known = |topic: &&OffsetFetchRequestTopics| {
-            !with_ids || turn.image.topics.by_id(topic.topic_id).is_some()
+            !with_ids || ctx.image.topics.by_id(topic.topic_id).is_some()
         };
         // Kafka's order: topics of unknown ids come last.
         let (known, unknown): (Vec<_>, Vec<_>) = topics.iter().partition(is_known);
-        // A few bytes that name a partition once more must not bring its metadata once more.
-        let mut told = BTreeSet::new();
+        // Return each partition's metadata only once, so that a small request that repeats a partition cannot cause a huge response.
+        let mut seen = BTreeSet::new();
         let known = known.into_iter().map(|topic| {
-            let own = turn.image.topics.by_id(topic.topic_id);
-            let own = own.filter(|_| with_ids);
-            let name = own.map_or(&topic.name, |own| &own.name).clone();
-            let id = own.map_or(Uuid::ZERO, |own| own.id);
-            let meant = present(turn.image, &name);
-            let of_topic = OfTopic::new(self, &request.group_id, &name, require_stable);
+            let by_id = ctx.image.topics.by_id(topic.topic_id);
+            let by_id = by_id.filter(|_| with_ids);
+            let name = by_id.map_or(&topic.name, |found| &found.name).clone();
+            let id = by_id.map_or(Uuid::ZERO, |found| found.id);
+            let current_id = current_topic_id(ctx.image, &name);
+            let topic_offsets = TopicOffsets::new(self, &request.group_id, &name, require_stable);
             let partitions = topic.partition_indexes.iter();
             let partitions = partitions.map(|index| {
-                let mut own = of_topic.partition(*index, meant);
-                let metadata = own.metadata.as_mut().filter(|own| !own.is_empty());
+                let mut response = topic_offsets.partition(*index, current_id);
+                let metadata = response.metadata.as_mut().filter(|text| !text.is_empty());
                 if let Some(metadata) = metadata
-                    && !told.insert((name.clone(), *index))
+                    && !seen.insert((name.clone(), *index))
                 {
                     *metadata = Str::EMPTY;
                 }
-                own
+                response
             });
             let partitions = partitions.collect();
-            answer(name.clone(), id, partitions)
+            topic_response(name.clone(), id, partitions)
         });
         let unknown = unknown.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter();
-            let partitions = partitions.map(|index| none(*index, ErrorCode::UNKNOWN_TOPIC_ID));
-            answer(Str::EMPTY, topic.topic_id, partitions.collect())
+            let partitions = partitions.map(|index| no_offset(*index, ErrorCode::UNKNOWN_TOPIC_ID));
+            topic_response(Str::EMPTY, topic.topic_id, partitions.collect())
         });
         known.chain(unknown).collect()
     }
 
     fn fetch_all(
         &self,
-        turn: &Turn,
+        ctx: &CoordinatorContext,
         request: &OffsetFetchRequestGroup,
         with_ids: bool,
         require_stable: bool,
     ) -> Vec<OffsetFetchResponseTopics> {
         let topics = self.offsets.committed.group(&request.group_id);
-        let topics = topics.into_iter().flatten().filter_map(|(name, own)| {
-            let id = topic_id(turn.image, name, with_ids)?;
-            let of_topic = OfTopic::new(self, &request.group_id, name, require_stable);
-            let meant = present(turn.image, name);
-            let partitions = own.iter().filter(|(_, own)| own.is_of(meant));
-            let partitions = partitions.map(|(index, _)| of_topic.partition(*index, meant));
+        let topics = topics.into_iter().flatten().filter_map(|(name, offsets)| {
+            let id = topic_id(ctx.image, name, with_ids)?;
+            let topic_offsets = TopicOffsets::new(self, &request.group_id, name, require_stable);
+            let current_id = current_topic_id(ctx.image, name);
+            let partitions = offsets
+                .iter()
+                .filter(|(_, committed)| committed.matches_topic(current_id));
+            let partitions =
+                partitions.map(|(index, _)| topic_offsets.partition(*index, current_id));
             let partitions: Vec<_> = partitions.collect();
-            (!partitions.is_empty()).then(|| answer(name.clone(), id, partitions))
+            (!partitions.is_empty()).then(|| topic_response(name.clone(), id, partitions))
         });
         topics.collect()
     }
 }
 
-/// The topic that has this name now; [`Uuid::ZERO`] if there is none. A crash may have left offsets of one that was deleted.
-fn present(image: &Image, name: &str) -> Uuid {
+/// The id of the topic that now has this name; [`Uuid::ZERO`] if there is none. A crash may have left offsets of a deleted topic of that name.
+fn current_topic_id(image: &Image, name: &str) -> Uuid {
     image.topics.id(name).unwrap_or(Uuid::ZERO)
 }
 
-/// The id to answer with; `None` if the answer cannot name the topic.
+/// The topic id for the response; `None` if the response needs an id and the topic does not exist.
 fn topic_id(image: &Image, name: &str, with_ids: bool) -> Option<Uuid> {
     if with_ids {
         image.topics.id(name)
@@ -143,18 +146,18 @@ fn topic_id(image: &Image, name: &str, with_ids: bool) -> Option<Uuid> {
     }
 }
 
-/// What a group has in one topic.
-struct OfTopic<'a> {
+/// A group's offsets in one topic.
+struct TopicOffsets<'a> {
     committed: Option<&'a BTreeMap<i32, Committed>>,
-    /// Partitions whose offset an open transaction may change; `None` if the client does not mind.
+    /// The pending transactional offsets; `None` if there are none, or the request does not set `require_stable`.
     unstable: Option<&'a BTreeMap<i32, BTreeMap<crate::ids::ProducerId, Committed>>>,
 }
 
-impl<'a> OfTopic<'a> {
-    fn new(groups: &'a Groups, group: &str, topic: &str, require_stable: bool) -> OfTopic<'a> {
+impl<'a> TopicOffsets<'a> {
+    fn new(groups: &'a Groups, group: &str, topic: &str, require_stable: bool) -> TopicOffsets<'a> {
         let committed = groups.offsets.committed.group(group);
         let pending = groups.offsets.pending.group(group);
-        OfTopic {
+        TopicOffsets {
             committed: committed.and_then(|topics| topics.get(topic)),
             unstable: pending
                 .filter(|_| require_stable)
@@ -162,27 +165,30 @@ impl<'a> OfTopic<'a> {
         }
     }
 
-    /// `id`: which topic of this name is meant; [`Uuid::ZERO`] if any is.
+    /// The response for one partition. An offset of a topic other than `id` is ignored; [`Uuid::ZERO`] matches any topic.
     fn partition(&self, index: i32, id: Uuid) -> OffsetFetchResponsePartitions {
-        if self.unstable.is_some_and(|own| own.contains_key(&index)) {
-            return none(index, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+        if self
+            .unstable
+            .is_some_and(|pending| pending.contains_key(&index))
+        {
+            return no_offset(index, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
-        let own = self.committed.and_then(|own| own.get(&index));
-        match own.filter(|own| own.is_of(id)) {
-            None => none(index, ErrorCode::NONE),
-            Some(own) => OffsetFetchResponsePartitions {
+        let committed = self.committed.and_then(|committed| committed.get(&index));
+        match committed.filter(|committed| committed.matches_topic(id)) {
+            None => no_offset(index, ErrorCode::NONE),
+            Some(committed) => OffsetFetchResponsePartitions {
                 partition_index: index,
-                committed_offset: own.offset,
-                committed_leader_epoch: own.leader_epoch,
-                metadata: Some(own.metadata()),
+                committed_offset: committed.offset,
+                committed_leader_epoch: committed.leader_epoch,
+                metadata: Some(committed.metadata()),
                 ..Default::default()
             },
         }
     }
 }
 
-/// The partition has no offset that could be told.
-fn none(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
+/// The response for a partition without an offset to return.
+fn no_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: -1,
@@ -193,7 +199,7 @@ fn none(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponseParti
     }
 }
 
-fn answer(
+fn topic_response(
     name: Str,
     topic_id: Uuid,
     partitions: Vec<OffsetFetchResponsePartitions>,

@@ -1,4 +1,4 @@
-//! How far each group has read: commits, fetches, deletion and expiry. Offsets that a transaction brought count when it is committed.
+//! Committed offsets: commit, fetch, deletion and expiry. A transactional offset takes effect when its transaction commits.
 
 mod by_partition;
 mod commit;
@@ -18,31 +18,31 @@ use by_partition::ByPartition;
 pub use by_partition::OffsetKey;
 use expiry::Cleanup;
 
-/// In a record: the offset has no expiry of its own.
+/// The `expire_timestamp` of an offset that uses the broker's retention.
 const NO_EXPIRY: i64 = -1;
 
 /// The offsets of all groups of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
     committed: ByPartition<Committed>,
-    /// What transactions that have not ended brought, by producer.
+    /// The offsets of open transactions, by producer.
     pending: ByPartition<BTreeMap<ProducerId, Committed>>,
     /// The group, topic and partition of each entry of `pending`.
     transactions: BTreeMap<ProducerId, BTreeSet<(Str, Str, i32)>>,
-    /// How many records were replayed in this life of the coordinator.
+    /// The number of offset records replayed since the partition began to load.
     replayed: u64,
     cleanup: Cleanup,
 }
 
-/// One offset, as its record has it. There may be a hundred thousand of them.
+/// One committed offset. It is kept small, as there may be a hundred thousand of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Committed {
     offset: i64,
     commit_timestamp: i64,
-    /// [`NO_EXPIRY`], or when it expires whatever the broker's retention is.
+    /// An explicit expiry time, which overrides the broker's retention, or [`NO_EXPIRY`].
     expire_timestamp: i64,
-    /// The how manieth record brought it. Of a transaction's offset and a plain one the one that was written last counts.
-    nth: u64,
+    /// The sequence number of the record in replay order. Between a transactional and a plain commit, the one written last wins.
+    sequence: u64,
     metadata: Box<str>,
     /// [`Uuid::ZERO`] if the record has none.
     topic_id: Uuid,
@@ -50,20 +50,20 @@ struct Committed {
 }
 
 impl Committed {
-    fn new(value: &OffsetCommitValue, nth: u64) -> Committed {
+    fn new(value: &OffsetCommitValue, sequence: u64) -> Committed {
         Committed {
             offset: value.offset,
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
-            nth,
+            sequence,
             metadata: value.metadata.as_str().into(),
             topic_id: value.topic_id,
             leader_epoch: value.leader_epoch,
         }
     }
 
-    /// Is it an offset in the topic `id`? Both may be [`Uuid::ZERO`]: any topic.
-    fn is_of(&self, id: Uuid) -> bool {
+    /// Whether this offset belongs to the topic `id`. [`Uuid::ZERO`] on either side matches any topic.
+    fn matches_topic(&self, id: Uuid) -> bool {
         id == Uuid::ZERO || self.topic_id == Uuid::ZERO || self.topic_id == id
     }
 
@@ -87,7 +87,7 @@ impl Committed {
     }
 }
 
-/// The version in which Kafka writes `value`: only version 1 can tell when an offset expires.
+/// The version in which Kafka writes `value`: only version 1 has an expiry timestamp.
 fn version(value: &OffsetCommitValue) -> i16 {
     if value.expire_timestamp == NO_EXPIRY {
         4
@@ -121,7 +121,7 @@ impl Offsets {
             .map(|(key, committed)| (key, committed.offset))
     }
 
-    /// Replays a record. `producer` wrote it within a transaction: it counts when the transaction is committed.
+    /// Replays an offset record. `producer` is set for a transactional record, which takes effect only if the transaction commits.
     pub fn replay(
         &mut self,
         key: OffsetCommitKey,
@@ -132,28 +132,31 @@ impl Offsets {
         let (group, topic, partition) = (&key.group, &key.topic, key.partition);
         match (value, producer) {
             (Some(value), None) => {
-                let own = self.committed.entry(group, topic, partition);
-                *own = Committed::new(&value, self.replayed);
+                let committed = self.committed.entry(group, topic, partition);
+                *committed = Committed::new(&value, self.replayed);
             }
             (Some(value), Some(producer)) => {
-                let own = self.pending.entry(group, topic, partition);
-                own.insert(producer, Committed::new(&value, self.replayed));
-                let place = (group.detached(), topic.detached(), partition);
-                self.transactions.entry(producer).or_default().insert(place);
+                let pending = self.pending.entry(group, topic, partition);
+                pending.insert(producer, Committed::new(&value, self.replayed));
+                let partition_key = (group.detached(), topic.detached(), partition);
+                self.transactions
+                    .entry(producer)
+                    .or_default()
+                    .insert(partition_key);
             }
             (None, _) => self.forget(key),
         }
     }
 
-    /// What open transactions brought for the partition is forgotten, too.
+    /// Applies a tombstone, which also removes the partition's pending transactional offsets.
     fn forget(&mut self, key: OffsetCommitKey) {
-        let place = (key.group, key.topic, key.partition);
-        self.committed.remove(&place.0, &place.1, place.2);
-        let pending = self.pending.remove(&place.0, &place.1, place.2);
+        let key = (key.group, key.topic, key.partition);
+        self.committed.remove(&key.0, &key.1, key.2);
+        let pending = self.pending.remove(&key.0, &key.1, key.2);
         for producer in pending.unwrap_or_default().into_keys() {
-            if let Some(places) = self.transactions.get_mut(&producer) {
-                places.remove(&place);
-                if places.is_empty() {
+            if let Some(keys) = self.transactions.get_mut(&producer) {
+                keys.remove(&key);
+                if keys.is_empty() {
                     self.transactions.remove(&producer);
                 }
             }
@@ -164,17 +167,17 @@ impl Offsets {
     pub fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         for (group, topic, partition) in self.transactions.remove(&producer).unwrap_or_default() {
             let all = self.pending.entry(&group, &topic, partition);
-            let own = all.remove(&producer);
+            let pending = all.remove(&producer);
             if all.is_empty() {
                 self.pending.remove(&group, &topic, partition);
             }
-            let Some(own) = own.filter(|_| commit) else {
+            let Some(pending) = pending.filter(|_| commit) else {
                 continue;
             };
-            // An offset that was written after the transaction's stays, although it was committed before. (KAFKA-14505.)
+            // A commit that was written after the transaction's offset wins, although it took effect first (KAFKA-14505).
             let newer = self.committed.get(&group, &topic, partition);
-            if newer.is_none_or(|other| other.nth < own.nth) {
-                *self.committed.entry(&group, &topic, partition) = own;
+            if newer.is_none_or(|other| other.sequence < pending.sequence) {
+                *self.committed.entry(&group, &topic, partition) = pending;
             }
         }
     }
@@ -187,25 +190,25 @@ impl Offsets {
                 .entry(group, topic, *partition)
                 .get_mut(&producer)
             {
-                pending.nth = self.replayed + 1_000;
+                pending.sequence = self.replayed + 1_000;
             }
         }
     }
 
-    /// Has `group` an offset in the partition?
+    /// Whether `group` has a committed offset for the partition.
     #[must_use]
     pub fn has_committed(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.committed.get(group, topic, partition).is_some()
     }
 
-    /// Does an open transaction bring an offset for the partition?
+    /// Whether an open transaction has a pending offset for the partition.
     #[must_use]
     pub fn has_open_transaction(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.pending.get(group, topic, partition).is_some()
     }
 
-    /// The topics and partitions in which `group` has an offset, or one in an open transaction.
-    fn places(&self, group: &str) -> Vec<(Str, i32)> {
+    /// The topics and partitions for which `group` has a committed or pending offset.
+    fn partitions(&self, group: &str) -> Vec<(Str, i32)> {
         let committed = self.committed.partitions(group);
         let pending = self.pending.partitions(group);
         let pending =
@@ -215,20 +218,20 @@ impl Offsets {
             .collect()
     }
 
-    /// Has `group` an offset, or one in an open transaction?
+    /// Whether `group` has any committed or pending offset.
     #[must_use]
     pub fn has_group(&self, group: &str) -> bool {
         self.committed.group(group).is_some() || self.pending.group(group).is_some()
     }
 
-    /// The records from which replay makes the offsets of `group`. What open transactions brought is not in them.
+    /// The records whose replay rebuilds the committed offsets of `group`. Pending transactional offsets are not included.
     #[must_use]
     pub fn records(&self, group: &str) -> Vec<Record> {
         let topics = self.committed.group(group).into_iter().flatten();
         let group = Str::from(group.to_string());
         let all = topics.flat_map(|(topic, partitions)| {
-            partitions.iter().map(|(partition, own)| {
-                let value = own.value();
+            partitions.iter().map(|(partition, committed)| {
+                let value = committed.value();
                 let version = version(&value);
                 encode(
                     &key(&group, topic, *partition).into(),

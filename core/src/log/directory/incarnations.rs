@@ -31,7 +31,7 @@ pub struct Incarnations {
     fingerprint: u64,
     durable: List,
     writing: Option<List>,
-    wanted: List,
+    requested: List,
     /// The directory is a copy of the one in which the list was written, so it may lack later records.
     is_copy: bool,
     /// The missing logs, if startup found no other sign of lost records.
@@ -48,7 +48,7 @@ impl Incarnations {
             fingerprint: boot.fingerprint,
             durable: List::default(),
             writing: None,
-            wanted: List::default(),
+            requested: List::default(),
             is_copy: boot.copied,
             intact_except: None,
             is_doubted: false,
@@ -58,7 +58,7 @@ impl Incarnations {
     /// A corrupt file counts as an empty list.
     pub(super) fn load(&mut self, cx: &mut Cx<'_>, io: &Io, file: Bytes) {
         self.durable = incarnations::decode(file).unwrap_or_default();
-        self.wanted = self.durable.clone();
+        self.requested = self.durable.clone();
         self.is_copy |= ![0, self.fingerprint].contains(&self.durable.fingerprint);
         if self.is_copy {
             let message = format!(
@@ -123,7 +123,7 @@ impl Incarnations {
             .chain([incarnation])
             .collect();
         ids.drain(..ids.len().saturating_sub(LENGTH_MAX));
-        self.wanted = List {
+        self.requested = List {
             boot_id: self.boot_id,
             relaxed: false,
             fingerprint: self.fingerprint,
@@ -134,11 +134,11 @@ impl Incarnations {
 
     /// Whether a log may acknowledge unsynced records. The file must say so first, because a power loss can then take records.
     pub fn permit_relaxed_flush(&mut self, cx: &mut Cx<'_>, io: &mut Io) -> bool {
-        let is_unused = self.durable.ids.is_empty() && self.wanted.ids.is_empty();
-        if is_unused || (self.durable.relaxed && self.wanted.relaxed) {
+        let is_unused = self.durable.ids.is_empty() && self.requested.ids.is_empty();
+        if is_unused || (self.durable.relaxed && self.requested.relaxed) {
             return true;
         }
-        self.wanted.relaxed = true;
+        self.requested.relaxed = true;
         self.write(cx, io);
         false
     }
@@ -146,19 +146,19 @@ impl Incarnations {
     pub(super) fn write(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         // A clean shutdown syncs everything and writes its own marker.
         if self.is_busy()
-            || self.wanted == self.durable
+            || self.requested == self.durable
             || io.has_failed(self.root.dir)
             || io.stopping
         {
             return;
         }
-        self.writing = Some(self.wanted.clone());
+        self.writing = Some(self.requested.clone());
         let stages = files::replace(
             cx,
             io,
             self.root,
             incarnations::FILE,
-            incarnations::encode(&self.wanted),
+            incarnations::encode(&self.requested),
         );
         io.run_for_directory(
             cx,

@@ -33,7 +33,7 @@ pub struct Reserve {
     state: State,
     /// The error message for producers, from the first shortage until the reserve is back.
     rejection: Option<String>,
-    /// What an operation lacked last: `Full` or `TooManyOpen`.
+    /// The last resource error: `Full` or `TooManyOpen`.
     shortage: DiskError,
     /// Consecutive retries at which operations were waiting for space.
     retries: u8,

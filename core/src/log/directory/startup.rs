@@ -1,4 +1,4 @@
-//! What startup learns about a log directory: its logs, its checkpoints, and what its frontier files prove.
+//! The state that startup reads from a log directory: its logs, its checkpoints, and the offsets that its frontier files prove.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,7 +1,7 @@
 //! Disk operations and jobs in flight, and the ids of files and directories.
 
 use crate::ids::{DirId, FileId, LogId};
-use crate::io::{Boot, Cx, DiskOp, Effect, Room, Token};
+use crate::io::{Boot, Component, Cx, DiskOp, Effect, Token};
 use crate::mark::Mark;
 use crate::pending::Pending;
 use crate::time::Instant;
@@ -41,7 +41,7 @@ impl Operations {
     pub(super) fn new(boot: &Boot) -> Operations {
         let handles = boot.log_dirs.iter().map(|root| root.dir.0 + 1);
         Operations {
-            pending: Pending::new(Room::Log),
+            pending: Pending::new(Component::Log),
             changes: (0, Instant(0)),
             users: Vec::new(),
             last_id: 0,
@@ -74,7 +74,7 @@ impl Operations {
 
     /// Issues an operation whose result does not matter.
     pub fn detach(&mut self, cx: &mut Cx<'_>, op: DiskOp) {
-        self.issue(cx, Waiter::Nobody, op);
+        self.issue(cx, Waiter::Ignored, op);
     }
 
     pub fn close(&mut self, cx: &mut Cx<'_>, file: FileId) {
@@ -107,7 +107,7 @@ impl Operations {
 
     /// Starts a job whose result does not matter.
     pub fn detach_job(&mut self, cx: &mut Cx<'_>, job: Job) {
-        let token = self.pending.wait(InFlight::job(Waiter::Nobody));
+        let token = self.pending.wait(InFlight::job(Waiter::Ignored));
         cx.out.push(Effect::Work { token, job });
     }
 

@@ -14,11 +14,11 @@ pub type DiskResult = Result<DiskDone, DiskError>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlanId(pub(super) u64);
 
-/// Who waits for a disk operation or a job.
+/// The recipient of the result of a disk operation or job.
 #[derive(Clone, Copy, Debug)]
 pub enum Waiter {
     /// The result does not matter.
-    Nobody,
+    Ignored,
     /// A step of a plan, by its index in the current stage.
     Plan(PlanId, usize),
     /// A read of a whole file.
@@ -49,7 +49,7 @@ pub enum DirectoryOp {
     ReleaseReserve,
 }
 
-/// What a plan achieves.
+/// The purpose of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Log(LogId, LogPlan),

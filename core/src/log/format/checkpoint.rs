@@ -181,8 +181,8 @@ fn lines(file: &[u8]) -> Option<Vec<&str>> {
         return None;
     }
     let count: usize = lines.next()?.trim().parse().ok()?;
-    let rest: Vec<&str> = lines.filter(|line| !line.trim().is_empty()).collect();
-    (rest.len() == count).then_some(rest)
+    let entries: Vec<&str> = lines.filter(|line| !line.trim().is_empty()).collect();
+    (entries.len() == count).then_some(entries)
 }
 
 /// A `leader-epoch-checkpoint`: version 0, count, one `epoch offset` a line.
@@ -244,7 +244,7 @@ pub fn decode_clean_shutdown(file: &[u8]) -> Option<i64> {
     (epoch >= 0).then_some(epoch)
 }
 
-/// What `meta.properties` says. KIP-631, KIP-858.
+/// The contents of `meta.properties`. KIP-631, KIP-858.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetaProperties {
     pub cluster_id: Option<String>,

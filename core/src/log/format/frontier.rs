@@ -298,19 +298,19 @@ mod tests {
 
     #[test]
     fn a_torn_record_ends_the_file() {
-        let whole = file(
+        let complete = file(
             1,
             1,
             &[record(5, 0, 50), record(8, 5, 80), record(9, 8, 90)],
         );
-        assert_eq!(proven_end(std::slice::from_ref(&whole)), Some(80));
-        for cut in HEADER_LEN..whole.len() {
+        assert_eq!(proven_end(std::slice::from_ref(&complete)), Some(80));
+        for len in HEADER_LEN..complete.len() {
             assert!(
-                proven_end(&[whole[..cut].to_vec()]) < Some(80),
-                "cut at {cut}"
+                proven_end(&[complete[..len].to_vec()]) < Some(80),
+                "truncated at {len}"
             );
         }
-        let mut bad = whole.clone();
+        let mut bad = complete.clone();
         bad[HEADER_LEN - 1] ^= 1;
         assert_eq!(decode(bad.into()), None);
         assert_eq!(number(&name(17)), Some(17));

@@ -122,10 +122,10 @@ impl SegmentIndex {
 
     /// A position at or before the batch that holds `offset`.
     pub fn position(&self, base: Offset, offset: Offset) -> u32 {
-        let wanted = offset.0.saturating_sub(base.0);
+        let relative = offset.0.saturating_sub(base.0);
         let after = self
             .offsets
-            .partition_point(|entry| i64::from(entry.0) <= wanted);
+            .partition_point(|entry| i64::from(entry.0) <= relative);
         after.checked_sub(1).map_or(0, |at| self.offsets[at].1)
     }
 

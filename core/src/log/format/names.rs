@@ -74,9 +74,9 @@ pub fn retired_log_name(log_name: &str, random: [u8; 16], suffix: &str) -> Name 
 /// `topic-partition.<tag><suffix>`. As in Kafka, which parses such names at startup, only the topic is shortened to fit a file name.
 fn tagged_name(log_name: &str, tag: &str, suffix: &str) -> Name {
     let (topic, partition) = log_name.split_at(log_name.rfind('-').unwrap_or(0));
-    let rest = format!("{partition}.{tag}{suffix}");
-    let kept = topic.floor_char_boundary(255_usize.saturating_sub(rest.len()));
-    name(format!("{}{rest}", &topic[..kept]))
+    let ending = format!("{partition}.{tag}{suffix}");
+    let kept = topic.floor_char_boundary(255_usize.saturating_sub(ending.len()));
+    name(format!("{}{ending}", &topic[..kept]))
 }
 
 /// The inverse of [`tagged_name`]: the topic and partition, and the tag.
@@ -96,9 +96,9 @@ pub fn future_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name {
 
 /// Whether a future directory may belong to this topic. A name that Apache Kafka chose does not say.
 pub fn is_future_of(text: &str, topic_id: Uuid) -> bool {
-    let own =
+    let move_tag =
         parse_tagged_name(text, FUTURE_SUFFIX).and_then(|(_, tag)| tag.strip_prefix(MOVE_TAG));
-    own.is_none_or(|tag| tag.starts_with(&hex(&topic_id.0[6..])))
+    move_tag.is_none_or(|tag| tag.starts_with(&hex(&topic_id.0[6..])))
 }
 
 /// `topic-partition.repairing-<topic id in hex>-<8 hex digits>-stray`: a corrupt log whose replacement is incomplete.
@@ -107,7 +107,7 @@ pub fn repairing_name(log_name: &str, topic_id: Uuid, random: [u8; 16]) -> Name 
     tagged_name(log_name, &tag, STRAY_SUFFIX)
 }
 
-/// What a [`repairing_name`] becomes when the replacement has caught up.
+/// The name that replaces a [`repairing_name`] when the replacement has caught up.
 pub fn repaired_name(repairing: &str) -> Name {
     let (log_name, tag) = repairing.rsplit_once('.').unwrap_or_default();
     name(format!(
@@ -161,10 +161,10 @@ mod tests {
     #[test]
     fn a_future_directory_of_a_deleted_topic_is_recognized() {
         let (id, other) = (Uuid([9; 16]), Uuid([8; 16]));
-        let own = future_name("t-0", id, [1; 16]);
+        let ours = future_name("t-0", id, [1; 16]);
         let kafkas = retired_log_name("t-0", [1; 16], FUTURE_SUFFIX);
-        assert_eq!(own.as_str().len(), kafkas.as_str().len());
-        assert!(is_future_of(own.as_str(), id) && !is_future_of(own.as_str(), other));
+        assert_eq!(ours.as_str().len(), kafkas.as_str().len());
+        assert!(is_future_of(ours.as_str(), id) && !is_future_of(ours.as_str(), other));
         assert!(is_future_of(kafkas.as_str(), other));
     }
 }

@@ -95,7 +95,7 @@ impl AbortedTransactions {
             return false;
         }
         let mut entries = Vec::with_capacity(file.len() / ENTRY);
-        let mut least = base;
+        let mut min_offset = base;
         while file.has_remaining() {
             let version = file.get_i16();
             let entry = Aborted {
@@ -104,11 +104,11 @@ impl AbortedTransactions {
                 last: Offset(file.get_i64()),
                 stable: Offset(file.get_i64()),
             };
-            let fits = entry.last >= least && entry.last < end;
+            let fits = entry.last >= min_offset && entry.last < end;
             if version != VERSION || !fits || !(Offset(0)..entry.last).contains(&entry.first) {
                 return false;
             }
-            least = entry.last.next();
+            min_offset = entry.last.next();
             entries.push(entry);
         }
         entries.into_iter().for_each(|entry| self.insert(entry));

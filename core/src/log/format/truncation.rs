@@ -11,7 +11,7 @@ pub const FILE: &str = "trialog-truncation";
 const VERSION: u16 = 1;
 const FILE_LEN: usize = 2 + 4 + 1 + 8 + 8 + 4;
 
-/// What a truncation removes.
+/// The records that a truncation removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// Batches that end above this offset.

@@ -1,4 +1,4 @@
-//! What a log consists of: its segments, and the state that is derived from their batches.
+//! The contents of a log: its segments, and the state that is derived from their batches.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;

@@ -57,7 +57,7 @@ impl Epochs {
             return unknown;
         };
         match above.checked_sub(1) {
-            Some(floor) => (self.entries[floor].0, higher.1),
+            Some(index) => (self.entries[index].0, higher.1),
             None => (epoch, higher.1),
         }
     }

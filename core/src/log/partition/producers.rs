@@ -184,13 +184,13 @@ impl Producers {
         }
         // A coordinator repeats a marker after a failover or a lost response, and the first one has set the epoch (KAFKA-19999).
         let may_repeat = known.transaction.is_none();
-        let least = match origin {
+        let min_epoch = match origin {
             Origin::Marker { version } if version >= MARKER_HAS_NEXT_EPOCH && !may_repeat => {
                 known.epoch.saturating_add(1)
             }
             _ => known.epoch,
         };
-        if header.producer_epoch < least {
+        if header.producer_epoch < min_epoch {
             return Err(AppendError::InvalidProducerEpoch {
                 producer: header.producer_id,
                 epoch: header.producer_epoch,
@@ -531,10 +531,10 @@ mod tests {
             Ok(Some(25)),
             "the whole window"
         );
-        for place in 0..file.len() {
+        for position in 0..file.len() {
             let mut bad = file.clone();
-            bad[place] ^= 0x10;
-            assert_eq!(Producers::decode(Bytes::from(bad)), None, "byte {place}");
+            bad[position] ^= 0x10;
+            assert_eq!(Producers::decode(Bytes::from(bad)), None, "byte {position}");
         }
         assert_eq!(Producers::decode(Bytes::from_static(b"\0\x01")), None);
     }

@@ -12,7 +12,7 @@ use crate::mutant::{Mutant, Mutants};
 
 use super::contents::Contents;
 
-/// What to do with the oldest segment.
+/// The decision about the oldest segment.
 pub enum Decision {
     Keep,
     /// It is not yet committed, synced and sealed.

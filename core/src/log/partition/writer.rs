@@ -136,7 +136,7 @@ impl Writer {
         Ok(checked?.map(|original| Appended {
             base: original.base(),
             last: original.last_offset,
-            // As in Kafka: the original's maximum timestamp, whoever set it.
+            // As in Kafka: the original's maximum timestamp, whether the producer or the broker set it.
             log_append_time: original.timestamp,
             duplicate: true,
         }))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::event::Level;
 use crate::ids::{LeaderEpoch, LogId, Offset, Uuid};
-use crate::io::{Cx, Name, Room};
+use crate::io::{Component, Cx, Name};
 use crate::log::config::{CleanerConfig, LogConfig};
 use crate::log::disk::{FileUse, Folder, LogPlan, Purpose, Timer, files};
 use crate::log::format::truncation::Target;
@@ -451,7 +451,7 @@ impl LogStore {
     fn new_file_request(&mut self, log: Option<LogId>) -> ReadId {
         ReadId {
             nth: self.io.ops.new_id(),
-            room: Room::Quorum,
+            component: Component::Quorum,
             log,
         }
     }

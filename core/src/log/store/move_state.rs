@@ -87,7 +87,7 @@ pub(super) enum Phase {
     /// The future directory is created or listed.
     Preparing,
     /// The next pass starts at this time.
-    Resting(Instant),
+    BackingOff(Instant),
     Copying,
     /// The log is held, at most until this time.
     Holding(Instant, Hold),

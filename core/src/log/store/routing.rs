@@ -9,7 +9,7 @@ use crate::log::disk::{
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::partition::{CleaningInput, Disposal, Log, ReadInput, RecoveryInput};
 use crate::log::types::{LogEvent, ReadId};
-use crate::work::Facts;
+use crate::work::JobResult;
 
 use super::opener::adopt_meta_properties;
 use super::state::LogStore;
@@ -42,7 +42,7 @@ impl LogStore {
             self.on_change_completed(cx, waiter, change);
         }
         match waiter {
-            Waiter::Nobody => return,
+            Waiter::Ignored => return,
             Waiter::Plan(plan, step) => self.on_plan_step(cx, plan, step, &result),
             Waiter::File(id) => {
                 if let Some((dir, purpose, result)) = self.io.on_file_step(cx, id, result) {
@@ -64,13 +64,13 @@ impl LogStore {
     }
 
     /// Handles the result of a job.
-    pub fn on_worked(&mut self, cx: &mut Cx<'_>, token: Token, facts: Facts) {
+    pub fn on_worked(&mut self, cx: &mut Cx<'_>, token: Token, result: JobResult) {
         let Some(Waiter::Log(id, op)) = self.io.ops.complete(cx, token).map(|job| job.waiter)
         else {
             return;
         };
-        match (op, facts) {
-            (LogOp::Recovery, Facts::Scanned(scanned)) => {
+        match (op, result) {
+            (LogOp::Recovery, JobResult::Scanned(scanned)) => {
                 self.recover(cx, id, RecoveryInput::Scanned(scanned))
             }
             (LogOp::Read(read), result) => {

@@ -87,7 +87,7 @@ impl LogStore {
             Waiter::Directory(dir, _) => Some(dir),
             Waiter::Plan(id, _) => Some(self.io.plan(id)?.dir),
             Waiter::Removal(id) => self.removals.dir(id),
-            Waiter::Nobody | Waiter::File(_) | Waiter::Move(_) => None,
+            Waiter::Ignored | Waiter::File(_) | Waiter::Move(_) => None,
         }
     }
 }

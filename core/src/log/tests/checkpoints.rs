@@ -70,7 +70,7 @@ fn a_checkpoint_in_the_middle_of_a_start_says_what_it_said() {
     }
 }
 
-/// What was not opened was not recovered either: the next start must not take it for whole.
+/// A log that was not opened was not recovered either, so the next start must not treat it as intact.
 #[test]
 fn a_stop_in_the_middle_of_a_start_is_not_clean() {
     let mut interrupted = 0;
@@ -94,9 +94,9 @@ fn a_stop_in_the_middle_of_a_start_is_not_clean() {
     assert!((20..180).contains(&interrupted), "{interrupted}");
 }
 
-/// A directory with more logs than one piece of work takes.
+/// A directory with more logs than one chunk of work handles.
 #[test]
-fn many_logs_are_put_down_and_found_again() {
+fn many_logs_are_checkpointed_and_reopened() {
     const MANY: i64 = 1_100;
     let mut world = World::new(1, small());
     world.config.concurrency = 32;
@@ -127,7 +127,7 @@ fn many_logs_are_put_down_and_found_again() {
     }
 }
 
-/// What the files say of a deleted log is known until they say it no longer, and forgotten then.
+/// The checkpointed offsets of a deleted log are remembered until the files no longer list them.
 #[test]
 fn a_deleted_log_is_forgotten_with_the_next_checkpoints() {
     let key = ("a".to_owned(), PartitionIndex(0));

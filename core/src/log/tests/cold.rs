@@ -1,11 +1,11 @@
-//! Reads of what is no longer in memory.
+//! Reads of batches that are no longer in memory.
 
 use super::world::{World, batch};
 use super::{small, values, world_with};
 use crate::ids::Offset;
 use crate::log::{LogConfig, LogEvent, Read, ReadOutcome};
 
-/// A fetch asks every partition, also when it is full: that costs no read of the disk.
+/// A fetch visits every partition even when its response is full. That must cause no disk read.
 #[test]
 fn nothing_is_read_for_a_fetch_that_is_full() {
     let mut world = world_with(3, 100);
@@ -16,7 +16,7 @@ fn nothing_is_read_for_a_fetch_that_is_full() {
         below: Offset(100),
         at_least_one: false,
         skips_empty: false,
-        room: crate::io::Room::Api,
+        component: crate::io::Component::Api,
     };
     let outcome = world.call(|store, cx| store.read(cx, id, read));
     let Ok(ReadOutcome::Ready(records)) = outcome else {
@@ -46,11 +46,11 @@ fn a_gap_that_compaction_left_is_read_over() {
     }
     world.stop();
     let log = "t-0/00000000000000000000.log";
-    // Batches 2 and 3 are gone: a block of 256 KiB holds the two before them whole.
+    // Batches 2 and 3 are removed. A block of 256 KiB holds all of the two before them.
     let len = batches[0].len();
     world
         .disk
-        .rot(log, |bytes| drop(bytes.drain(2 * len..4 * len)));
+        .corrupt(log, |bytes| drop(bytes.drain(2 * len..4 * len)));
     for index in ["index", "timeindex"] {
         let name = format!("00000000000000000000.{index}");
         world.disk.remove("t-0", &name);
@@ -66,12 +66,12 @@ fn a_gap_that_compaction_left_is_read_over() {
     assert!(world.store.view(id).expect("there").online);
 }
 
-/// What the page cache takes faster than the device is acknowledged at the pace of the device, once there is much of it.
+/// Once much data is unsynced, writes are acknowledged at the pace of the device, not that of the page cache.
 #[test]
 fn what_is_written_counts_as_such_only_while_memory_allows() {
     let mut world = world_with(3, 2);
     let id = world.find("t");
-    let told = |world: &World| {
+    let written_end = |world: &World| {
         let ends = world.reported.iter().filter_map(|event| match event {
             LogEvent::Written(of, end) if *of == id => Some(end.0),
             _ => None,
@@ -83,12 +83,12 @@ fn what_is_written_counts_as_such_only_while_memory_allows() {
         world.put(id, &batch(&values(n, 1), 1000, None));
         world.settle();
     }
-    let most = told(&world);
+    let most = written_end(&world);
     assert!((20..300).contains(&most), "{most}");
     world.disk.hung_root = None;
     world.settle();
     assert_eq!(world.durable(id), 400);
     world.put(id, &batch(&values(400, 1), 1000, None));
     world.settle();
-    assert_eq!(told(&world), 401);
+    assert_eq!(written_end(&world), 401);
 }

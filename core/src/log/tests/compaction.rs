@@ -6,10 +6,10 @@ use bytes::{Buf, Bytes};
 
 use super::transactions::marker;
 use super::world::World;
-use super::{goes_wrong, small, small_log};
+use super::{fails_with, small, small_log};
 use crate::event::{CleanerEvent, Event};
 use crate::ids::{LeaderEpoch, LogId, Offset, ProducerId};
-use crate::io::Room;
+use crate::io::Component;
 use crate::log::{Append, CleanerConfig, LogConfig, LogEvent, Origin, Read, StoreConfig};
 use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
@@ -81,7 +81,8 @@ impl Fixture {
         let records = pairs.iter().map(|(key, is_tombstone)| RecordToWrite {
             timestamp: self.world.now.wall.0,
             key: Some(key.clone().into()),
-            value: (!is_tombstone).then(|| format!("{:40}", self.world.dice.below(999_999)).into()),
+            value: (!is_tombstone)
+                .then(|| format!("{:40}", self.world.draws.below(999_999)).into()),
             headers: Vec::new(),
         });
         let records: Vec<_> = records.collect();
@@ -112,12 +113,12 @@ impl Fixture {
     /// Appends random batches and transactions, and commits them.
     fn write(&mut self, batches: usize) {
         for _ in 0..batches {
-            let dice = &mut self.world.dice;
-            let (producer, commit) = (40 + dice.below(3) as i64, dice.one_in(2));
-            let pairs: Vec<_> = (0..=dice.below(3))
-                .map(|_| (format!("key {}", dice.below(40)), dice.one_in(6)))
+            let draws = &mut self.world.draws;
+            let (producer, commit) = (40 + draws.below(3) as i64, draws.one_in(2));
+            let pairs: Vec<_> = (0..=draws.below(3))
+                .map(|_| (format!("key {}", draws.below(40)), draws.one_in(6)))
                 .collect();
-            match dice.below(5) {
+            match draws.below(5) {
                 0 | 1 => self.put(None, &pairs),
                 2 | 3 => self.put(Some(producer), &pairs),
                 _ => self.end_transaction(producer, commit),
@@ -147,7 +148,7 @@ impl Fixture {
         self.world.store.view(self.id).expect("a log").end
     }
 
-    /// Lets the cleaner's timer fire and runs up to `steps` steps. Returns whether the store has come to rest.
+    /// Lets the cleaner's timer fire and runs up to `steps` steps. Returns whether the store is idle.
     fn clean_for(&mut self, steps: usize) -> bool {
         self.world.sleep(BACKOFF_MS);
         for _ in 0..steps {
@@ -276,7 +277,7 @@ fn count_keyed(records: &[Record]) -> usize {
 fn only_the_latest_committed_value_of_each_key_stays() {
     cleans_transactions(Mutants::NONE);
     for mutant in [Mutant::MapAbortedRecords, Mutant::RemoveMarkerBeforeRecords] {
-        assert!(goes_wrong(mutant, cleans_transactions), "{mutant:?}");
+        assert!(fails_with(mutant, cleans_transactions), "{mutant:?}");
     }
 }
 
@@ -291,7 +292,7 @@ fn cleans_transactions(mutants: Mutants) {
             log.clean();
             log.check();
             log.world.sleep(DELETE_RETENTION_MS);
-            if log.world.dice.one_in(2) {
+            if log.world.draws.one_in(2) {
                 log.restart(true);
                 log.check();
             }
@@ -311,7 +312,7 @@ fn a_crash_after_any_step_of_a_pass_loses_nothing_and_leaves_no_stray_file() {
         Mutant::KeepSegmentsOfInterruptedSwap,
         Mutant::SwapUnsyncedSegment,
     ] {
-        assert!(goes_wrong(mutant, crashes_in_a_merge), "{mutant:?}");
+        assert!(fails_with(mutant, crashes_in_a_merge), "{mutant:?}");
     }
 }
 
@@ -322,12 +323,12 @@ fn crashes_in_a_merge(mutants: Mutants) {
         log.write(35);
         log.config.segment_bytes *= 3;
         log.world.store.configure(log.id, log.config.clone());
-        log.world.dice.0 = steps as u64;
+        log.world.draws.0 = steps as u64;
         let is_complete = log.clean_for(steps / 2);
         // A second crash interrupts the recovery.
         log.world.crash(steps % 4 > 0);
         log.world.call(crate::log::LogStore::start);
-        for _ in 0..log.world.dice.below(120) {
+        for _ in 0..log.world.draws.below(120) {
             log.world.step();
         }
         log.restart(true);
@@ -366,7 +367,7 @@ fn after_a_crash_the_high_watermark_covers_the_records_that_replaced_others() {
         assert!(cleaned > 5, "{cleaned}");
     };
     scenario(Mutants::NONE);
-    assert!(goes_wrong(Mutant::CleanAboveCheckpoint, scenario));
+    assert!(fails_with(Mutant::CleanAboveCheckpoint, scenario));
 }
 
 #[test]
@@ -385,7 +386,7 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
                 below: log.end(),
                 at_least_one: true,
                 skips_empty: true,
-                room: Room::Api,
+                component: Component::Api,
             };
             let started = log.world.call(|store, cx| store.read(cx, id, read));
             started.expect("the log is readable");
@@ -402,7 +403,7 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
             let is_replaced = |log: &Fixture| log.world.disk.tree().remove(&first) != before;
             assert!(!is_replaced(&log));
 
-            log.world.disk.let_late_come();
+            log.world.disk.release_late();
             log.clean();
             assert!(is_replaced(&log));
             let has_records = |event: &LogEvent| matches!(event, LogEvent::ReadDone(_, Ok(records)) if records.next > read.from);
@@ -412,7 +413,7 @@ fn a_swap_waits_for_a_slow_read_of_its_segments() {
         assert!(delayed > 0);
     };
     scenario(Mutants::NONE);
-    assert!(goes_wrong(Mutant::SwapUnderReaders, scenario));
+    assert!(fails_with(Mutant::SwapUnderReaders, scenario));
 }
 
 #[test]
@@ -444,7 +445,7 @@ fn a_read_of_an_earlier_segment_does_not_wait_for_a_swap() {
         below: log.end(),
         at_least_one: true,
         skips_empty: false,
-        room: Room::Api,
+        component: Component::Api,
     };
     let started = log.world.call(|store, cx| store.read(cx, id, read));
     started.expect("the log is readable");
@@ -453,7 +454,7 @@ fn a_read_of_an_earlier_segment_does_not_wait_for_a_swap() {
         log.world.disk.delay_directory_syncs();
         assert!(log.world.step(), "the read waits for the swap");
     }
-    log.world.disk.let_late_come();
+    log.world.disk.release_late();
     log.clean();
     log.check();
 }
@@ -480,15 +481,15 @@ fn a_tombstone_stays_for_its_retention_and_until_every_replica_has_it() {
 
 #[test]
 fn a_full_disk_stops_the_pass_until_there_is_space() {
-    for room in [0, 300, 900] {
+    for free_bytes in [0, 300, 900] {
         let mut log = Fixture::new(0, Mutants::NONE);
         log.write(80);
-        log.world.disk.room = Some(room);
+        log.world.disk.free_bytes = Some(free_bytes);
         log.clean();
-        assert!(log.failure().is_some(), "{room}");
+        assert!(log.failure().is_some(), "{free_bytes}");
         assert!(log.world.store.view(log.id).expect("a log").is_uncleanable);
         let before = log.check().len();
-        log.world.disk.room = None;
+        log.world.disk.free_bytes = None;
         for _ in 0..3 {
             log.world.sleep(60_000);
         }
@@ -510,7 +511,7 @@ fn a_pass_ends_when_a_producer_finds_the_disk_full() {
     );
     log.write(80);
     log.clean();
-    log.world.disk.room = Some(0);
+    log.world.disk.free_bytes = Some(0);
     log.put(None, &[("a".to_owned(), false)]);
     log.world.settle();
     assert!(
@@ -544,10 +545,10 @@ fn a_replica_keeps_gaps_of_any_size_through_a_full_disk_and_a_power_loss() {
             origin: Origin::Leader,
         };
         append.batch.header.base_offset = base;
-        for (room, expected) in [(Some(0), end), (None, base.next())] {
-            log.world.disk.room = None;
+        for (free_bytes, expected) in [(Some(0), end), (None, base.next())] {
+            log.world.disk.free_bytes = None;
             log.world.sleep(60_000);
-            log.world.disk.room = room;
+            log.world.disk.free_bytes = free_bytes;
             let appended = log
                 .world
                 .call(|store, cx| store.append(cx, id, append.clone()));
@@ -569,7 +570,7 @@ fn a_corrupt_batch_stops_the_pass_and_changes_no_segment() {
     let mut log = Fixture::new(0, Mutants::NONE);
     log.write(80);
     let damaged = &log.segments()[1];
-    log.world.disk.rot(damaged, |bytes| bytes[70] ^= 1);
+    log.world.disk.corrupt(damaged, |bytes| bytes[70] ^= 1);
     let before = log.world.disk.tree();
     log.clean();
     let message = log.failure().expect("the pass fails");

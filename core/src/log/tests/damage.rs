@@ -1,4 +1,4 @@
-//! What the store does about damage that it finds while it serves: indexes are rebuilt, logs go offline.
+//! Corruption that the store finds while it serves: indexes are rebuilt, and logs go offline.
 
 use super::world::World;
 use super::{batch, small_log, values};
@@ -27,13 +27,13 @@ fn files(world: &World, suffix: &str) -> Vec<String> {
 
 /// Every lookup by time is right: record `n` has the timestamp `1000 + n`, rounded down to its batch of two.
 fn assert_lookups(world: &mut World, id: LogId) {
-    let mut ask = |target| world.look_up(id, target);
+    let mut look_up = |target| world.look_up(id, target);
     for n in 0..RECORDS as i64 / 2 {
-        let found = ask(TimestampTarget::AtLeast(999 + 2 * n));
+        let found = look_up(TimestampTarget::AtLeast(999 + 2 * n));
         assert_eq!(found, Some((1000 + 2 * n, 2 * n)));
     }
-    assert_eq!(ask(TimestampTarget::AtLeast(1099)), None);
-    assert_eq!(ask(TimestampTarget::Max), Some((1098, 98)));
+    assert_eq!(look_up(TimestampTarget::AtLeast(1099)), None);
+    assert_eq!(look_up(TimestampTarget::Max), Some((1098, 98)));
 }
 
 #[test]
@@ -51,12 +51,12 @@ fn missing_and_wrong_indexes_are_rebuilt_on_disk() {
         for (n, index) in indexes.iter().enumerate() {
             match n % 6 {
                 0 => world.disk.remove("t-0", index.trim_start_matches("t-0/")),
-                1 => world.disk.rot(index, |bytes| bytes.push(7)),
+                1 => world.disk.corrupt(index, |bytes| bytes.push(7)),
                 2 => world
                     .disk
-                    .rot(index, |bytes| bytes.iter_mut().for_each(|b| *b = 0xff)),
-                3 => world.disk.rot(index, |bytes| *bytes = vec![0xa5; 240]),
-                4 => world.disk.rot(index, Vec::clear),
+                    .corrupt(index, |bytes| bytes.iter_mut().for_each(|b| *b = 0xff)),
+                3 => world.disk.corrupt(index, |bytes| *bytes = vec![0xa5; 240]),
+                4 => world.disk.corrupt(index, Vec::clear),
                 _ => {}
             }
         }
@@ -77,7 +77,7 @@ fn missing_and_wrong_indexes_are_rebuilt_on_disk() {
         let tree = world.disk.tree();
         let rolled = indexes.len() - 2;
         for index in &indexes[..rolled] {
-            // An offset index that was cut to nothing is poor, not wrong.
+            // An empty offset index is slow, but not wrong.
             if !(tree[index].is_empty() && index.ends_with(".index")) {
                 assert_eq!(tree[index], sound[index], "{index}");
             }
@@ -96,7 +96,7 @@ fn an_index_that_leads_astray_is_rebuilt() {
         let sound = world.disk.tree();
         let index = files(&world, ".index").swap_remove(0);
         assert!(sound[&index].len() >= 16, "{} bytes", sound[&index].len());
-        world.disk.rot(&index, |bytes| match seed % 2 {
+        world.disk.corrupt(&index, |bytes| match seed % 2 {
             // Positions in the middle of batches.
             0 => bytes
                 .chunks_mut(8)
@@ -124,12 +124,12 @@ fn an_index_that_leads_astray_is_rebuilt() {
 }
 
 #[test]
-fn rot_in_an_old_segment_is_seen_before_it_is_served_and_takes_the_log_offline() {
+fn corruption_in_an_old_segment_is_not_served_and_takes_the_log_offline() {
     let mut world = world_with(3, RECORDS);
     world.stop();
     world
         .disk
-        .rot("t-0/00000000000000000000.log", |bytes| bytes[70] ^= 1);
+        .corrupt("t-0/00000000000000000000.log", |bytes| bytes[70] ^= 1);
     world.start();
     let id = world.find("t");
     assert!(world.read(id, 99).is_ok());
@@ -148,10 +148,9 @@ fn rot_in_an_old_segment_is_seen_before_it_is_served_and_takes_the_log_offline()
     }
     assert!(world.marked(Mark::RotDetected));
     assert!(
-        world
-            .reported
-            .iter()
-            .any(|told| matches!(told, LogEvent::Offline(of, why) if *of == id && why == message))
+        world.reported.iter().any(
+            |event| matches!(event, LogEvent::Offline(of, why) if *of == id && why == message)
+        )
     );
     assert!(matches!(world.read(id, 99), Err(ReadError::Offline(_))));
     // Nothing says that such a directory was stopped cleanly, and the next start serves what can be served.
@@ -176,7 +175,7 @@ fn a_segment_that_lost_its_end_or_its_file_takes_the_log_offline() {
         } else {
             world
                 .disk
-                .rot(&format!("t-0/{file}"), |bytes| bytes.truncate(100));
+                .corrupt(&format!("t-0/{file}"), |bytes| bytes.truncate(100));
         }
         let error = world.read(id, 2).expect_err("damaged");
         assert!(
@@ -209,12 +208,12 @@ fn a_read_that_fails_takes_its_log_offline_and_no_other() {
 }
 
 #[test]
-fn a_rebuild_is_given_up_at_a_stop_and_when_the_log_is_deleted() {
+fn a_stop_or_a_deletion_cancels_a_rebuild() {
     for seed in 0..40 {
         let mut world = world_with(seed, RECORDS);
         world.stop();
         for index in files(&world, "index") {
-            world.disk.rot(&index, |bytes| *bytes = vec![0xa5; 240]);
+            world.disk.corrupt(&index, |bytes| *bytes = vec![0xa5; 240]);
         }
         world.start();
         let id = world.find("t");
@@ -225,7 +224,7 @@ fn a_rebuild_is_given_up_at_a_stop_and_when_the_log_is_deleted() {
                 below: crate::ids::Offset(RECORDS as i64),
                 at_least_one: true,
                 skips_empty: false,
-                room: crate::io::Room::Api,
+                component: crate::io::Component::Api,
             };
             let _ = world.call(|store, cx| store.read(cx, id, read));
         }
@@ -246,11 +245,11 @@ fn a_rebuild_is_given_up_at_a_stop_and_when_the_log_is_deleted() {
     }
 }
 
-/// What was synced of a log is known after it went offline, too, when the frontier files that said so are gone.
+/// The synced offset of an offline log is still known after the frontier files that proved it are deleted.
 #[test]
 fn damage_that_is_found_while_it_serves_is_no_torn_tail_later() {
     goes_offline_and_rotates(Mutants::NONE);
-    assert!(super::goes_wrong(
+    assert!(super::fails_with(
         Mutant::ForgetSyncedWhenOffline,
         goes_offline_and_rotates
     ));
@@ -278,7 +277,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
         // The last batch before the roll: no checkpoint may have it yet.
         let sealed = files(&world, ".log").into_iter().rev().nth(1);
         let sealed = sealed.expect("a sealed segment");
-        world.disk.rot(&sealed, |bytes| {
+        world.disk.corrupt(&sealed, |bytes| {
             let last = bytes.len() - 1;
             bytes[last] ^= 1;
         });
@@ -298,7 +297,7 @@ fn goes_offline_and_rotates(mutants: Mutants) {
             world.events.clear();
             world.start();
             let id = world.find("t");
-            // The damage lies below where recovery begins, or it is found there: nothing is cut for it.
+            // The corruption is below the start of recovery, or recovery detects it. Either way nothing is truncated.
             let end = world.store.view(id).expect("there").end;
             assert!(offline(&world, id) || end == before, "seed {seed}");
             assert!(!world.marked(Mark::TornTailCut), "seed {seed}");
@@ -306,17 +305,17 @@ fn goes_offline_and_rotates(mutants: Mutants) {
     }
 }
 
-/// A frontier file that is retired while a checkpoint is being written may prove more than that checkpoint says: it goes with the next.
+/// A frontier file that is retired during a checkpoint may prove more than that checkpoint, so it is deleted only after the next one.
 #[test]
 fn a_frontier_file_stays_until_a_checkpoint_says_as_much() {
-    rots_while_files_come_and_go(Mutants::NONE);
-    assert!(super::goes_wrong(
+    corrupts_while_frontier_files_rotate(Mutants::NONE);
+    assert!(super::fails_with(
         Mutant::RetireFrontierTooSoon,
-        rots_while_files_come_and_go
+        corrupts_while_frontier_files_rotate
     ));
 }
 
-fn rots_while_files_come_and_go(mutants: Mutants) {
+fn corrupts_while_frontier_files_rotate(mutants: Mutants) {
     let mut rotted = 0;
     for seed in 0..400 {
         let config = StoreConfig {
@@ -334,17 +333,17 @@ fn rots_while_files_come_and_go(mutants: Mutants) {
         // Where each batch of the quiet log begins, and how much of it was durable after which round.
         let (mut begins, mut size) = (Vec::new(), 0);
         let mut rounds: Vec<(Lsn, i64)> = Vec::new();
-        for n in 0..100 + world.dice.below(100) {
-            if world.dice.one_in(3) {
+        for n in 0..100 + world.draws.below(100) {
+            if world.draws.one_in(3) {
                 world.put(busy, &one(n));
             }
-            if world.dice.one_in(25) && begins.len() < 15 {
+            if world.draws.one_in(25) && begins.len() < 15 {
                 let sent = one(0);
                 begins.push(size);
                 size += sent.len();
                 world.put(quiet, &sent);
             }
-            if world.dice.one_in(20) {
+            if world.draws.one_in(20) {
                 let kind = CheckpointKind::RecoveryPoints;
                 world.call(|store, cx| {
                     store.dirs[0].write_checkpoint(cx, &mut store.io, &mut store.logs, kind, None)
@@ -362,7 +361,7 @@ fn rots_while_files_come_and_go(mutants: Mutants) {
         let Some(last) = (proven as usize).checked_sub(1) else {
             continue;
         };
-        world.disk.rot("u-0/00000000000000000000.log", |bytes| {
+        world.disk.corrupt("u-0/00000000000000000000.log", |bytes| {
             bytes[begins[last] + 70] ^= 1;
         });
         world.start();

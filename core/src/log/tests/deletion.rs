@@ -6,8 +6,8 @@ use super::*;
 fn records_are_deleted_up_to_an_offset_and_stay_deleted() {
     let mut world = world_with(5, 100);
     let id = world.find("t");
-    let refused = world.call(|store, cx| store.delete_records(cx, id, Offset(51)));
-    assert!(refused.is_err(), "above the high watermark");
+    let rejected = world.call(|store, cx| store.delete_records(cx, id, Offset(51)));
+    assert!(rejected.is_err(), "above the high watermark");
     world.store.note_high_watermark(id, Offset(100));
     world
         .call(|store, cx| store.delete_records(cx, id, Offset(51)))
@@ -103,18 +103,18 @@ fn a_deleted_topic_goes_and_its_name_can_be_used_again() {
     );
 }
 
-/// What the checkpoints say of a deleted log must never be held against the next one of its name.
+/// The checkpointed offsets of a deleted log must never apply to a later log with its name.
 #[test]
 fn a_crash_in_the_creation_of_a_log_leaves_it_nothing_of_an_earlier_one_of_its_name() {
     deletes_and_creates(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::MakeBeforeNamesakeIsForgotten,
         deletes_and_creates
     ));
 }
 
 fn deletes_and_creates(mutants: Mutants) {
-    let (mut cut_short, mut made) = (0, 0);
+    let (mut interrupted, mut made) = (0, 0);
     for (seed, steps) in (0..6).flat_map(|seed| (0..60).map(move |steps| (seed, steps))) {
         let mut world = world_with(seed, 20);
         world.mutants = mutants;
@@ -129,7 +129,7 @@ fn deletes_and_creates(mutants: Mutants) {
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.reported.contains(&LogEvent::Opened(again)));
+        interrupted += usize::from(!world.reported.contains(&LogEvent::Opened(again)));
         world.crash(seed % 2 == 0);
         world.start();
         if let Some(old) = world.store.find(topic_id("t"), PartitionIndex(0)) {
@@ -153,7 +153,7 @@ fn deletes_and_creates(mutants: Mutants) {
         let id = world.find("another id");
         assert_eq!(world.values(id), values(0, 2), "seed {seed}, {steps}");
     }
-    assert!(cut_short > 50 && made > 50, "{cut_short} {made}");
+    assert!(interrupted > 50 && made > 50, "{interrupted} {made}");
 }
 
 /// A log that waits for the checkpoints to forget its namesake may be deleted, and does not keep a stop waiting.
@@ -190,20 +190,20 @@ fn a_log_may_be_deleted_at_any_moment() {
         world.start();
         let other = world.create("o", small_log());
         let id = world.begin_create("t", small_log());
-        for n in 0..world.dice.below(120) {
+        for n in 0..world.draws.below(120) {
             let _ = world.append(id, &batch(&long_values(n * 2, 2), 5, None));
             let _ = world.append(other, &batch(&long_values(n * 2, 2), 5, None));
-            for _ in 0..world.dice.below(6) {
+            for _ in 0..world.draws.below(6) {
                 world.step();
             }
-            if world.dice.one_in(20) && world.store.view(id).is_some_and(|v| v.online) {
+            if world.draws.one_in(20) && world.store.view(id).is_some_and(|v| v.online) {
                 let read = crate::log::Read {
                     from: Offset(0),
                     max_bytes: 100,
                     below: Offset(1000),
                     at_least_one: true,
                     skips_empty: false,
-                    room: crate::io::Room::Api,
+                    component: crate::io::Component::Api,
                 };
                 let _ = world.call(|store, cx| store.read(cx, id, read));
             }

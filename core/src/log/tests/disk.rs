@@ -1,5 +1,5 @@
-//! A small disk for the tests of the store: operations complete in any order that the contract allows, and a power cut keeps of what
-//! was not synced what it likes, whole, torn by sectors, or not at all.
+//! A small disk for the tests of the store. Operations complete in any order that the contract allows, and a power loss keeps, tears by
+//! sectors, or drops each unsynced write.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ const SECTOR: usize = 512;
 
 /// A stream of choices from a seed.
 #[derive(Clone, Debug)]
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Draws(pub(super) u64);
 
-impl Dice {
+impl Draws {
     /// A number below `bound`.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         self.0 = self
@@ -94,7 +94,7 @@ fn apply_entries(entries: &mut BTreeMap<String, Node>, change: &[(String, Option
 struct Issued {
     token: Token,
     op: DiskOp,
-    /// What a sync covers: how many changes of each file, or of the directory, there were when it was issued.
+    /// For a sync: the number of changes of each file, or of the directory, when it was issued.
     covers: Vec<(u64, usize)>,
 }
 
@@ -108,7 +108,7 @@ pub(super) struct Disk {
     queue: Vec<Issued>,
     next: u64,
     /// Bytes that may still be written; `None`: without limit.
-    pub(super) room: Option<usize>,
+    pub(super) free_bytes: Option<usize>,
     allocated: BTreeMap<u64, usize>,
     /// When the files of these names were last written.
     pub(super) modified: BTreeMap<String, crate::time::WallMs>,
@@ -126,7 +126,7 @@ pub(super) struct Disk {
     pub(super) hung_root: Option<DirId>,
     /// Files of this directory do not open.
     pub(super) hung_dir: Option<DirId>,
-    /// What is answered later than what was issued behind it.
+    /// Operations that are held back, so that later ones complete first.
     late: Vec<Issued>,
     pub(super) syncs: usize,
 }
@@ -204,8 +204,8 @@ impl Disk {
         }
     }
 
-    /// Changes a file in place, durably: rot.
-    pub(super) fn rot(&mut self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    /// Changes a file in place, durably.
+    pub(super) fn corrupt(&mut self, path: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         let mut at = 0;
         for part in dir.split('/').filter(|part| !part.is_empty()) {
@@ -281,14 +281,14 @@ impl Disk {
         !self.late.is_empty()
     }
 
-    /// Holds back the queued directory syncs until `let_late_come`.
+    /// Holds back the queued directory syncs until `release_late`.
     pub(super) fn delay_directory_syncs(&mut self) {
         let is_sync = |issued: &mut Issued| matches!(issued.op, DiskOp::SyncDir { .. });
         self.late.extend(self.queue.extract_if(.., is_sync));
     }
 
-    /// What was late is the next of its directory.
-    pub(super) fn let_late_come(&mut self) {
+    /// Moves the operations that were held back to the front of the queue.
+    pub(super) fn release_late(&mut self) {
         self.queue.splice(0..0, self.late.drain(..));
     }
 
@@ -303,7 +303,7 @@ impl Disk {
     /// Completes one operation that may complete now.
     pub(super) fn complete(
         &mut self,
-        dice: &mut Dice,
+        draws: &mut Draws,
     ) -> Option<(Token, Result<DiskDone, DiskError>)> {
         let hangs = |op: &DiskOp| match op {
             DiskOp::Sync { root, .. } => self.hung_root == Some(*root),
@@ -322,7 +322,7 @@ impl Disk {
         let fails = |at: &usize| self.fails(&self.queue[*at].op);
         let sound: Vec<usize> = ready.iter().copied().filter(|at| !fails(at)).collect();
         let ready = if sound.is_empty() { ready } else { sound };
-        let at = *ready.get(dice.below(ready.len()))?;
+        let at = *ready.get(draws.below(ready.len()))?;
         let issued = self.queue.remove(at);
         let result = self.execute(&issued);
         Some((issued.token, result))
@@ -409,7 +409,7 @@ impl Disk {
                 if self.dirs[&dir].now.contains_key(name.as_str()) {
                     return Err(DiskError::Exists);
                 }
-                if self.room == Some(0) {
+                if self.free_bytes == Some(0) {
                     return Err(DiskError::Full);
                 }
                 let inode = self.fresh();
@@ -461,8 +461,8 @@ impl Disk {
                 {
                     return Err(DiskError::Failed);
                 }
-                if let (Some(room), Node::File(inode)) = (&mut self.room, node) {
-                    *room += self.allocated.remove(&inode).unwrap_or(0);
+                if let (Some(free), Node::File(inode)) = (&mut self.free_bytes, node) {
+                    *free += self.allocated.remove(&inode).unwrap_or(0);
                 }
                 self.entry(dir, vec![(name, None)]);
                 Ok(DiskDone::Done)
@@ -476,12 +476,12 @@ impl Disk {
             DiskOp::Write { file, at, data } => {
                 let inode = self.open_files[file];
                 let data = data.to_bytes();
-                if let Some(room) = &mut self.room {
-                    if *room < data.len() {
-                        *room = 0;
+                if let Some(free) = &mut self.free_bytes {
+                    if *free < data.len() {
+                        *free = 0;
                         return Err(DiskError::Full);
                     }
-                    *room -= data.len();
+                    *free -= data.len();
                 }
                 self.change(inode, Change::Write(*at as usize, data));
                 Ok(DiskDone::Written)
@@ -501,11 +501,11 @@ impl Disk {
             DiskOp::SetModified { .. } => Ok(DiskDone::Done),
             DiskOp::Allocate { file, len } => {
                 let inode = self.open_files[file];
-                if let Some(room) = &mut self.room {
-                    if *room < *len as usize {
+                if let Some(free) = &mut self.free_bytes {
+                    if *free < *len as usize {
                         return Err(DiskError::Full);
                     }
-                    *room -= *len as usize;
+                    *free -= *len as usize;
                 }
                 self.allocated.insert(inode, *len as usize);
                 Ok(DiskDone::Done)
@@ -513,7 +513,7 @@ impl Disk {
             DiskOp::Sync { .. } => {
                 self.syncs += 1;
                 if std::mem::take(&mut self.fail_sync) {
-                    // As with Linux: what it did not write passes for written from now on.
+                    // As on Linux, the pages that the sync failed to write count as clean from now on.
                     for (inode, count) in &issued.covers {
                         let file = self.files.get_mut(inode).expect("there");
                         for change in &mut file.changes[file.synced..*count] {
@@ -547,10 +547,10 @@ impl Disk {
         self.dirs.get_mut(&dir).expect("there").change(change);
     }
 
-    /// The process ends; with `power`, so does the page cache. What was under way may have happened or not.
-    pub(super) fn crash(&mut self, dice: &mut Dice, power: bool, root: DirId) {
-        while !self.queue.is_empty() && !dice.one_in(3) {
-            self.complete(dice);
+    /// Ends the process; with `power`, the page cache is lost too. Operations in flight may or may not take effect.
+    pub(super) fn crash(&mut self, draws: &mut Draws, power: bool, root: DirId) {
+        while !self.queue.is_empty() && !draws.one_in(3) {
+            self.complete(draws);
         }
         self.queue.clear();
         self.late.clear();
@@ -563,12 +563,12 @@ impl Disk {
         for file in self.files.values_mut() {
             let mut bytes = std::mem::take(&mut file.durable);
             for (at, change) in std::mem::take(&mut file.changes).iter().enumerate() {
-                if at < file.synced || dice.one_in(2) {
+                if at < file.synced || draws.one_in(2) {
                     apply(&mut bytes, change);
-                } else if let (Change::Write(from, data), true) = (change, dice.one_in(2)) {
+                } else if let (Change::Write(from, data), true) = (change, draws.one_in(2)) {
                     // Torn: some sectors arrive, in no order.
                     for (n, sector) in data.chunks(SECTOR).enumerate() {
-                        if dice.one_in(2) {
+                        if draws.one_in(2) {
                             let torn = Bytes::copy_from_slice(sector);
                             apply(&mut bytes, &Change::Write(from + n * SECTOR, torn));
                         }
@@ -584,7 +584,7 @@ impl Disk {
         for dir in self.dirs.values_mut() {
             let mut entries = std::mem::take(&mut dir.durable);
             for (at, change) in std::mem::take(&mut dir.changes).iter().enumerate() {
-                if at < dir.synced || dice.one_in(2) {
+                if at < dir.synced || draws.one_in(2) {
                     apply_entries(&mut entries, change);
                 }
             }

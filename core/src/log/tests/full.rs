@@ -1,7 +1,7 @@
-//! A full disk: clients are refused, reads and the metadata log go on, and nothing is wrong once there is room.
+//! A full disk: appends of clients are rejected, reads and the metadata log continue, and the store recovers once there is space.
 
 use super::world::{World, batch};
-use super::{goes_wrong, small, small_log, values, world_with};
+use super::{fails_with, small, small_log, values, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::log::disk::Timer;
 use crate::log::disk::{LogPlan, Purpose};
@@ -15,7 +15,7 @@ use crate::work::{TimestampTarget, ValidBatch};
 const RESERVE: &str = "trialog-reserve";
 
 /// An append of the node itself.
-fn append_own(world: &mut World, id: LogId, nth: usize) -> Result<Appended, AppendError> {
+fn append_internal(world: &mut World, id: LogId, nth: usize) -> Result<Appended, AppendError> {
     let append = Append {
         batch: ValidBatch::trusted(&batch(&values(nth, 1), 5, None)).expect("whole"),
         epoch: LeaderEpoch(0),
@@ -25,8 +25,8 @@ fn append_own(world: &mut World, id: LogId, nth: usize) -> Result<Appended, Appe
 }
 
 /// Appends until the disk is full; the log's end then.
-fn fill(world: &mut World, id: LogId, from: usize, room: usize) -> usize {
-    world.disk.room = Some(room);
+fn fill(world: &mut World, id: LogId, from: usize, free_bytes: usize) -> usize {
+    world.disk.free_bytes = Some(free_bytes);
     let mut taken = from;
     for n in (from..from + 200).step_by(2) {
         match world.append(id, &batch(&values(n, 2), 5, None)) {
@@ -43,7 +43,7 @@ fn fill(world: &mut World, id: LogId, from: usize, room: usize) -> usize {
     let lost = world
         .reported
         .iter()
-        .any(|told| matches!(told, LogEvent::AppendsLost(of, ..) if *of == id));
+        .any(|event| matches!(event, LogEvent::AppendsLost(of, ..) if *of == id));
     let end = world.store.view(id).expect("there").end.0 as usize;
     assert!(world.marked(Mark::DiskFull));
     assert!(end >= from && lost == (end < taken), "{lost} {end} {taken}");
@@ -51,7 +51,7 @@ fn fill(world: &mut World, id: LogId, from: usize, room: usize) -> usize {
 }
 
 #[test]
-fn a_full_disk_refuses_appends_and_reads_go_on() {
+fn a_full_disk_rejects_appends_and_serves_reads() {
     for seed in 0..30 {
         let mut world = world_with(seed, 40);
         let id = world.find("t");
@@ -59,10 +59,10 @@ fn a_full_disk_refuses_appends_and_reads_go_on() {
         let end = fill(&mut world, id, 40, 1500);
         assert!(world.marked(Mark::DiskFull));
         assert_eq!(world.values(id), values(0, end));
-        // Nothing is even tried before there is room for the reserve.
+        // No write is attempted until there is space for the reserve.
         let tried = world.append(id, &batch(&values(end, 2), 5, None));
         assert!(matches!(tried, Err(AppendError::Full(_))), "{tried:?}");
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         assert!(world.disk.tree().contains_key(RESERVE));
         world
@@ -75,24 +75,24 @@ fn a_full_disk_refuses_appends_and_reads_go_on() {
     }
 }
 
-/// An append that found no room is not known any more: its retry is appended, and not taken for a duplicate.
+/// An append that failed on a full disk is forgotten: its retry is appended, and not taken for a duplicate.
 #[test]
-fn what_a_full_disk_refused_is_no_duplicate_later() {
-    retry_when_there_is_room(Mutants::NONE);
-    assert!(goes_wrong(
+fn the_retry_of_an_append_to_a_full_disk_is_no_duplicate() {
+    retry_when_there_is_space(Mutants::NONE);
+    assert!(fails_with(
         Mutant::KeepRefusedSequence,
-        retry_when_there_is_room
+        retry_when_there_is_space
     ));
 }
 
-fn retry_when_there_is_room(mutants: Mutants) {
+fn retry_when_there_is_space(mutants: Mutants) {
     let mut retried = 0;
     for seed in 0..30 {
         let mut world = world_with(seed, 40);
         world.mutants = mutants;
         let id = world.find("t");
         let sent = |n: usize| batch(&values(n, 2), 5, Some((9, 0, n as i32 - 40)));
-        world.disk.room = Some(1500);
+        world.disk.free_bytes = Some(1500);
         let mut taken = 40;
         while world.append(id, &sent(taken)).is_ok() {
             taken += 2;
@@ -100,7 +100,7 @@ fn retry_when_there_is_room(mutants: Mutants) {
         }
         world.settle();
         let end = world.store.view(id).expect("there").end.0 as usize;
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         for n in (end..taken).step_by(2) {
             let again = world.append(id, &sent(n)).expect("room again");
@@ -114,14 +114,14 @@ fn retry_when_there_is_room(mutants: Mutants) {
 }
 
 #[test]
-fn the_metadata_log_goes_on_out_of_the_reserve() {
+fn the_metadata_log_continues_in_the_reserve() {
     for seed in 0..20 {
         let mut world = world_with(seed, 40);
         let (id, metadata) = (world.find("t"), world.find_metadata());
         let end = fill(&mut world, id, 40, 700);
-        // Room for the node's own records comes back with the reserve, which has gone.
+        // Releasing the reserve frees space for the node's own records.
         for nth in 0..20 {
-            append_own(&mut world, metadata, nth).expect("taken");
+            append_internal(&mut world, metadata, nth).expect("taken");
         }
         world.settle();
         assert_eq!(world.durable(metadata), 20, "seed {seed}");
@@ -136,7 +136,7 @@ fn the_metadata_log_goes_on_out_of_the_reserve() {
 }
 
 #[test]
-fn without_a_reserve_the_metadata_log_waits_for_room() {
+fn without_a_reserve_the_metadata_log_waits_for_space() {
     for seed in 0..20 {
         let mut world = World::new(
             seed,
@@ -147,9 +147,9 @@ fn without_a_reserve_the_metadata_log_waits_for_room() {
         );
         world.start();
         let metadata = world.find_metadata();
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         for nth in 0..10 {
-            append_own(&mut world, metadata, nth).expect("taken");
+            append_internal(&mut world, metadata, nth).expect("taken");
         }
         let created = world.begin_create("t", small_log());
         world.settle();
@@ -160,7 +160,7 @@ fn without_a_reserve_the_metadata_log_waits_for_room() {
                 .iter()
                 .any(|n| matches!(n, LogEvent::AppendsLost(..)))
         );
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         assert_eq!(world.durable(metadata), 10, "seed {seed}");
         assert!(world.reported.contains(&LogEvent::Opened(created)));
@@ -178,14 +178,14 @@ fn a_full_disk_can_be_stopped_and_started() {
             world.crash(true);
         } else {
             world.stop();
-            // The reserve had room for what a stop writes.
+            // The reserve had space for the files of a shutdown.
             assert!(world.disk.tree().contains_key(".kafka_cleanshutdown"));
             assert!(!world.disk.tree().contains_key(RESERVE));
         }
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         world.call(LogStore::start);
         world.settle();
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         assert!(world.reported.contains(&LogEvent::AllOpened), "seed {seed}");
         let id = world.find("t");
@@ -199,12 +199,12 @@ fn a_full_disk_can_be_stopped_and_started() {
 }
 
 #[test]
-fn logs_may_be_deleted_and_the_node_stopped_while_plans_wait_for_room() {
+fn logs_may_be_deleted_and_the_node_stopped_while_plans_wait_for_space() {
     for seed in 0..40 {
         let mut world = world_with(seed, 40);
         let id = world.find("t");
         fill(&mut world, id, 40, 900);
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         let other = world.begin_create("o", small_log());
         for _ in 0..seed {
             world.step();
@@ -214,7 +214,7 @@ fn logs_may_be_deleted_and_the_node_stopped_while_plans_wait_for_room() {
             world.call(|store, cx| store.delete(cx, id));
         }
         if seed % 4 == 0 {
-            world.disk.room = None;
+            world.disk.free_bytes = None;
             world.sleep(1001);
         }
         world.call(|store, cx| store.shutdown(cx, 5));
@@ -250,15 +250,15 @@ fn append_one(world: &mut World, id: LogId, nth: usize) -> Result<Appended, Appe
 }
 
 #[test]
-fn a_segment_whose_file_found_no_room_takes_batches_later() {
+fn a_segment_whose_creation_hit_a_full_disk_takes_batches_later() {
     for seed in 0..20 {
         let reserve = if seed % 2 == 0 { 0 } else { 1 << 20 };
         let (mut world, id) = world_that_rolls(seed, reserve, LogConfig::default());
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         append_one(&mut world, id, 1).expect("taken, and lost");
         world.settle();
         assert_eq!(world.store.view(id).expect("there").end, Offset(1));
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         append_one(&mut world, id, 1).expect("room again");
         world.settle();
@@ -272,17 +272,17 @@ fn a_segment_whose_file_found_no_room_takes_batches_later() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_segment_that_finds_no_room() {
+fn a_stop_does_not_wait_for_space_for_a_segment() {
     for seed in 0..20 {
         let (mut world, id) = world_that_rolls(seed, 0, LogConfig::default());
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         append_one(&mut world, id, 1).expect("taken, and lost");
         if seed % 2 == 0 {
             world.settle();
         }
         world.stop();
         assert!(!world.disk.tree().contains_key(".kafka_cleanshutdown"));
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.start();
         let id = world.find("t");
         assert_eq!(world.values(id), values(0, 1), "seed {seed}");
@@ -300,14 +300,14 @@ fn retention_keeps_a_segment_until_the_next_is_there() {
             ..LogConfig::default()
         };
         let (mut world, id) = world_that_rolls(seed, 4000, config);
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         append_one(&mut world, id, 1).expect("taken, and lost");
         world.settle();
-        // What a roll has to write has room, and then nothing has.
-        world.disk.room = Some(0);
+        // The roll's writes fit, and then the disk is full.
+        world.disk.free_bytes = Some(0);
         world.sleep(world.config.retention_check_interval_ms + 1);
         world.crash(seed % 2 == 0);
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
         assert!(view.online, "seed {seed}: {:?}", view.offline);
@@ -319,10 +319,10 @@ fn retention_keeps_a_segment_until_the_next_is_there() {
 fn a_roll_that_is_taken_back_leaves_no_producer_snapshot() {
     for seed in 0..20 {
         let (mut world, id) = world_that_rolls(seed, 4000, LogConfig::default());
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         append_one(&mut world, id, 1).expect("taken, and lost");
         append_one(&mut world, id, 2).expect("taken, and lost");
-        // The reserve has room for what the rolls had to write.
+        // The reserve has space for the writes of the rolls.
         world.settle();
         assert_eq!(world.store.view(id).expect("there").end, Offset(1));
         let tree = world.disk.tree();
@@ -331,11 +331,11 @@ fn a_roll_that_is_taken_back_leaves_no_producer_snapshot() {
     }
 }
 
-/// The segment that a full disk took back does not come back between the records that are promised in its place.
+/// A segment that a full disk rolled back does not reappear among the acknowledged records that replace it.
 #[test]
 fn a_segment_that_was_taken_back_stays_away() {
     takes_a_segment_back(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::KeepRolledBackSegment,
         takes_a_segment_back
     ));
@@ -358,14 +358,14 @@ fn takes_a_segment_back(mutants: Mutants) {
         let id = world.create("t", config);
         append_one(&mut world, id, 0).expect("appended");
         world.settle();
-        world.disk.room = Some(40);
+        world.disk.free_bytes = Some(40);
         append_one(&mut world, id, 1).expect("taken, and lost");
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
         world.append(id, &rolls).expect("taken, and lost");
         taken_back += usize::from(world.store.view(id).expect("there").segments == 2);
         world.settle();
         assert_eq!(world.store.view(id).expect("there").end, Offset(1));
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         for nth in [1, 2] {
             append_one(&mut world, id, nth).expect("room again");
@@ -390,10 +390,10 @@ fn a_log_that_retention_rolls_on_a_full_disk_takes_batches_later() {
             ..LogConfig::default()
         };
         let (mut world, id) = world_that_rolls(seed, 0, config);
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         world.sleep(world.config.retention_check_interval_ms + 1);
         assert!(world.marked(Mark::SegmentRolled) && world.marked(Mark::DiskFull));
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         append_one(&mut world, id, 1).expect("room again");
         world.settle();
@@ -402,7 +402,7 @@ fn a_log_that_retention_rolls_on_a_full_disk_takes_batches_later() {
 }
 
 #[test]
-fn no_marker_says_that_the_leader_epochs_are_whole_when_they_found_no_room() {
+fn no_clean_marker_without_space_for_the_leader_epochs() {
     for (seed, steps) in (0..4).flat_map(|seed| (0..20).map(move |steps| (seed, steps))) {
         let config = StoreConfig {
             reserve_bytes: 0,
@@ -415,7 +415,7 @@ fn no_marker_says_that_the_leader_epochs_are_whole_when_they_found_no_room() {
         append_one(&mut world, id, 0).expect("appended");
         world.settle();
         let sent = batch(&values(1, 1), 1_000_000, None);
-        world.disk.room = Some(sent.len());
+        world.disk.free_bytes = Some(sent.len());
         let append = Append {
             batch: ValidBatch::trusted(&sent).expect("whole"),
             epoch: LeaderEpoch(1),
@@ -428,8 +428,8 @@ fn no_marker_says_that_the_leader_epochs_are_whole_when_they_found_no_room() {
         for _ in 0..steps {
             world.step();
         }
-        // Somebody frees some room while the stop is under way.
-        world.disk.room = None;
+        // Space is freed during the shutdown.
+        world.disk.free_bytes = None;
         world.stop();
         let tree = world.disk.tree();
         world.start();
@@ -444,15 +444,15 @@ fn no_marker_says_that_the_leader_epochs_are_whole_when_they_found_no_room() {
     }
 }
 
-/// However often a disk was full, nobody looks for room once there is some.
+/// However often the disk was full, the store stops probing for space once there is some.
 #[test]
-fn nobody_looks_for_room_that_is_there() {
+fn probing_stops_when_there_is_space() {
     let mut world = world_with(3, 40);
     let id = world.find("t");
     let mut end = 40;
     for _ in 0..4 {
         end = fill(&mut world, id, end, 700);
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         assert!(world.disk.tree().contains_key(RESERVE));
         let looks = |timer: &Timer| matches!(timer, Timer::DiskSpace(_));
@@ -464,7 +464,7 @@ fn nobody_looks_for_room_that_is_there() {
 
 /// The next start would believe a checkpoint that is older than the logs.
 #[test]
-fn no_marker_stands_over_a_checkpoint_that_found_no_room() {
+fn no_clean_marker_without_space_for_a_checkpoint() {
     let mut unmarked = 0;
     for (seed, steps) in (0..4).flat_map(|seed| (0..20).map(move |steps| (seed, steps))) {
         let (mut world, _) = world_that_rolls(seed, 0, LogConfig::default());
@@ -472,12 +472,12 @@ fn no_marker_stands_over_a_checkpoint_that_found_no_room() {
         while !world.store.dirs[0].checkpoints.is_busy() {
             assert!(world.step(), "nothing is checkpointed");
         }
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         for _ in 0..steps {
             world.step();
         }
-        // Somebody frees some room while the stop is under way.
-        world.disk.room = None;
+        // Space is freed during the shutdown.
+        world.disk.free_bytes = None;
         world.stop();
         let tree = world.disk.tree();
         if !tree.contains_key(".kafka_cleanshutdown") {
@@ -498,15 +498,15 @@ fn no_marker_stands_over_a_checkpoint_that_found_no_room() {
 
 /// The next start would believe the indexes that the stop before left of a segment, and find nothing that came later.
 #[test]
-fn no_marker_stands_over_indexes_that_found_no_room() {
-    stops_without_room_for_indexes(Mutants::NONE);
-    assert!(goes_wrong(
+fn no_clean_marker_without_space_for_the_indexes() {
+    stops_without_space_for_indexes(Mutants::NONE);
+    assert!(fails_with(
         Mutant::MarkCleanWithoutEpochs,
-        stops_without_room_for_indexes
+        stops_without_space_for_indexes
     ));
 }
 
-fn stops_without_room_for_indexes(mutants: Mutants) {
+fn stops_without_space_for_indexes(mutants: Mutants) {
     let mut met = 0;
     for seed in 0..200 {
         let config = LogConfig {
@@ -532,7 +532,7 @@ fn stops_without_room_for_indexes(mutants: Mutants) {
         world.put(id, &batch(&values(1, 1), 2_000_000, None));
         world.settle();
         let rolls = batch(&["x".repeat(200)], 1_000_000, None);
-        world.disk.room = Some(rolls.len());
+        world.disk.free_bytes = Some(rolls.len());
         world.append(id, &rolls).expect("taken");
         while world.durable(id) < 3 && world.step() {}
         let seals = |world: &World| {
@@ -544,7 +544,7 @@ fn stops_without_room_for_indexes(mutants: Mutants) {
         }
         world.call(|store, cx| store.shutdown(cx, 5));
         while seals(&world) && world.step() {}
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.stop();
         met += 1;
         world.start();
@@ -572,23 +572,23 @@ fn a_late_sync_vouches_for_no_later_segment() {
         while !world.disk.delay_sync_of(handle) {
             assert!(world.step(), "no segment was made");
         }
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         world.settle();
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(1001);
         if world.store.view(id).expect("there").end > Offset(1) {
             continue;
         }
         taken_back += 1;
         if world.append(id, &rolls).is_err() {
-            world.disk.let_late_come();
+            world.disk.release_late();
             world.settle();
             world.put(id, &rolls);
         }
         for _ in 0..seed % 8 {
             world.step();
         }
-        world.disk.let_late_come();
+        world.disk.release_late();
         while world.durable(id) < 2 {
             assert!(world.step(), "seed {seed}: never durable");
         }

@@ -1,4 +1,4 @@
-//! What is held in memory, in files and on disk goes when its time has come, whatever else is stuck.
+//! Memory, open files and disk space are released on time, even while other operations are stuck.
 
 use super::world::{World, batch, topic_id};
 use super::{small, small_log, values, world_with, world_with_two_directories};
@@ -20,7 +20,7 @@ fn create_in(world: &mut World, topic: &str, dir: usize) -> LogId {
     id
 }
 
-/// A directory whose syncs do not come back keeps its own batches in memory, and nobody else's.
+/// A directory whose syncs hang keeps only its own batches in memory.
 #[test]
 fn a_directory_that_hangs_keeps_no_other_batches_in_memory() {
     for seed in 0..10 {
@@ -81,7 +81,7 @@ fn a_loosely_flushed_log_is_flushed_up_to_its_active_segment() {
     }
 }
 
-/// A file that cannot be removed keeps its directory until the next start: nobody tries for ever.
+/// A file that cannot be removed keeps its directory until the next start. The removal is not retried for ever.
 #[test]
 fn a_directory_that_cannot_be_removed_stays_until_the_next_start() {
     for seed in 0..10 {
@@ -126,7 +126,7 @@ fn retention_comes_back_when_the_oldest_segment_is_read_no_more() {
                 below: Offset(100),
                 at_least_one: true,
                 skips_empty: false,
-                room: crate::io::Room::Api,
+                component: crate::io::Component::Api,
             };
             world.call(|store, cx| store.read(cx, id, read))
         };
@@ -170,8 +170,7 @@ fn producer_snapshots_of_earlier_clean_stops_go() {
     }
 }
 
-/// What retention reads may never come from a directory that hangs: the logs of the others wait for it from one check to the next, and no
-/// longer.
+/// A retention read may never complete in a directory that hangs. The logs of other directories wait for it for at most one check interval.
 #[test]
 fn a_directory_that_hangs_keeps_no_old_segments_of_others() {
     let (mut world, _) = world_with_two_directories(3);
@@ -228,7 +227,7 @@ fn a_log_that_is_seldom_synced_remembers_one_end() {
 }
 
 #[test]
-fn a_creation_that_was_cut_short_keeps_no_directory_open() {
+fn an_interrupted_creation_keeps_no_directory_open() {
     let mut world = World::new(3, small());
     for n in 0..5 {
         let path = format!("t{n}-0/00000000000000000000.log");

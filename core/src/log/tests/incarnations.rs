@@ -1,4 +1,4 @@
-//! Which lives of its broker a log directory still has everything of.
+//! The list of broker incarnations whose records a log directory still has in full.
 
 use super::*;
 use crate::ids::Uuid;
@@ -53,7 +53,7 @@ fn a_power_cut_costs_nothing_that_was_synced() {
 }
 
 #[test]
-fn a_start_that_may_have_lost_records_begins_the_list_anew() {
+fn a_start_that_may_have_lost_records_resets_the_list() {
     let (mut world, _) = with_log(1);
     world.remember(ONE, None);
     world.remember(TWO, None);
@@ -63,22 +63,22 @@ fn a_start_that_may_have_lost_records_begins_the_list_anew() {
 
 /// A crash at any moment while the list is written leaves the old one or the new one.
 #[test]
-fn a_list_is_replaced_as_a_whole() {
+fn a_list_is_replaced_atomically() {
     let (mut before, mut after) = (0, 0);
     for seed in 0..200 {
         let (mut world, _) = with_log(seed);
         world.remember(ONE, None);
         world.call(|store, cx| store.add_incarnation(cx, TWO, None));
-        let steps = world.dice.below(30);
+        let steps = world.draws.below(30);
         for _ in 0..steps {
             world.step();
         }
-        let told = world.store.has_incarnation(TWO);
+        let was_confirmed = world.store.has_incarnation(TWO);
         world.reboot();
         let [one, two] = [ONE, TWO].map(|id| world.store.has_incarnation(id));
         assert!(
-            one != two && (two || !told),
-            "seed {seed}: {one} {two} {told}"
+            one != two && (two || !was_confirmed),
+            "seed {seed}: {one} {two} {was_confirmed}"
         );
         before += u32::from(one);
         after += u32::from(two);
@@ -88,27 +88,27 @@ fn a_list_is_replaced_as_a_whole() {
 
 #[test]
 fn a_damaged_log_or_list_proves_nothing() {
-    for (suffix, whole) in [(".log", false), (FILE, true)] {
+    for (suffix, is_intact) in [(".log", false), (FILE, true)] {
         let mut world = world_with(3, 100);
         world.remember(ONE, None);
         world.crash(true);
         let mut files = world.disk.tree().into_keys();
         let file = files.rfind(|file| file.ends_with(suffix));
         let file = file.expect("there");
-        world.disk.rot(&file, |bytes| bytes[20] ^= 1);
+        world.disk.corrupt(&file, |bytes| bytes[20] ^= 1);
         world.start();
-        assert_eq!(world.has_everything(), whole, "{file}");
-        assert_eq!(world.store.has_incarnation(ONE), !whole, "{file}");
+        assert_eq!(world.has_everything(), is_intact, "{file}");
+        assert_eq!(world.store.has_incarnation(ONE), !is_intact, "{file}");
     }
 }
 
-/// What proves that a log was there stays until the list says that it is not to be believed: a crash before that changes nothing.
+/// The evidence of a missing log is kept until the list has been reset, so an earlier crash changes nothing.
 #[test]
 fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
     for seed in 0..20 {
         let mut world = world_with(seed, 100);
         world.remember(ONE, None);
-        // After a clean stop only its recovery point tells of the log.
+        // After a clean stop, only its recovery point shows that the log existed.
         if seed % 2 == 1 {
             world.stop();
         }
@@ -125,7 +125,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
                 world.store.found_all_synced_records(|log| !of_t(log)),
                 "its topic may be gone"
             );
-            if world.dice.one_in(2) {
+            if world.draws.one_in(2) {
                 world.stop();
             } else {
                 world.crash(true);
@@ -139,7 +139,7 @@ fn a_log_that_is_gone_is_missed_until_the_list_says_so() {
     }
 }
 
-/// What a loosely flushed log has acknowledged may be gone after a power cut, and is there after the death of the process.
+/// A loosely flushed log may lose acknowledged records in a power loss, but not in a process crash.
 #[test]
 fn a_loosely_flushed_log_proves_nothing_after_a_power_cut() {
     let mut lost = 0;
@@ -174,9 +174,9 @@ fn a_loosely_flushed_log_proves_nothing_after_a_power_cut() {
     assert!(lost > 10, "{lost}");
 }
 
-/// Apache Kafka's marker tells under which registration the broker was stopped.
+/// Apache Kafka's clean shutdown marker holds the broker epoch.
 #[test]
-fn the_marker_of_a_clean_stop_tells_the_epoch() {
+fn the_marker_of_a_clean_stop_holds_the_epoch() {
     let (mut world, _) = with_log(1);
     world.stop();
     world.start();

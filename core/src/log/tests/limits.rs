@@ -1,9 +1,9 @@
-//! What is too large is refused when it is written, or ignored when it is read; it is never promised and then called damage.
+//! Oversized data is rejected on write or ignored on read. It is never acknowledged and later reported as corrupt.
 
 use bytes::Bytes;
 
 use super::world::{World, batch};
-use super::{goes_wrong, small, small_log, values, world_with};
+use super::{fails_with, small, small_log, values, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset};
 use crate::io::Name;
 use crate::log::config::BATCH_MAX;
@@ -12,9 +12,9 @@ use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::{TimestampTarget, ValidBatch};
 
-/// No batch is taken that nobody could read back.
+/// A batch that could not be read back is rejected.
 #[test]
-fn a_batch_that_recovery_would_call_damage_is_refused() {
+fn a_batch_that_recovery_would_call_corrupt_is_rejected() {
     let mut world = World::new(1, small());
     world.start();
     let config = LogConfig {
@@ -31,11 +31,11 @@ fn a_batch_that_recovery_would_call_damage_is_refused() {
         epoch: LeaderEpoch(0),
         origin: Origin::Coordinator,
     };
-    let refused = world.call(|store, cx| store.append(cx, id, append));
+    let rejected = world.call(|store, cx| store.append(cx, id, append));
     let limit = BATCH_MAX;
     assert!(
-        matches!(refused, Err(AppendError::TooLarge { limit: of, .. }) if of == limit),
-        "{refused:?}"
+        matches!(rejected, Err(AppendError::TooLarge { limit: of, .. }) if of == limit),
+        "{rejected:?}"
     );
 }
 
@@ -66,7 +66,7 @@ fn from_producer(producer: i64, sequence: i32) -> Bytes {
     )
 }
 
-/// Every producer's next batch is asked for, and what it sent is known.
+/// Checks that the log still has the state of every producer.
 fn assert_producers(world: &mut World, id: LogId) {
     let view = world.store.view(id).expect("there");
     assert!(view.online, "{:?}", view.offline);
@@ -91,7 +91,7 @@ fn producers_are_known_though_their_snapshot_is_too_large() {
 #[test]
 fn producers_are_known_though_every_snapshot_is_damaged() {
     damage_every_snapshot(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::ForgetProducersOfLostSnapshot,
         damage_every_snapshot
     ));
@@ -102,7 +102,7 @@ fn damage_every_snapshot(mutants: Mutants) {
     world.mutants = mutants;
     for file in world.disk.tree().into_keys() {
         if file.ends_with(".snapshot") {
-            world.disk.rot(&file, |bytes| bytes[8] ^= 1);
+            world.disk.corrupt(&file, |bytes| bytes[8] ^= 1);
         }
     }
     world.start();
@@ -124,11 +124,11 @@ fn a_file_that_could_not_be_read_back_is_not_written() {
         let content = Bytes::from(vec![7; len]);
         let write = world.call(|store, cx| store.replace_file(cx, id, name.clone(), content));
         world.settle();
-        let told = world.reported.iter().find_map(|event| match event {
+        let succeeded = world.reported.iter().find_map(|event| match event {
             LogEvent::FileReplaced(of, result) if *of == write => Some(result.is_ok()),
             _ => None,
         });
-        assert_eq!(told, Some(fits));
+        assert_eq!(succeeded, Some(fits));
         let read = world.call(|store, cx| store.read_file(cx, id, name.clone()));
         world.settle();
         let there = Ok(Some(Bytes::from(vec![7; 2500])));
@@ -153,10 +153,10 @@ fn a_read_that_finds_no_file_descriptor_takes_nothing_offline() {
         }
         world.disk.files_max = Some(0);
         for from in [0, 20, 40] {
-            let refused = world.read(id, from).expect_err("no descriptor");
+            let rejected = world.read(id, from).expect_err("no descriptor");
             assert!(
-                matches!(&refused, ReadError::Offline(m) if m.contains("too many files")),
-                "{refused:?}"
+                matches!(&rejected, ReadError::Offline(m) if m.contains("too many files")),
+                "{rejected:?}"
             );
         }
         // Nor does retention try for ever.
@@ -182,7 +182,7 @@ fn a_read_that_finds_no_file_descriptor_takes_nothing_offline() {
     }
 }
 
-/// A segment whose file cannot be opened is as one without room: clients come again.
+/// A segment file that cannot be opened is handled like a full disk: clients retry.
 #[test]
 fn a_roll_that_finds_no_file_descriptor_is_tried_again() {
     for seed in 0..20 {
@@ -190,7 +190,7 @@ fn a_roll_that_finds_no_file_descriptor_is_tried_again() {
         let id = world.find("t");
         world.disk.files_max = Some(0);
         let mut sent = 40;
-        let refused = loop {
+        let rejected = loop {
             match world.append(id, &batch(&values(sent, 2), 5, None)) {
                 Ok(_) => sent += 2,
                 Err(error) => break error,
@@ -198,14 +198,17 @@ fn a_roll_that_finds_no_file_descriptor_is_tried_again() {
             world.step();
             assert!(sent < 200, "nothing rolls");
         };
-        assert!(refused.to_string().contains("too many files"), "{refused}");
+        assert!(
+            rejected.to_string().contains("too many files"),
+            "{rejected}"
+        );
         world.settle();
         let end = world.store.view(id).expect("there").end.0 as usize;
         assert!(world.store.directory_online(0));
         let other = world.begin_create("u", small_log());
         world.settle();
-        let told = format!("{:?}", world.events);
-        assert!(!told.contains("is full"), "{told}");
+        let events = format!("{:?}", world.events);
+        assert!(!events.contains("is full"), "{events}");
         world.disk.files_max = None;
         world.sleep(1001);
         assert!(

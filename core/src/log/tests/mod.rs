@@ -156,16 +156,16 @@ fn a_killed_process_loses_nothing_that_was_written() {
     }
 }
 
-/// One life after another, power cuts at any step: what was told to be durable is there, in order, without gaps.
+/// Restarts repeatedly, with power losses at any step. All records that were reported as durable must survive, in order and without gaps.
 fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
     let mut world = World::new(seed, small());
     world.mutants = mutants;
     let mut accepted: Vec<String> = Vec::new();
     let mut durable = 0;
     let mut exists = false;
-    for life in 0..6 {
+    for incarnation in 0..6 {
         world.call(LogStore::start);
-        let mut left = 20 + world.dice.below(600);
+        let mut left = 20 + world.draws.below(600);
         let mut id = None;
         while left > 0 {
             left -= 1;
@@ -202,24 +202,24 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
             exists |= world.reported.contains(&LogEvent::Opened(log));
             if id != Some(log) {
                 id = Some(log);
-                let (end, promised) = (view.end.0 as usize, view.durable.0 as usize);
+                let (end, now_durable) = (view.end.0 as usize, view.durable.0 as usize);
                 if end < durable {
                     return Err(format!(
-                        "life {life}: {durable} were durable, {end} are there"
+                        "incarnation {incarnation}: {durable} were durable, {end} are there"
                     ));
                 }
-                if promised > end || end > accepted.len() {
+                if now_durable > end || end > accepted.len() {
                     return Err(format!(
-                        "life {life}: {end} of {} are there",
+                        "life {incarnation}: {end} of {} are there",
                         accepted.len()
                     ));
                 }
                 accepted.truncate(end);
             }
             durable = durable.max(world.store.view(log).map_or(0, |v| v.durable.0 as usize));
-            if world.dice.one_in(3) {
-                let count = 1 + world.dice.below(4);
-                let records = long_values(accepted.len() + life * 1000, count);
+            if world.draws.one_in(3) {
+                let count = 1 + world.draws.below(4);
+                let records = long_values(accepted.len() + incarnation * 1000, count);
                 let done = world
                     .append(log, &batch(&records, 5, None))
                     .map_err(|e| e.to_string())?;
@@ -234,8 +234,8 @@ fn power_cuts(seed: u64, mutants: Mutants) -> Result<(), String> {
             }
             durable = durable.max(world.store.view(log).map_or(0, |v| v.durable.0 as usize));
         }
-        let power = !world.dice.one_in(4);
-        if world.dice.one_in(5) && exists {
+        let power = !world.draws.one_in(4);
+        if world.draws.one_in(5) && exists {
             world.settle();
             world.stop();
         } else {
@@ -288,9 +288,9 @@ fn seeds_to_find(mutant: Mutant) -> Option<u64> {
     })
 }
 
-/// A story that is told with one rule broken goes wrong.
-fn goes_wrong(mutant: Mutant, story: fn(Mutants)) -> bool {
-    std::panic::catch_unwind(|| story(Mutants::only(mutant))).is_err()
+/// Whether `scenario` fails with this mutant.
+fn fails_with(mutant: Mutant, scenario: fn(Mutants)) -> bool {
+    std::panic::catch_unwind(|| scenario(Mutants::only(mutant))).is_err()
 }
 
 #[test]
@@ -305,12 +305,12 @@ fn broken_rules_are_found() {
 }
 
 #[test]
-fn rot_below_the_frontier_takes_the_partition_offline_and_names_the_place() {
+fn corruption_below_the_frontier_takes_the_partition_offline_and_names_the_position() {
     let mut world = world_with(3, 60);
     world.crash(true);
     world
         .disk
-        .rot("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
+        .corrupt("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
     let last = world
         .disk
         .tree()
@@ -318,7 +318,7 @@ fn rot_below_the_frontier_takes_the_partition_offline_and_names_the_place() {
         .rfind(|name| name.starts_with("t-0/") && name.ends_with(".log"))
         .cloned()
         .expect("there");
-    world.disk.rot(&last, |bytes| bytes[90] ^= 1);
+    world.disk.corrupt(&last, |bytes| bytes[90] ^= 1);
     world.start();
     let id = world.find("t");
     let view = world.store.view(id).expect("there");
@@ -372,14 +372,14 @@ fn lookups_by_timestamp_find_the_first_record() {
             world.start();
         }
         let id = world.find("t");
-        let mut ask = |target| world.look_up(id, target);
+        let mut look_up = |target| world.look_up(id, target);
         for n in 0..50 {
             let first = (1000 + 2 * n, 2 * n);
-            assert_eq!(ask(TimestampTarget::AtLeast(1000 + 2 * n)), Some(first));
-            assert_eq!(ask(TimestampTarget::AtLeast(999 + 2 * n)), Some(first));
+            assert_eq!(look_up(TimestampTarget::AtLeast(1000 + 2 * n)), Some(first));
+            assert_eq!(look_up(TimestampTarget::AtLeast(999 + 2 * n)), Some(first));
         }
-        assert_eq!(ask(TimestampTarget::AtLeast(1099)), None);
-        assert_eq!(ask(TimestampTarget::Max), Some((1098, 98)));
+        assert_eq!(look_up(TimestampTarget::AtLeast(1099)), None);
+        assert_eq!(look_up(TimestampTarget::Max), Some((1098, 98)));
     }
 }
 
@@ -434,8 +434,8 @@ fn a_directory_that_failed_serves_nothing_while_its_logs_go_out_of_service_one_b
         let mut next = logs.into_iter();
         loop {
             for log in logs {
-                let refused = world.append(log, &records).map_err(|error| error.code());
-                assert_eq!(refused, Err(56));
+                let rejected = world.append(log, &records).map_err(|error| error.code());
+                assert_eq!(rejected, Err(56));
                 assert!(matches!(world.read(log, 0), Err(ReadError::Offline(_))));
                 let moved = world.call(|store, cx| store.delete_records(cx, log, Offset(0)));
                 assert!(matches!(moved, Err(ReadError::Offline(_))));
@@ -455,7 +455,7 @@ fn a_directory_that_failed_serves_nothing_while_its_logs_go_out_of_service_one_b
 #[test]
 fn a_log_of_no_topic_is_set_aside_and_stays() {
     set_a_log_aside(Mutants::NONE);
-    assert!(goes_wrong(Mutant::DeleteStray, set_a_log_aside));
+    assert!(fails_with(Mutant::DeleteStray, set_a_log_aside));
 }
 
 fn set_a_log_aside(mutants: Mutants) {
@@ -515,13 +515,13 @@ fn a_metadata_log_in_another_directory_stops_the_start() {
     );
 }
 
-/// The properties of the metadata log are the node's own: no topic of the metadata has to tell them.
+/// The metadata log takes its properties from the node's configuration, not from a topic.
 #[test]
-fn the_metadata_log_is_shortened_in_every_life() {
+fn the_metadata_log_is_trimmed_in_every_incarnation() {
     let mut config = small();
     config.metadata_config = small_log();
     let mut world = World::new(5, config);
-    for life in 0..3_i64 {
+    for incarnation in 0..3_i64 {
         world.start();
         let id = world.find_metadata();
         for nth in 0..100 {
@@ -530,7 +530,7 @@ fn the_metadata_log_is_shortened_in_every_life() {
         }
         let view = world.store.view(id).expect("there");
         let (start, end) = (view.start, view.end);
-        assert_eq!(end, Offset(100 * (life + 1)));
+        assert_eq!(end, Offset(100 * (incarnation + 1)));
         world.store.note_high_watermark(id, end);
         world
             .call(|store, cx| store.delete_records(cx, id, end))
@@ -540,7 +540,7 @@ fn the_metadata_log_is_shortened_in_every_life() {
         let view = world.store.view(id).expect("there");
         assert!(
             view.start > start && view.size_bytes() < before / 2,
-            "life {life}: {} of {before} bytes",
+            "life {incarnation}: {} of {before} bytes",
             view.size_bytes()
         );
         world.crash(true);
@@ -592,7 +592,7 @@ fn world_with_a_failing_directory(seed: u64, logs: usize) -> (World, Vec<LogId>)
     }
     world.settle(); // the epochs are written down
     world.disk.failing_root = Some(other);
-    for log in logs.iter().step_by(1 + world.dice.below(2)) {
+    for log in logs.iter().step_by(1 + world.draws.below(2)) {
         world.put(*log, &records);
     }
     (world, logs)
@@ -602,7 +602,7 @@ fn world_with_a_failing_directory(seed: u64, logs: usize) -> (World, Vec<LogId>)
 fn a_stop_does_not_wait_for_the_logs_of_a_directory_that_fails() {
     for seed in 0..100 {
         let (mut world, logs) = world_with_a_failing_directory(seed, 7);
-        let stop_first = world.dice.one_in(2);
+        let stop_first = world.draws.one_in(2);
         let offline = |world: &World| {
             world
                 .reported
@@ -624,8 +624,8 @@ fn a_stop_does_not_wait_for_the_logs_of_a_directory_that_fails() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_what_found_no_room_in_a_directory_that_fails() {
-    let mut found_no_room = 0;
+fn a_stop_does_not_wait_for_space_in_a_directory_that_fails() {
+    let mut hit_full_disk = 0;
     for seed in 0..300 {
         let (mut world, _) = world_with_two_directories(seed);
         world.start();
@@ -634,12 +634,12 @@ fn a_stop_does_not_wait_for_what_found_no_room_in_a_directory_that_fails() {
             world.put(log, &batch(&values(0, 2), 5, None));
         }
         world.settle();
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         world.call(|store, cx| store.shutdown(cx, 5));
-        for _ in 0..world.dice.below(12) {
+        for _ in 0..world.draws.below(12) {
             world.step();
         }
-        found_no_room += usize::from(world.store.io.plans().any(|plan| plan.waits_for_space()));
+        hit_full_disk += usize::from(world.store.io.plans().any(|plan| plan.waits_for_space()));
         world.call(|store, cx| {
             store.io.fail_directory(1, "a sync".to_owned());
             store.dispatch_signals(cx)
@@ -647,7 +647,7 @@ fn a_stop_does_not_wait_for_what_found_no_room_in_a_directory_that_fails() {
         world.settle();
         assert!(world.reported.contains(&LogEvent::Stopped), "seed {seed}");
     }
-    assert!(found_no_room > 10, "{found_no_room}");
+    assert!(hit_full_disk > 10, "{hit_full_disk}");
 }
 
 #[test]
@@ -665,7 +665,7 @@ fn a_directory_that_fails_while_its_logs_are_opened_is_left_as_it_is() {
         while !world.reported.iter().any(is_metadata) {
             assert!(world.step(), "the metadata log opens");
         }
-        for _ in 0..world.dice.below(150) {
+        for _ in 0..world.draws.below(150) {
             world.step();
         }
         fenced += usize::from(!world.reported.contains(&LogEvent::AllOpened));
@@ -675,8 +675,8 @@ fn a_directory_that_fails_while_its_logs_are_opened_is_left_as_it_is() {
         });
         let before = world.disk.renaming_outside(ROOT);
         loop {
-            // What completes comes before the next wakeup, or behind it.
-            let result = world.disk.complete(&mut world.dice);
+            // The completion may come before or after the next wakeup.
+            let result = world.disk.complete(&mut world.draws);
             match result {
                 Some((token, result)) => {
                     world.call(|store, cx| store.on_disk(cx, token, result));
@@ -716,7 +716,7 @@ fn a_loosely_flushed_log_does_not_wait_for_syncs() {
 }
 
 #[test]
-fn foreign_and_unformatted_directories_are_refused() {
+fn foreign_and_unformatted_directories_are_rejected() {
     for (content, what) in [
         (None, "not formatted"),
         (
@@ -773,7 +773,7 @@ fn leftovers_of_interrupted_operations_are_tidied() {
 }
 
 #[test]
-fn files_of_other_rooms_are_replaced_whole() {
+fn files_of_other_components_are_replaced_atomically() {
     let mut world = World::new(5, small());
     world.start();
     let id = world.find_metadata();
@@ -812,7 +812,7 @@ fn put_logs(world: &mut World, topics: [&str; 2]) {
 
 /// A directory that was out of service when a topic was deleted and created again still has the former one.
 #[test]
-fn a_log_of_a_former_topic_of_the_name_is_found_and_makes_room() {
+fn a_log_of_a_former_topic_is_found_and_frees_its_name() {
     let (mut world, _) = world_with_two_directories(3);
     put_logs(&mut world, ["latter", "former"]);
     world.start();

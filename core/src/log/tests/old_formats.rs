@@ -1,9 +1,9 @@
-//! Directories that old releases of Kafka left: messages of versions 0 and 1 are served as they are, and never cut while their checksums hold.
+//! Directories from old Kafka releases: messages of versions 0 and 1 are served unchanged, and never truncated while their checksums are valid.
 
 use bytes::Bytes;
 
 use super::world::{World, batch, boot, topic_id};
-use super::{goes_wrong, small};
+use super::{fails_with, small};
 use crate::log::format::checkpoint::encode_partition_metadata;
 use crate::log::{LogConfig, LogEvent, LogStore};
 use crate::mark::Mark;
@@ -92,7 +92,7 @@ fn served(world: &mut World, from: i64) -> Vec<u8> {
 #[test]
 fn old_messages_are_served_as_they_are() {
     serves_old_messages(Mutants::NONE);
-    assert!(goes_wrong(Mutant::CutOldMessages, serves_old_messages));
+    assert!(fails_with(Mutant::CutOldMessages, serves_old_messages));
 }
 
 fn serves_old_messages(mutants: Mutants) {
@@ -104,13 +104,13 @@ fn serves_old_messages(mutants: Mutants) {
         let mut world = kafkas(seed, &segment, clean);
         world.mutants = mutants;
         world.start();
-        for life in 0..4 {
+        for incarnation in 0..4 {
             let id = world.find("t");
             let view = world.store.view(id).expect("there");
             assert_eq!(
                 (view.offline, view.end.0),
                 (None, 10),
-                "clean: {clean}, life {life}"
+                "clean: {clean}, life {incarnation}"
             );
             assert_eq!(served(&mut world, 0), segment);
             assert_eq!(served(&mut world, 2), segment[from_two..]);
@@ -118,7 +118,7 @@ fn serves_old_messages(mutants: Mutants) {
                 assert_eq!(served(&mut world, within), segment[from_five..]);
             }
             assert_eq!(world.disk.tree()[LOG], segment);
-            let mut first = |least| world.look_up(id, TimestampTarget::AtLeast(least));
+            let mut first = |min| world.look_up(id, TimestampTarget::AtLeast(min));
             assert_eq!(first(1), Some((2000, 2)));
             assert_eq!(first(2001), Some((4000, 4)));
             assert_eq!(first(4001), Some((4500, 5)));
@@ -126,7 +126,7 @@ fn serves_old_messages(mutants: Mutants) {
             assert_eq!(first(4701), Some((5000, 8)));
             assert_eq!(world.look_up(id, TimestampTarget::Max), Some((5000, 8)));
             assert!(!world.marked(Mark::RotDetected));
-            match life {
+            match incarnation {
                 0 => _ = world.restart(true),
                 1 => {
                     world.stop();
@@ -141,48 +141,48 @@ fn serves_old_messages(mutants: Mutants) {
     }
 }
 
-/// A start that is cut short at any moment takes nothing from them either.
+/// A start that is interrupted at any step loses none of them either.
 #[test]
-fn old_messages_survive_a_first_start_that_is_cut_short() {
+fn old_messages_survive_an_interrupted_first_start() {
     let segment = segment();
-    let mut cut_short = 0;
+    let mut interrupted = 0;
     for steps in 0..80 {
         let mut world = kafkas(steps, &segment, false);
         world.call(LogStore::start);
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.reported.contains(&LogEvent::AllOpened));
+        interrupted += usize::from(!world.reported.contains(&LogEvent::AllOpened));
         world.restart(steps % 2 == 0);
         assert_eq!(served(&mut world, 0), segment, "{steps} steps");
     }
-    assert!(cut_short > 20, "{cut_short}");
+    assert!(interrupted > 20, "{interrupted}");
 }
 
 /// As in Kafka, a crash may have torn the last message.
 #[test]
-fn a_torn_message_is_cut_and_a_rotten_one_takes_the_log_offline() {
-    let whole = [message(1, 0, 1000, "a"), message(1, 1, 1000, "b")].concat();
+fn a_torn_message_is_truncated_and_a_corrupt_one_takes_the_log_offline() {
+    let intact = [message(1, 0, 1000, "a"), message(1, 1, 1000, "b")].concat();
     for torn in [1, 20, 35] {
-        let mut world = kafkas(torn, &whole[..whole.len() - torn as usize], false);
+        let mut world = kafkas(torn, &intact[..intact.len() - torn as usize], false);
         world.start();
         assert_eq!(served(&mut world, 0), message(1, 0, 1000, "a"));
     }
-    let mut world = kafkas(1, &whole, false);
+    let mut world = kafkas(1, &intact, false);
     world.start();
     world.crash(false);
     world
         .disk
-        .rot(LOG, |bytes| *bytes.last_mut().expect("there") ^= 1);
-    let rotten = world.disk.tree()[LOG].clone();
+        .corrupt(LOG, |bytes| *bytes.last_mut().expect("there") ^= 1);
+    let corrupted = world.disk.tree()[LOG].clone();
     world.store = LogStore::new(world.config.clone(), &boot());
     world.start();
     let id = world.find("t");
     assert!(world.store.view(id).expect("there").offline.is_some());
-    assert_eq!(world.disk.tree()[LOG], rotten);
+    assert_eq!(world.disk.tree()[LOG], corrupted);
 }
 
-/// What is whole is not cut, even where no reader could use it.
+/// An intact message is not truncated, even if no consumer could use it.
 #[test]
 fn a_message_that_is_not_where_its_offset_says_takes_the_log_offline() {
     let messages = [0, 5, 3]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::world::{ROOT, World, batch, boot, topic_id};
-use super::{goes_wrong, long_values, small, small_log, values, with_log, world_with};
+use super::{fails_with, long_values, small, small_log, values, with_log, world_with};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex};
 use crate::io::Name;
 use crate::log::format::checkpoint::CheckpointKind;
@@ -16,18 +16,18 @@ use crate::mark::Mark;
 use crate::mutant::{Mutant, Mutants};
 use crate::work::{TimestampTarget, ValidBatch};
 
-/// The recovery point may be the end of a segment that was active when the point was noted. A life that was killed since may have left
-/// indexes in its place that no sync covered: they are not believed, however whole they look.
+/// The recovery point may be the end of a segment that was active when the point was recorded. A later incarnation may have written unsynced
+/// indexes for it and crashed, so they are not trusted even if they look intact.
 #[test]
 fn indexes_of_the_segment_below_the_recovery_point_are_not_trusted() {
-    cut_an_index_short(Mutants::NONE);
-    assert!(goes_wrong(
+    shorten_an_index(Mutants::NONE);
+    assert!(fails_with(
         Mutant::TrustIndexesAtRecoveryPoint,
-        cut_an_index_short
+        shorten_an_index
     ));
 }
 
-fn cut_an_index_short(mutants: Mutants) {
+fn shorten_an_index(mutants: Mutants) {
     let mut world = World::new(1, small());
     world.mutants = mutants;
     world.start();
@@ -43,10 +43,10 @@ fn cut_an_index_short(mutants: Mutants) {
     world.settle();
     assert_eq!(world.store.view(id).expect("there").segments, 2);
     world.crash(false);
-    // The last entry of a time index tells the greatest timestamp of its segment.
+    // The last entry of a time index holds the maximum timestamp of its segment.
     world
         .disk
-        .rot("t-0/00000000000000000000.timeindex", |bytes| {
+        .corrupt("t-0/00000000000000000000.timeindex", |bytes| {
             bytes.truncate(bytes.len() - 12);
             assert!(!bytes.is_empty());
         });
@@ -56,9 +56,9 @@ fn cut_an_index_short(mutants: Mutants) {
     assert_eq!(found, Some((1_000_003, 6)));
 }
 
-/// A tail that recovery cut must not come back below records that were promised since.
+/// A tail that recovery truncated must not reappear below records that were acknowledged since.
 #[test]
-fn a_cut_tail_stays_cut() {
+fn a_truncated_tail_stays_truncated() {
     for seed in 0..100 {
         let (mut world, id) = with_log(seed);
         world.create("u", small_log());
@@ -68,10 +68,10 @@ fn a_cut_tail_stays_cut() {
         world.sleep(world.config.checkpoint_interval_ms + 1);
         world.crash(true);
         let file = "t-0/00000000000000000000.log";
-        world.disk.rot(file, |bytes| bytes.extend([7; 411]));
+        world.disk.corrupt(file, |bytes| bytes.extend([7; 411]));
         world.start();
         assert!(world.marked(Mark::TornTailCut));
-        // A segment begins while a round is under way: the one that was cut is sealed and closed before the next round.
+        // A segment begins during a sync round: the truncated one is sealed and closed before the next round.
         let (id, other) = (world.find("t"), world.find("u"));
         world.store.configure(id, small_log());
         world.put(other, &first);
@@ -126,7 +126,7 @@ fn a_recovered_segment_leaves_the_producers_behind_when_it_goes() {
     }
 }
 
-/// A killed process leaves a log in the middle of its creation: what the next life promises in it survives a power cut.
+/// A crash interrupts the creation of a log. Records that the next incarnation acknowledges in it must survive a power loss.
 #[test]
 fn a_log_that_was_being_created_is_durable_before_it_is_written() {
     for (seed, steps) in (0..20).flat_map(|seed| (0..12).map(move |steps| (seed, steps))) {
@@ -155,7 +155,7 @@ fn a_log_that_was_being_created_is_durable_before_it_is_written() {
 #[test]
 fn the_recovery_point_does_not_go_back() {
     rolls_and_trims(Mutants::NONE);
-    assert!(goes_wrong(Mutant::LowerRecoveryPoint, rolls_and_trims));
+    assert!(fails_with(Mutant::LowerRecoveryPoint, rolls_and_trims));
 }
 
 fn rolls_and_trims(mut mutants: Mutants) {
@@ -171,8 +171,8 @@ fn rolls_and_trims(mut mutants: Mutants) {
         world.settle();
         let id = world.restart(true);
         world.store.configure(id, small_log());
-        let promised = world.store.view(id).expect("there").durable;
-        world.store.note_high_watermark(id, promised);
+        let durable_end = world.store.view(id).expect("there").durable;
+        world.store.note_high_watermark(id, durable_end);
         world.settle();
         world.sleep(world.config.checkpoint_interval_ms + 1);
         // Something rolls, and checkpoints are written while it is sealed.
@@ -193,32 +193,32 @@ fn rolls_and_trims(mut mutants: Mutants) {
                 )
             });
             let log = world.contents(id);
-            let least = log.recovery_point(&mut mutants);
+            let recovery_point = log.recovery_point(&mut mutants);
             assert!(
-                least >= promised,
-                "{steps} steps: {least:?} of {promised:?}"
+                recovery_point >= durable_end,
+                "{steps} steps: {recovery_point:?} of {durable_end:?}"
             );
         }
         world.crash(true);
-        // The first batch rots: it was promised, so that the log is out of reach and not cut.
+        // Corrupt the first batch. It was durable, so the log must go offline instead of being truncated.
         world
             .disk
-            .rot("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
+            .corrupt("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
         assert!(
-            !view.online || view.end >= promised,
-            "{steps} steps: cut at {:?} of {promised:?}",
+            !view.online || view.end >= durable_end,
+            "{steps} steps: cut at {:?} of {durable_end:?}",
             view.end
         );
     }
 }
 
-/// An old segment whose index is made anew at a start is synced no less than before.
+/// Rebuilding the index of an old segment at startup does not lower the recovery point.
 #[test]
 fn an_index_that_was_lost_does_not_take_the_recovery_point_back() {
     loses_an_index(Mutants::NONE);
-    assert!(goes_wrong(Mutant::LowerRecoveryPoint, loses_an_index));
+    assert!(fails_with(Mutant::LowerRecoveryPoint, loses_an_index));
 }
 
 fn loses_an_index(mutants: Mutants) {
@@ -232,23 +232,23 @@ fn loses_an_index(mutants: Mutants) {
     let is_log = |file: &&String| file.starts_with("t-0/") && file.ends_with(".log");
     let last = tree.keys().rfind(is_log).expect("a segment");
     assert_ne!(last, "t-0/00000000000000000000.log", "it rolled");
-    world.disk.rot(last, |bytes| bytes[100] ^= 1);
+    world.disk.corrupt(last, |bytes| bytes[100] ^= 1);
     world.start();
     let view = world.store.view(world.find("t")).expect("there");
     assert!(!view.online, "rot was cut at {:?}", view.end);
 }
 
-/// What a killed process leaves of a creation is believed by the next life only as far as a power cut leaves it, too.
+/// After a crash during a log's creation, the next incarnation trusts only the parts that would also survive a power loss.
 #[test]
-fn a_creation_that_was_cut_short_is_whole_or_made_anew() {
-    cut_a_creation_short(Mutants::NONE);
-    assert!(goes_wrong(
+fn an_interrupted_creation_is_complete_or_repeated() {
+    interrupt_a_creation(Mutants::NONE);
+    assert!(fails_with(
         Mutant::TrustUnsyncedPartitionMetadata,
-        cut_a_creation_short
+        interrupt_a_creation
     ));
 }
 
-fn cut_a_creation_short(mutants: Mutants) {
+fn interrupt_a_creation(mutants: Mutants) {
     for seed in 0..150 {
         let mut world = World::new(seed, small());
         world.mutants = mutants;
@@ -269,7 +269,7 @@ fn cut_a_creation_short(mutants: Mutants) {
     }
 }
 
-/// The bound of a lookup is older than its answer: batches above it may have left memory while an index was read.
+/// A lookup's upper bound is older than its result: batches above it may have left memory while an index was read.
 #[test]
 fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
     for seed in 0..60 {
@@ -288,7 +288,7 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
             world.settle();
             end += 4;
         }
-        // The greatest so far is in the active segment, which has room for what comes later.
+        // The maximum so far is in the active segment, which has space for the later batches.
         let greatest = batch(&values(end, 1), 2000, None);
         world.put(id, &greatest);
         world.settle();
@@ -302,14 +302,14 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
             target: TimestampTarget::Max,
             below,
         };
-        let asked = world.call(|store, cx| store.lookup_timestamp(cx, id, query));
-        let LookupOutcome::Later(asked) = asked.expect("online") else {
+        let lookup = world.call(|store, cx| store.lookup_timestamp(cx, id, query));
+        let LookupOutcome::Later(lookup) = lookup.expect("online") else {
             panic!("an index must be read");
         };
         let mut appended = 0;
         while world.step() {
-            let promised = world.store.view(id).expect("there").durable;
-            world.store.note_high_watermark(id, promised);
+            let durable_end = world.store.view(id).expect("there").durable;
+            world.store.note_high_watermark(id, durable_end);
             if appended < 8 {
                 let sent = batch(&values(appended, 1), 5000 + appended as i64, None);
                 world.put(id, &sent);
@@ -317,7 +317,7 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
             }
         }
         let found = world.reported.iter().find_map(|event| match event {
-            LogEvent::LookupDone(id, result) if *id == asked => Some(result.clone()),
+            LogEvent::LookupDone(id, result) if *id == lookup => Some(result.clone()),
             _ => None,
         });
         let found = found.expect("answered").expect("readable").expect("found");
@@ -325,7 +325,7 @@ fn the_greatest_timestamp_is_found_while_later_batches_leave_memory() {
     }
 }
 
-/// The directory of a log is closed early in a stop, long before the last answer: nothing is read in it any more.
+/// A log's directory is closed early in a shutdown, long before the last response. No read may use it afterwards.
 #[test]
 fn nothing_is_read_from_disk_once_a_stop_has_begun() {
     let mut world = super::world_with(4, 100);
@@ -336,7 +336,7 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         below: Offset(100),
         at_least_one: true,
         skips_empty: false,
-        room: crate::io::Room::Api,
+        component: crate::io::Component::Api,
     };
     let query = TimestampQuery {
         target: TimestampTarget::AtLeast(0),
@@ -348,17 +348,17 @@ fn nothing_is_read_from_disk_once_a_stop_has_begun() {
         world.call(|store, cx| store.read_file(cx, id, file.clone()));
         world.call(|store, cx| store.replace_file(cx, id, file.clone(), Bytes::from("x")));
         world.call(|store, cx| store.remove_file(cx, id, file.clone()));
-        let refused = world.call(|store, cx| store.read(cx, id, read));
-        assert_eq!(refused, Err(ReadError::Stopping));
-        let refused = world.call(|store, cx| store.lookup_timestamp(cx, id, query));
-        assert_eq!(refused, Err(ReadError::Stopping));
+        let rejected = world.call(|store, cx| store.read(cx, id, read));
+        assert_eq!(rejected, Err(ReadError::Stopping));
+        let rejected = world.call(|store, cx| store.lookup_timestamp(cx, id, query));
+        assert_eq!(rejected, Err(ReadError::Stopping));
         world.settle();
     }
     assert!(world.reported.contains(&LogEvent::Stopped));
     assert!(!world.disk.tree().contains_key("t-0/quorum-state"));
 }
 
-/// What a full disk takes back was the newest: the greatest timestamp of what stays is known without the index, which has no entry yet.
+/// A full disk rolls back the newest batch. The maximum timestamp of the others must be known without the index, which has no entry yet.
 #[test]
 fn a_rolled_back_append_leaves_the_lookups_of_the_others() {
     let mut world = World::new(3, small());
@@ -373,7 +373,7 @@ fn a_rolled_back_append_leaves_the_lookups_of_the_others() {
         world.put(id, &sent);
         world.settle();
     }
-    world.disk.room = Some(500);
+    world.disk.free_bytes = Some(500);
     let lost = batch(&["x".repeat(1000)], 6000, None);
     world.append(id, &lost).expect("accepted");
     world.settle();
@@ -388,8 +388,8 @@ fn a_rolled_back_append_leaves_the_lookups_of_the_others() {
 
 /// A power cut may take the records of the first segment and leave those of the second: the empty first one stays the log's.
 #[test]
-fn a_gap_behind_an_empty_first_segment_is_cut() {
-    let mut cut = 0;
+fn a_gap_after_an_empty_first_segment_is_truncated() {
+    let mut truncations = 0;
     for seed in 0..800 {
         let (mut world, id) = with_log(seed);
         for n in 0..2 {
@@ -399,17 +399,19 @@ fn a_gap_behind_an_empty_first_segment_is_cut() {
         for _ in 0..seed % 40 {
             world.step();
         }
-        let promised = world.durable(id) > 0;
+        let has_durable = world.durable(id) > 0;
         world.crash(false);
         let written = |name: &str| {
             let tree = world.disk.tree();
             let mut same = tree.iter().filter(|(known, _)| known.starts_with(name));
             same.any(|(_, content)| !content.is_empty())
         };
-        if promised || !written("t-0/00000000000000000001.log") {
+        if has_durable || !written("t-0/00000000000000000001.log") {
             continue;
         }
-        world.disk.rot("t-0/00000000000000000000.log", Vec::clear);
+        world
+            .disk
+            .corrupt("t-0/00000000000000000000.log", Vec::clear);
         world.start();
         let id = world.find("t");
         let view = world.store.view(id).expect("there");
@@ -419,14 +421,14 @@ fn a_gap_behind_an_empty_first_segment_is_cut() {
         world.put(id, &again);
         world.settle();
         assert_eq!(world.values(id), values(0, 2));
-        cut += 1;
+        truncations += 1;
     }
-    assert!(cut > 0);
+    assert!(truncations > 0);
 }
 
 /// A batch's offset stands before what its checksum covers.
 #[test]
-fn an_offset_that_rotted_below_the_floor_is_no_gap() {
+fn a_corrupt_offset_below_the_recovery_point_is_no_gap() {
     let (mut world, id) = with_log(2);
     world.put(id, &batch(&values(0, 2), 1000, None));
     world.settle();
@@ -434,7 +436,7 @@ fn an_offset_that_rotted_below_the_floor_is_no_gap() {
     world.crash(true);
     world
         .disk
-        .rot("t-0/00000000000000000000.log", |bytes| bytes[5] ^= 0x10);
+        .corrupt("t-0/00000000000000000000.log", |bytes| bytes[5] ^= 0x10);
     world.start();
     let id = world.find("t");
     let view = world.store.view(id).expect("there");
@@ -446,7 +448,7 @@ fn an_offset_that_rotted_below_the_floor_is_no_gap() {
 #[test]
 fn deleted_records_leave_their_producer_behind_in_a_crash() {
     retries_what_was_deleted(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::ForgetProducersBelowStart,
         retries_what_was_deleted
     ));
@@ -473,7 +475,7 @@ fn retries_what_was_deleted(mutants: Mutants) {
     }
 }
 
-/// A snapshot above the end of a log tells of producers whose batches are lost: it is gone for good before others are appended.
+/// A snapshot above the log end describes lost batches. It must be removed durably before other batches are appended.
 #[test]
 fn what_was_known_of_lost_batches_does_not_come_back() {
     let mut lost = 0;
@@ -517,18 +519,18 @@ fn what_was_known_of_lost_batches_does_not_come_back() {
     assert!(lost > 5, "{lost}");
 }
 
-/// The marker of a clean stop says that everything is there: a last segment that is gone or shorter by whole batches is not.
+/// The clean shutdown marker means that no data is missing. A last segment that is gone, or lacks entire batches, contradicts it.
 #[test]
 fn a_tail_that_is_missing_after_a_clean_stop_takes_the_log_offline() {
     shorten_after_a_stop(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::TrustMarkerOfShorterLog,
         shorten_after_a_stop
     ));
 }
 
 fn shorten_after_a_stop(mutants: Mutants) {
-    for (cut, first) in [(true, false), (false, false), (false, true)] {
+    for (truncates, first) in [(true, false), (false, false), (false, true)] {
         let (mut world, id) = with_log(3);
         world.mutants = mutants;
         let count = if first { 4 } else { 60 };
@@ -543,12 +545,12 @@ fn shorten_after_a_stop(mutants: Mutants) {
             .filter(|f| f.starts_with("t-0/") && f.ends_with(".log"));
         let active = files.next_back().expect("a segment").clone();
         assert_eq!(files.next().is_none(), first);
-        if cut {
+        if truncates {
             let sent = crate::wire::batch::batches(&Bytes::from(tree[&active].clone()))
                 .map(|batch| batch.expect("whole").bytes.len())
                 .last();
             let len = tree[&active].len() - sent.expect("a batch");
-            world.disk.rot(&active, |bytes| bytes.truncate(len));
+            world.disk.corrupt(&active, |bytes| bytes.truncate(len));
         } else {
             world.disk.remove("t-0", active.trim_start_matches("t-0/"));
         }
@@ -565,7 +567,7 @@ fn a_recovery_point_below_the_end_is_no_fault_after_a_clean_stop() {
     let mut world = super::world_with(3, 60);
     world.stop();
     let file = "recovery-point-offset-checkpoint";
-    world.disk.rot(file, |bytes| {
+    world.disk.corrupt(file, |bytes| {
         let text = String::from_utf8_lossy(bytes).replace("t 0 60", "t 0 31");
         *bytes = text.into_bytes();
     });
@@ -578,7 +580,7 @@ fn a_recovery_point_below_the_end_is_no_fault_after_a_clean_stop() {
 #[test]
 fn lost_epochs_are_off_the_disk_before_others_are_written() {
     loses_epochs(Mutants::NONE);
-    assert!(goes_wrong(Mutant::OpenOverLostEpochs, loses_epochs));
+    assert!(fails_with(Mutant::OpenOverLostEpochs, loses_epochs));
 }
 
 fn loses_epochs(mutants: Mutants) {
@@ -613,7 +615,7 @@ fn loses_epochs(mutants: Mutants) {
         world.config.default_config = config;
         world.store = LogStore::new(world.config.clone(), &boot());
         world.call(LogStore::start);
-        let opened = |told: &LogEvent| matches!(told, LogEvent::Opened(_));
+        let opened = |event: &LogEvent| matches!(event, LogEvent::Opened(_));
         while !world.reported.iter().any(opened) {
             assert!(world.step(), "seed {seed}: never open");
         }
@@ -645,11 +647,11 @@ fn loses_epochs(mutants: Mutants) {
     assert!(lost > 20, "{lost}");
 }
 
-/// A sync that failed leaves what it did not write in the page cache, and no later sync writes it: the next life writes it again.
+/// A failed sync leaves its data only in the page cache, and no later sync writes it. The next incarnation must write it again.
 #[test]
 fn what_a_failed_sync_left_is_written_again() {
     restarts_after_a_failed_sync(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::TrustPageCache,
         restarts_after_a_failed_sync
     ));
@@ -679,11 +681,11 @@ fn restarts_after_a_failed_sync(mutants: Mutants) {
     assert!(kept > 10, "{kept}");
 }
 
-/// Apache Kafka compacts beyond its recovery point. A first start after its crash that is cut short leaves a frontier behind: those gaps
-/// are no torn tail for the next one either.
+/// Apache Kafka compacts beyond its recovery point. If the first start after its crash is interrupted and leaves a frontier file, the next
+/// start must still not take those gaps for a torn tail.
 #[test]
-fn gaps_of_compaction_survive_a_first_start_that_is_cut_short() {
-    let mut cut_short = 0;
+fn gaps_of_compaction_survive_an_interrupted_first_start() {
+    let mut interrupted = 0;
     for steps in 0..120 {
         let (mut world, id) = with_log(steps);
         let sent = [0, 2].map(|n| batch(&values(n, 2), 1000, None));
@@ -703,7 +705,9 @@ fn gaps_of_compaction_survive_a_first_start_that_is_cut_short() {
         }
         let log = "t-0/00000000000000000000.log";
         // The second batch's offset.
-        world.disk.rot(log, |bytes| bytes[sent[0].len() + 7] = 9);
+        world
+            .disk
+            .corrupt(log, |bytes| bytes[sent[0].len() + 7] = 9);
         // A loosely flushed log is no less synced before a checkpoint speaks for it.
         world.config.default_config.flush_messages = (steps % 3 == 0).then_some(1_000_000);
         world.store = LogStore::new(world.config.clone(), &boot());
@@ -711,7 +715,7 @@ fn gaps_of_compaction_survive_a_first_start_that_is_cut_short() {
         for _ in 0..steps {
             world.step();
         }
-        cut_short += usize::from(!world.reported.contains(&LogEvent::AllOpened));
+        interrupted += usize::from(!world.reported.contains(&LogEvent::AllOpened));
         let id = world.restart(steps % 2 == 0);
         assert_eq!(world.values(id), values(0, 4), "{steps} steps");
         // From the next checkpoint on a gap is one of ours.
@@ -720,5 +724,5 @@ fn gaps_of_compaction_survive_a_first_start_that_is_cut_short() {
         let id = world.restart(false);
         assert_eq!(world.values(id), values(0, 4), "{steps} steps");
     }
-    assert!(cut_short > 20, "{cut_short}");
+    assert!(interrupted > 20, "{interrupted}");
 }

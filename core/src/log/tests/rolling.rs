@@ -5,7 +5,7 @@ use super::{small, values};
 use crate::ids::LogId;
 use crate::log::LogConfig;
 
-/// A log `t` that only what a test sets makes roll.
+/// A log `t` that rolls only by the limits that `change` sets.
 fn log_with(change: impl FnOnce(&mut LogConfig)) -> (World, LogId) {
     let mut world = World::new(1, small());
     world.start();
@@ -15,7 +15,7 @@ fn log_with(change: impl FnOnce(&mut LogConfig)) -> (World, LogId) {
     (world, id)
 }
 
-/// Appends a batch of one record and tells how many segments there are.
+/// Appends a batch of one record and returns the number of segments.
 fn segments_after(world: &mut World, id: LogId, timestamp: i64) -> usize {
     let sent = batch(&values(0, 1), timestamp, None);
     world.put(id, &sent);

@@ -1,7 +1,7 @@
-//! Where a log starts: what was told of it survives every crash, at any step.
+//! The log start offset: once it is reported, it survives a crash at any step.
 
 use super::world::{World, batch};
-use super::{goes_wrong, small, small_log, values};
+use super::{fails_with, small, small_log, values};
 use crate::ids::{LogId, Offset};
 use crate::log::format::checkpoint::CheckpointKind;
 use crate::log::{LogConfig, LogEvent};
@@ -29,8 +29,8 @@ fn delete_below(world: &mut World, id: LogId, to: i64) {
         .expect("online");
 }
 
-/// The greatest start that was told.
-fn told(world: &World, id: LogId) -> Offset {
+/// The highest log start offset that was reported.
+fn reported_start(world: &World, id: LogId) -> Offset {
     let moves = world.reported.iter().filter_map(|event| match event {
         LogEvent::StartMoved(log, start) if *log == id => Some(*start),
         _ => None,
@@ -38,30 +38,33 @@ fn told(world: &World, id: LogId) -> Offset {
     moves.max().unwrap_or_default()
 }
 
-/// Crashes until the log was opened twice: it starts where it was told to, or later.
-fn crash_and_look(world: &mut World, power: bool, told: Offset, which: &str) {
+/// Crashes and reopens the log twice. It must start at or after `reported`.
+fn crash_and_check(world: &mut World, power: bool, reported: Offset, which: &str) {
     for power in [power, true] {
         let id = world.restart(power);
         let view = world.store.view(id).expect("there");
         assert!(view.online, "{which}: {:?}", view.offline);
         let start = view.start;
-        assert!(start >= told, "{which}: told {told}, starts at {start}");
+        assert!(
+            start >= reported,
+            "{which}: told {reported}, starts at {start}"
+        );
         world.store.configure(id, small_log());
     }
 }
 
-/// A deletion is told when it is durable: not when the checkpoint of an earlier one is, nor when a segment has gone.
+/// A deletion is reported when it is durable, not when the checkpoint of an earlier one is or a segment has been removed.
 #[test]
-fn a_deletion_of_records_is_told_when_it_lasts() {
+fn a_deletion_of_records_is_reported_when_it_is_durable() {
     deletes_one_after_the_other(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::TellStartBeforeCheckpoint,
         deletes_one_after_the_other
     ));
 }
 
 fn deletes_one_after_the_other(mutants: Mutants) {
-    let mut told_in_time = 0;
+    let mut reported_in_time = 0;
     for (seed, first) in (0..30).flat_map(|seed| (0..8).map(move |first| (seed, first))) {
         let (mut world, id) = world_of_segments(seed, mutants);
         delete_below(&mut world, id, 1);
@@ -72,16 +75,16 @@ fn deletes_one_after_the_other(mutants: Mutants) {
         for _ in 0..seed {
             world.step();
         }
-        let told = told(&world, id);
-        told_in_time += usize::from(told >= Offset(25));
-        crash_and_look(&mut world, true, told, &format!("seed {seed}, {first}"));
+        let reported = reported_start(&world, id);
+        reported_in_time += usize::from(reported >= Offset(25));
+        crash_and_check(&mut world, true, reported, &format!("seed {seed}, {first}"));
     }
-    assert!(told_in_time > 10, "{told_in_time}");
+    assert!(reported_in_time > 10, "{reported_in_time}");
 }
 
-/// Whoever asked for less than what is on its way is answered, too, when that lasts.
+/// A deletion below the offset of one in flight is reported too, when that one is durable.
 #[test]
-fn every_deletion_is_told_in_the_end() {
+fn every_deletion_is_eventually_reported() {
     for seed in 0..20 {
         let (mut world, id) = world_of_segments(seed, Mutants::NONE);
         for to in [30, 5, 0, 31, 31] {
@@ -91,17 +94,17 @@ fn every_deletion_is_told_in_the_end() {
             }
         }
         world.settle();
-        assert_eq!(told(&world, id), Offset(31), "seed {seed}");
+        assert_eq!(reported_start(&world, id), Offset(31), "seed {seed}");
         let view = world.store.view(id).expect("there");
         assert_eq!((view.start, view.durable_start), (Offset(31), Offset(31)));
     }
 }
 
-/// The base of the second segment tells the start only once the first cannot come back: a checkpoint in between says it, too.
+/// The second segment's base offset implies the log start only once the first is durably removed. A checkpoint in between must list it too.
 #[test]
 fn a_checkpoint_keeps_the_start_while_a_segment_is_being_removed() {
     checkpoints_while_it_removes(Mutants::NONE);
-    assert!(goes_wrong(
+    assert!(fails_with(
         Mutant::ForgetStartWhileRemoving,
         checkpoints_while_it_removes
     ));
@@ -113,7 +116,7 @@ fn checkpoints_while_it_removes(mutants: Mutants) {
         let (mut world, id) = world_of_segments(seed, mutants);
         let second = world.contents(id).segments[1].base;
         delete_below(&mut world, id, second.0);
-        while told(&world, id) < second {
+        while reported_start(&world, id) < second {
             assert!(world.step(), "never durable");
         }
         for _ in 0..steps {
@@ -137,15 +140,15 @@ fn checkpoints_while_it_removes(mutants: Mutants) {
                 .is_deleting_segment(),
         );
         let power = seed % 2 == 0;
-        crash_and_look(&mut world, power, second, &format!("seed {seed}, {steps}"));
+        crash_and_check(&mut world, power, second, &format!("seed {seed}, {steps}"));
     }
     assert!(removing > 10, "{removing}");
 }
 
 /// In a power cut a loosely flushed log may lose what was not synced, and ends no earlier than where it starts.
 #[test]
-fn a_deletion_of_records_that_were_not_synced_is_told_when_it_lasts() {
-    let mut told_in_time = 0;
+fn a_deletion_of_unsynced_records_is_reported_when_it_is_durable() {
+    let mut reported_in_time = 0;
     for seed in 0..80 {
         let mut world = World::new(seed, small());
         world.start();
@@ -163,17 +166,17 @@ fn a_deletion_of_records_that_were_not_synced_is_told_when_it_lasts() {
         for _ in 0..seed {
             world.step();
         }
-        let told = told(&world, id);
-        told_in_time += usize::from(told == Offset(3));
-        crash_and_look(&mut world, true, told, &format!("seed {seed}"));
+        let reported = reported_start(&world, id);
+        reported_in_time += usize::from(reported == Offset(3));
+        crash_and_check(&mut world, true, reported, &format!("seed {seed}"));
     }
-    assert!(told_in_time > 20, "{told_in_time}");
+    assert!(reported_in_time > 20, "{reported_in_time}");
 }
 
 /// The metadata log is trimmed when a snapshot is done, and that may be while a stop closes it.
 #[test]
 fn a_deletion_during_a_stop_does_not_fail_the_directory() {
-    let mut refused = 0;
+    let mut rejected = 0;
     for steps in 0..60 {
         let (mut world, id) = world_of_segments(steps, Mutants::NONE);
         world.call(|store, cx| store.shutdown(cx, 5));
@@ -181,7 +184,7 @@ fn a_deletion_during_a_stop_does_not_fail_the_directory() {
             world.step();
         }
         let deleted = world.call(|store, cx| store.delete_records(cx, id, Offset(25)));
-        refused += usize::from(deleted.is_err());
+        rejected += usize::from(deleted.is_err());
         world.settle();
         assert!(
             world.reported.contains(&LogEvent::Stopped),
@@ -190,7 +193,7 @@ fn a_deletion_during_a_stop_does_not_fail_the_directory() {
         let marked = world.disk.tree().contains_key(".kafka_cleanshutdown");
         assert!(marked, "after {steps} steps: {:?}", world.reported);
     }
-    assert!(refused > 10, "{refused}");
+    assert!(rejected > 10, "{rejected}");
 }
 
 #[test]
@@ -200,7 +203,7 @@ fn a_wrong_digit_in_the_checkpoint_deletes_nothing() {
         let (mut world, id) = world_of_segments(1, mutants);
         delete_below(&mut world, id, 1);
         world.stop();
-        world.disk.rot(FILE, |bytes| {
+        world.disk.corrupt(FILE, |bytes| {
             *bytes = change(&String::from_utf8_lossy(bytes)).into()
         });
         world.start();
@@ -227,7 +230,7 @@ fn a_time_index_that_makes_a_fresh_segment_look_old_deletes_nothing() {
         world.stop();
         world
             .disk
-            .rot("t-0/00000000000000000000.timeindex", |bytes| {
+            .corrupt("t-0/00000000000000000000.timeindex", |bytes| {
                 bytes[..7].fill(0)
             });
         world.start();
@@ -245,5 +248,5 @@ fn a_time_index_that_makes_a_fresh_segment_look_old_deletes_nothing() {
         assert_eq!(world.values(id), values(0, 40));
     };
     keeps_all(Mutants::NONE);
-    assert!(goes_wrong(Mutant::TrustTimeIndex, keeps_all));
+    assert!(fails_with(Mutant::TrustTimeIndex, keeps_all));
 }

@@ -1,4 +1,4 @@
-//! Transactions, whatever happens to a log: readers of committed ones are told what its batches say.
+//! After any event in a log, the transaction state that `read_committed` consumers get matches its batches.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::wire::batch::{
 };
 use crate::work::ValidBatch;
 
-/// What a batch of the log is.
+/// The kind of a batch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Plain,
@@ -23,7 +23,7 @@ enum Kind {
 }
 
 /// A log and what was written to it: first and last offset of each batch.
-struct Story {
+struct Fixture {
     world: World,
     id: LogId,
     sent: Vec<(i64, i64, Kind)>,
@@ -76,12 +76,12 @@ fn append(
     world.call(|store, cx| store.append(cx, id, append))
 }
 
-impl Story {
-    fn new(seed: u64) -> Story {
+impl Fixture {
+    fn new(seed: u64) -> Fixture {
         let mut world = World::new(seed, small());
         world.start();
         let id = world.create("t", small_log());
-        Story {
+        Fixture {
             world,
             id,
             sent: Vec::new(),
@@ -93,7 +93,7 @@ impl Story {
     }
 
     fn send(&mut self, kind: Kind) {
-        let count = 1 + self.world.dice.below(3);
+        let count = 1 + self.world.draws.below(3);
         let values = values(self.sent.len(), count);
         let sent = match kind {
             Kind::Plain => batch(&values, 1_000_000, None),
@@ -104,7 +104,7 @@ impl Story {
         self.sent.push((appended.base.0, appended.last.0, kind));
     }
 
-    /// Producers whose transactions are open, with the first offset of each, and the aborted ones: who, first offset and marker.
+    /// The open transactions (producer and first offset), and the aborted ones (producer, first offset and marker offset).
     fn transactions(&self) -> (BTreeMap<i64, i64>, Vec<(i64, i64, i64)>) {
         let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
         for (base, _, kind) in &self.sent {
@@ -122,15 +122,15 @@ impl Story {
 
     fn write(&mut self, batches: usize) {
         for _ in 0..batches {
-            let producer = 40 + self.world.dice.below(4) as i64;
+            let producer = 40 + self.world.draws.below(4) as i64;
             let is_open = self.transactions().0.contains_key(&producer);
-            let kind = match self.world.dice.below(6) {
+            let kind = match self.world.draws.below(6) {
                 0 => Kind::Plain,
-                1 | 2 if is_open => Kind::End(producer, self.world.dice.one_in(3)),
+                1 | 2 if is_open => Kind::End(producer, self.world.draws.one_in(3)),
                 _ => Kind::Part(producer),
             };
             self.send(kind);
-            for _ in 0..self.world.dice.below(8) {
+            for _ in 0..self.world.draws.below(8) {
                 self.world.step();
             }
         }
@@ -158,55 +158,56 @@ impl Story {
         assert_eq!(known.collect::<BTreeMap<_, _>>(), open, "{what}");
         for from in (start.0..end.0).step_by(5) {
             for below in (from + 1..=end.0).step_by(7) {
-                let told = store.aborted(self.id, Offset(from), Offset(below));
-                let told: Vec<(i64, i64)> = told.map(|(id, first)| (id.0, first.0)).collect();
-                let wanted = aborted.iter().filter(|a| a.2 >= from && a.1 < below);
-                let wanted: Vec<(i64, i64)> = wanted.map(|a| (a.0, a.1)).collect();
-                assert_eq!(told, wanted, "{what}: from {from} below {below}");
+                let actual = store.aborted(self.id, Offset(from), Offset(below));
+                let actual: Vec<(i64, i64)> = actual.map(|(id, first)| (id.0, first.0)).collect();
+                let expected = aborted.iter().filter(|a| a.2 >= from && a.1 < below);
+                let expected: Vec<(i64, i64)> = expected.map(|a| (a.0, a.1)).collect();
+                assert_eq!(actual, expected, "{what}: from {from} below {below}");
             }
         }
     }
 }
 
 #[test]
-fn readers_are_told_what_the_batches_say_whatever_happens() {
+fn transaction_state_always_matches_the_batches() {
     for seed in 0..24 {
-        let mut story = Story::new(seed);
+        let mut fixture = Fixture::new(seed);
         for round in 0..12 {
-            story.write(25);
-            let event = story.world.dice.below(6);
+            fixture.write(25);
+            let event = fixture.world.draws.below(6);
             match event {
                 0 | 1 => {
-                    story.world.restart(event == 0);
+                    fixture.world.restart(event == 0);
                 }
                 2 => {
-                    story.world.stop();
-                    story.world.start();
+                    fixture.world.stop();
+                    fixture.world.start();
                 }
                 3 => {
-                    story.world.settle();
-                    let at = story.world.dice.below(story.sent.len());
-                    let to = Offset(story.sent[at].0);
-                    let id = story.id;
-                    if to > story.world.store.view(id).expect("there").start {
-                        story.world.call(|store, cx| store.truncate(cx, id, to));
+                    fixture.world.settle();
+                    let at = fixture.world.draws.below(fixture.sent.len());
+                    let to = Offset(fixture.sent[at].0);
+                    let id = fixture.id;
+                    if to > fixture.world.store.view(id).expect("there").start {
+                        fixture.world.call(|store, cx| store.truncate(cx, id, to));
                     }
                 }
                 4 => {
-                    story.world.settle();
-                    let at = story.sent.len() - 1 - story.world.dice.below(story.sent.len() / 2);
-                    let (id, to) = (story.id, Offset(story.sent[at].0));
-                    story.world.store.note_high_watermark(id, to);
-                    let deleted = story
+                    fixture.world.settle();
+                    let at =
+                        fixture.sent.len() - 1 - fixture.world.draws.below(fixture.sent.len() / 2);
+                    let (id, to) = (fixture.id, Offset(fixture.sent[at].0));
+                    fixture.world.store.note_high_watermark(id, to);
+                    let deleted = fixture
                         .world
                         .call(|store, cx| store.delete_records(cx, id, to));
                     deleted.expect("below the high watermark");
                 }
                 _ => {}
             }
-            story.world.settle();
-            story.reopened();
-            story.check(&format!("seed {seed}, round {round}, event {event}"));
+            fixture.world.settle();
+            fixture.reopened();
+            fixture.check(&format!("seed {seed}, round {round}, event {event}"));
         }
     }
 }
@@ -214,11 +215,11 @@ fn readers_are_told_what_the_batches_say_whatever_happens() {
 #[test]
 fn a_damaged_transaction_index_is_rebuilt_from_the_log() {
     for seed in 0..10 {
-        let mut story = Story::new(seed);
-        story.write(120);
-        story.world.settle();
-        story.world.stop();
-        let tree = story.world.disk.tree();
+        let mut fixture = Fixture::new(seed);
+        fixture.write(120);
+        fixture.world.settle();
+        fixture.world.stop();
+        let tree = fixture.world.disk.tree();
         let files: Vec<&String> = tree.keys().filter(|f| f.ends_with(".txnindex")).collect();
         assert!(files.len() > 2, "{files:?}");
         assert!(
@@ -226,50 +227,53 @@ fn a_damaged_transaction_index_is_rebuilt_from_the_log() {
                 .iter()
                 .all(|file| tree[*file].len().is_multiple_of(34))
         );
-        let damaged = files[story.world.dice.below(files.len())];
-        story.world.disk.rot(damaged, |bytes| bytes.truncate(33));
-        story.world.start();
-        story.reopened();
-        story.check(&format!("seed {seed}, {damaged}"));
-        story.world.stop();
-        assert_eq!(story.world.disk.tree()[damaged], tree[damaged]);
+        let damaged = files[fixture.world.draws.below(files.len())];
+        fixture
+            .world
+            .disk
+            .corrupt(damaged, |bytes| bytes.truncate(33));
+        fixture.world.start();
+        fixture.reopened();
+        fixture.check(&format!("seed {seed}, {damaged}"));
+        fixture.world.stop();
+        assert_eq!(fixture.world.disk.tree()[damaged], tree[damaged]);
     }
 }
 
-/// A marker above the high watermark may be lost with its leader: until then nobody may take the transaction for decided.
+/// A marker above the high watermark may be lost with its leader, so its transaction does not count as decided yet.
 #[test]
 fn a_transaction_is_stable_when_its_marker_is_committed() {
-    let mut story = Story::new(0);
-    story.send(Kind::Plain);
-    story.send(Kind::Part(7));
-    story.send(Kind::End(7, true));
-    let (id, first, marker) = (story.id, story.sent[1].0, story.sent[2].0);
-    let stable = |story: &Story, high_watermark| {
-        story
+    let mut fixture = Fixture::new(0);
+    fixture.send(Kind::Plain);
+    fixture.send(Kind::Part(7));
+    fixture.send(Kind::End(7, true));
+    let (id, first, marker) = (fixture.id, fixture.sent[1].0, fixture.sent[2].0);
+    let stable = |fixture: &Fixture, high_watermark| {
+        fixture
             .world
             .store
             .last_stable_offset(id, Offset(high_watermark))
             .0
     };
-    assert_eq!(stable(&story, first), first);
-    assert_eq!(stable(&story, marker), first);
-    assert_eq!(stable(&story, marker + 1), marker + 1);
-    story
+    assert_eq!(stable(&fixture, first), first);
+    assert_eq!(stable(&fixture, marker), first);
+    assert_eq!(stable(&fixture, marker + 1), marker + 1);
+    fixture
         .world
         .store
         .note_high_watermark(id, Offset(marker + 1));
-    assert_eq!(stable(&story, marker + 1), marker + 1);
+    assert_eq!(stable(&fixture, marker + 1), marker + 1);
 }
 
 #[test]
-fn markers_of_old_producers_and_old_coordinators_are_refused() {
-    let mut story = Story::new(0);
-    story.send(Kind::Part(7));
+fn markers_of_old_producers_and_old_coordinators_are_rejected() {
+    let mut fixture = Fixture::new(0);
+    fixture.send(Kind::Part(7));
     let mut write = |epoch, coordinator, version| {
         let batch = marker(7, epoch, coordinator, true);
         append(
-            &mut story.world,
-            story.id,
+            &mut fixture.world,
+            fixture.id,
             &batch,
             Origin::Marker { version },
         )

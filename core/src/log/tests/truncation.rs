@@ -1,7 +1,7 @@
-//! Logs whose offsets are taken back: what is left is as if the rest had never been there, whenever the power goes.
+//! Truncation: the log behaves as if the removed records had never been appended, even after a power loss at any step.
 
 use super::world::{World, batch, boot, topic_id};
-use super::{goes_wrong, long_values, small, small_log, values, with_log, world_with};
+use super::{fails_with, long_values, small, small_log, values, with_log, world_with};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use crate::io::Name;
 use crate::log::{
@@ -11,33 +11,34 @@ use crate::log::{
 use crate::mutant::{Mutant, Mutants};
 use crate::work::{TimestampTarget, ValidBatch};
 
-/// What a test asks for.
+/// The truncation that a test requests.
 #[derive(Clone, Copy, Debug)]
-enum Ask {
+enum Truncation {
     To(i64),
     Fully(i64),
 }
 
-fn ask(world: &mut World, id: LogId, what: Ask) {
+fn start_truncation(world: &mut World, id: LogId, what: Truncation) {
     world.call(|store, cx| match what {
-        Ask::To(to) => store.truncate(cx, id, Offset(to)),
-        Ask::Fully(to) => store.truncate_fully(cx, id, Offset(to)),
+        Truncation::To(to) => store.truncate(cx, id, Offset(to)),
+        Truncation::Fully(to) => store.truncate_fully(cx, id, Offset(to)),
     });
 }
 
-/// Where the log ends after the last truncation that was told.
-fn told(world: &World, id: LogId) -> Option<i64> {
-    let mut told = world.reported.iter().rev();
-    told.find_map(|event| match event {
+/// The log end offset of the last reported truncation.
+fn reported_end(world: &World, id: LogId) -> Option<i64> {
+    let mut events = world.reported.iter().rev();
+    events.find_map(|event| match event {
         LogEvent::Truncated(log, end) if *log == id => Some(end.0),
         _ => None,
     })
 }
 
-fn truncate(world: &mut World, id: LogId, what: Ask) -> i64 {
-    ask(world, id, what);
+fn truncate(world: &mut World, id: LogId, what: Truncation) -> i64 {
+    start_truncation(world, id, what);
     world.settle();
-    told(world, id).unwrap_or_else(|| panic!("{what:?} is not over: {:?}", world.reported.last()))
+    reported_end(world, id)
+        .unwrap_or_else(|| panic!("{what:?} is not over: {:?}", world.reported.last()))
 }
 
 fn bounds(world: &World, id: LogId) -> (i64, i64) {
@@ -47,7 +48,7 @@ fn bounds(world: &World, id: LogId) -> (i64, i64) {
 }
 
 #[test]
-fn what_is_left_is_as_if_the_rest_had_never_been_there() {
+fn a_truncated_log_has_no_trace_of_the_removed_records() {
     // Batches of two records; 100 of them have several segments.
     for (to, end) in [
         (100, 100),
@@ -62,7 +63,7 @@ fn what_is_left_is_as_if_the_rest_had_never_been_there() {
         let mut world = world_with(to as u64, 100);
         let id = world.find("t");
         assert!(world.store.view(id).expect("there").segments > 3);
-        assert_eq!(truncate(&mut world, id, Ask::To(to)), end, "to {to}");
+        assert_eq!(truncate(&mut world, id, Truncation::To(to)), end, "to {to}");
         assert_eq!(bounds(&world, id), (0, end));
         assert_eq!(world.durable(id), end);
         let mut all = values(0, end as usize);
@@ -100,8 +101,8 @@ fn a_log_is_emptied_to_begin_below_or_above() {
         world.settle();
         // Below the start nothing else is possible.
         let what = match to < 50 {
-            true => Ask::To(to),
-            false => Ask::Fully(to),
+            true => Truncation::To(to),
+            false => Truncation::Fully(to),
         };
         assert_eq!(truncate(&mut world, id, what), to);
         assert_eq!(bounds(&world, id), (to, to));
@@ -116,7 +117,7 @@ fn a_log_is_emptied_to_begin_below_or_above() {
     }
 }
 
-/// What was never synced goes as well as what was.
+/// Unsynced records are removed like synced ones.
 #[test]
 fn a_truncation_waits_for_what_is_under_way() {
     for steps in 0..60 {
@@ -127,11 +128,11 @@ fn a_truncation_waits_for_what_is_under_way() {
         for _ in 0..steps {
             world.step();
         }
-        ask(&mut world, id, Ask::To(21));
-        let refused = world.append(id, &batch(&values(0, 1), 5, None));
-        assert_eq!(refused, Err(AppendError::Truncating));
-        ask(&mut world, id, Ask::To(30));
-        ask(&mut world, id, Ask::To(9));
+        start_truncation(&mut world, id, Truncation::To(21));
+        let rejected = world.append(id, &batch(&values(0, 1), 5, None));
+        assert_eq!(rejected, Err(AppendError::Truncating));
+        start_truncation(&mut world, id, Truncation::To(30));
+        start_truncation(&mut world, id, Truncation::To(9));
         world.settle();
         let ends = world.reported.iter().filter_map(|event| match event {
             LogEvent::Truncated(_, end) => Some(end.0),
@@ -165,29 +166,29 @@ fn reads_wait_for_the_end_of_a_truncation() {
             below: Offset(60),
             at_least_one: true,
             skips_empty: false,
-            room: crate::io::Room::Api,
+            component: crate::io::Component::Api,
         };
-        let mut asked = Vec::new();
-        ask(&mut world, id, Ask::To(40));
+        let mut reads = Vec::new();
+        start_truncation(&mut world, id, Truncation::To(40));
         for n in 0..steps {
             if n % 8 == 0 {
                 for from in [4, 40, 50] {
                     let outcome = world.call(|store, cx| store.read(cx, id, read(from)));
-                    asked.extend(outcome.ok().map(|outcome| (from, outcome)));
+                    reads.extend(outcome.ok().map(|outcome| (from, outcome)));
                 }
             }
             world.step();
         }
         world.settle();
-        for (from, outcome) in asked {
+        for (from, outcome) in reads {
             let result = match outcome {
                 ReadOutcome::Ready(records) => Ok(records),
-                ReadOutcome::Later(wanted) => {
+                ReadOutcome::Later(read_id) => {
                     let done = world.reported.iter().find_map(|event| match event {
-                        LogEvent::ReadDone(id, result) if *id == wanted => Some(result.clone()),
+                        LogEvent::ReadDone(id, result) if *id == read_id => Some(result.clone()),
                         _ => None,
                     });
-                    done.expect("answered")
+                    done.expect("completed")
                 }
             };
             let next = result.map(|records| records.next.0);
@@ -208,9 +209,9 @@ fn reads_wait_for_the_end_of_a_truncation() {
 }
 
 #[test]
-fn producers_can_send_again_what_was_cut() {
+fn producers_can_resend_truncated_batches() {
     resends(Mutants::NONE);
-    assert!(goes_wrong(Mutant::KeepProducersOfCut, resends));
+    assert!(fails_with(Mutant::KeepProducersOfCut, resends));
 }
 
 fn resends(mutants: Mutants) {
@@ -222,7 +223,7 @@ fn resends(mutants: Mutants) {
             world.put(id, &sent(n));
             world.settle();
         }
-        let end = truncate(&mut world, id, Ask::To(to));
+        let end = truncate(&mut world, id, Truncation::To(to));
         let next = i32::try_from(end).expect("small");
         for restart in [false, true] {
             let id = match restart {
@@ -256,7 +257,7 @@ fn append_in_epoch(world: &mut World, id: LogId, epoch: i32, values: &[String]) 
     world.settle();
 }
 
-/// The divergence of KIP-101: the records of a leader that nobody follows any more give way to those of the next.
+/// The divergence of KIP-101: the records of a deposed leader are replaced by those of its successor.
 #[test]
 fn leader_epochs_end_with_what_is_left() {
     let (mut world, id) = with_log(3);
@@ -269,7 +270,7 @@ fn leader_epochs_end_with_what_is_left() {
     };
     assert_eq!(of(&world, id, 4), (4, 16));
     // 4 and 5 are gone, and 3 ends earlier.
-    assert_eq!(truncate(&mut world, id, Ask::To(12)), 12);
+    assert_eq!(truncate(&mut world, id, Truncation::To(12)), 12);
     assert_eq!(of(&world, id, 3), (3, 12));
     assert_eq!(of(&world, id, 4), (-1, -1));
     let id = world.restart(true);
@@ -279,7 +280,7 @@ fn leader_epochs_end_with_what_is_left() {
     let id = world.restart(true);
     assert_eq!(of(&world, id, 3), (3, 12));
     assert_eq!(of(&world, id, 7), (7, 14));
-    assert_eq!(truncate(&mut world, id, Ask::Fully(50)), 50);
+    assert_eq!(truncate(&mut world, id, Truncation::Fully(50)), 50);
     assert_eq!(of(&world, id, 7), (-1, -1));
     append_in_epoch(&mut world, id, 5, &long_values(0, 2));
     let id = world.restart(true);
@@ -289,34 +290,38 @@ fn leader_epochs_end_with_what_is_left() {
 
 #[test]
 fn a_power_cut_at_any_operation_leaves_the_old_log_or_the_new() {
-    cuts_power(Mutants::NONE);
-    assert!(goes_wrong(Mutant::CutBeforeNoted, cuts_power));
-    assert!(goes_wrong(Mutant::BelieveProofOfCut, cuts_power));
+    power_cuts_at_every_step(Mutants::NONE);
+    assert!(fails_with(Mutant::CutBeforeNoted, power_cuts_at_every_step));
+    assert!(fails_with(
+        Mutant::BelieveProofOfCut,
+        power_cuts_at_every_step
+    ));
 }
 
-fn cuts_power(mutants: Mutants) {
+fn power_cuts_at_every_step(mutants: Mutants) {
     // The metadata log, whose directory does not name its topic, and one of a topic.
-    let asks = [
-        (true, Ask::To(21)),
-        (true, Ask::Fully(700)),
-        (false, Ask::To(58)),
-        (false, Ask::To(0)),
-        (false, Ask::Fully(40)),
+    let cases = [
+        (true, Truncation::To(21)),
+        (true, Truncation::Fully(700)),
+        (false, Truncation::To(58)),
+        (false, Truncation::To(0)),
+        (false, Truncation::Fully(40)),
     ];
     let mut outcomes = [0; 2];
-    for (is_metadata, what) in asks {
-        let is_over = |steps: &usize| cut_power(mutants, is_metadata, what, *steps, &mut outcomes);
+    for (is_metadata, what) in cases {
+        let is_over =
+            |steps: &usize| power_cut_after(mutants, is_metadata, what, *steps, &mut outcomes);
         let steps = (0..1000).find(is_over);
         assert!(steps > Some(10), "{what:?} is over after {steps:?} steps");
     }
     assert!(outcomes.iter().all(|seen| *seen > 20), "{outcomes:?}");
 }
 
-/// Truncates, and cuts the power after so many steps; in the next life, too. True if the truncation was over.
-fn cut_power(
+/// Truncates, and loses power after `steps` steps and again in the next incarnation. Returns whether the truncation had completed.
+fn power_cut_after(
     mutants: Mutants,
     is_metadata: bool,
-    what: Ask,
+    what: Truncation,
     steps: usize,
     outcomes: &mut [usize; 2],
 ) -> bool {
@@ -343,20 +348,20 @@ fn cut_power(
     if steps.is_multiple_of(2) {
         world.sleep(world.config.checkpoint_interval_ms + 1);
     }
-    let promised = world.durable(id);
-    ask(&mut world, id, what);
+    let durable_end = world.durable(id);
+    start_truncation(&mut world, id, what);
     for _ in 0..steps {
         world.step();
     }
-    let over = told(&world, id).is_some();
+    let over = reported_end(&world, id).is_some();
     let new = match what {
-        Ask::To(to) => (0, to / 2 * 2),
-        Ask::Fully(to) => (to, to),
+        Truncation::To(to) => (0, to / 2 * 2),
+        Truncation::Fully(to) => (to, to),
     };
-    // The next life may be cut short, too.
+    // The next incarnation may be interrupted too.
     world.crash(true);
     world.call(LogStore::start);
-    for _ in 0..world.dice.below(3) * 15 {
+    for _ in 0..world.draws.below(3) * 15 {
         world.step();
     }
     world.crash(!steps.is_multiple_of(3));
@@ -365,16 +370,20 @@ fn cut_power(
     let mut found = bounds(&world, id);
     let is_new = found == new;
     assert!(!over || is_new, "{context}: {found:?} after the event");
-    // What was not promised may be missing.
-    let is_old = found.0 == 0 && found.1 >= promised && found.1 <= 60;
+    // Records that were not durable may be missing.
+    let is_old = found.0 == 0 && found.1 >= durable_end && found.1 <= 60;
     assert!(is_new || is_old, "{context}: {found:?}");
     outcomes[usize::from(is_new)] += 1;
     let mut all = long_values(0, (found.1 - found.0) as usize);
-    // Life goes on, and the log is truncated again.
+    // The log takes more records, and is truncated again.
     for round in 0..2 {
         if round == 1 {
             let to = found.1 - 7;
-            assert_eq!(truncate(&mut world, id, Ask::To(to + 3)), to, "{context}");
+            assert_eq!(
+                truncate(&mut world, id, Truncation::To(to + 3)),
+                to,
+                "{context}"
+            );
             all.truncate(all.len() - 7);
             found.1 = to;
         }
@@ -397,7 +406,7 @@ fn cut_power(
 #[test]
 fn a_sync_from_before_proves_nothing() {
     vouches(Mutants::NONE);
-    assert!(goes_wrong(Mutant::VouchForLaterAppends, vouches));
+    assert!(fails_with(Mutant::VouchForLaterAppends, vouches));
 }
 
 fn vouches(mutants: Mutants) {
@@ -429,7 +438,7 @@ fn frontier_files_of_version_1_still_prove() {
     for name in names {
         world.disk.remove("", &name);
     }
-    // Life 3, one record: place 2 with place 1 durable, then the record that proves it; both speak of 60 records of `t`.
+    // Incarnation 3: round 2 with round 1 durable, then the record that proves round 2. Both list 60 records of `t`.
     let file: Vec<u8> = [
         &b"TLFR\x00\x01"[..],
         &3_u64.to_be_bytes(),
@@ -446,11 +455,11 @@ fn frontier_files_of_version_1_still_prove() {
     let id = world.find("t");
     assert_eq!(bounds(&world, id), (0, 60));
     world.crash(false);
-    // Rot in what they prove is no torn tail.
+    // Corruption below the proven offset is no torn tail.
     let is_log = |name: &&String| name.starts_with("t-0/") && name.ends_with(".log");
     let tree = world.disk.tree();
     let last = tree.keys().rfind(is_log).expect("a segment").clone();
-    world.disk.rot(&last, |bytes| bytes[100] ^= 1);
+    world.disk.corrupt(&last, |bytes| bytes[100] ^= 1);
     let names: Vec<String> = tree.keys().filter(is_frontier).cloned().collect();
     for name in names {
         world.disk.remove("", &name);
@@ -470,8 +479,8 @@ fn frontier_files_of_version_1_still_prove() {
 fn with_records(mut file: Vec<u8>) -> Vec<u8> {
     use crate::wire::batch::crc32c;
     file.extend(crc32c(&file).to_be_bytes());
-    for (place, durable) in [(2_u64, 1_u64), (3, 2)] {
-        let mut body = [place.to_be_bytes(), durable.to_be_bytes()].concat();
+    for (round, durable) in [(2_u64, 1_u64), (3, 2)] {
+        let mut body = [round.to_be_bytes(), durable.to_be_bytes()].concat();
         body.extend(1_u32.to_be_bytes());
         body.extend(topic_id("t").0);
         body.extend(0_i32.to_be_bytes());
@@ -498,40 +507,40 @@ fn a_loosely_flushed_log_is_durable_after_a_truncation() {
         world.put(id, &batch(&long_values(2 * n, 2), 5, None));
     }
     world.settle();
-    assert_eq!(truncate(&mut world, id, Ask::To(15)), 14);
+    assert_eq!(truncate(&mut world, id, Truncation::To(15)), 14);
     let id = world.restart(true);
     assert_eq!(world.values(id), long_values(0, 14));
 }
 
-/// What a truncation leaves was promised, and is still: rot in it is no torn tail.
+/// The records that a truncation keeps are still durable, so corruption in them is no torn tail.
 #[test]
-fn rot_in_what_is_left_takes_the_log_offline() {
+fn corruption_in_the_remaining_records_takes_the_log_offline() {
     for steps in [0, 20, 40, 60, 80, 1000] {
         let mut world = world_with(2, 60);
         let id = world.find("t");
-        ask(&mut world, id, Ask::To(41));
+        start_truncation(&mut world, id, Truncation::To(41));
         for _ in 0..steps {
             world.step();
         }
         world.crash(true);
         world
             .disk
-            .rot("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
+            .corrupt("t-0/00000000000000000000.log", |bytes| bytes[100] ^= 1);
         world.start();
         let view = world.store.view(world.find("t")).expect("there");
         assert!(view.offline.is_some(), "{steps} steps: cut at {}", view.end);
     }
 }
 
-/// Whatever becomes of a log that is being truncated, the others go on.
+/// The other logs keep working if a log is deleted or fails during its truncation.
 #[test]
 fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
     for steps in 0..70 {
         let mut world = world_with(steps, 60);
         let id = world.find("t");
         let other = world.create("u", small_log());
-        ask(&mut world, id, Ask::To(21));
-        ask(&mut world, id, Ask::Fully(5));
+        start_truncation(&mut world, id, Truncation::To(21));
+        start_truncation(&mut world, id, Truncation::Fully(5));
         for _ in 0..steps {
             world.step();
         }
@@ -541,21 +550,21 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
         assert_eq!(world.store.truncations.running, 0);
         world.put(other, &batch(&values(0, 4), 5, None));
         world.settle();
-        assert_eq!(truncate(&mut world, other, Ask::To(0)), 0);
+        assert_eq!(truncate(&mut world, other, Truncation::To(0)), 0);
         world.stop();
         world.start();
         assert!(world.store.find(topic_id("t"), PartitionIndex(0)).is_none());
 
         let mut world = world_with(steps, 60);
         let id = world.find("t");
-        ask(&mut world, id, Ask::To(21));
+        start_truncation(&mut world, id, Truncation::To(21));
         for _ in 0..steps {
             world.step();
         }
         world.disk.fail_sync = true;
         world.settle();
         world.disk.fail_sync = false;
-        let over = told(&world, id).is_some();
+        let over = reported_end(&world, id).is_some();
         assert!(over || world.store.view(id).expect("there").offline.is_some());
         assert_eq!(world.store.truncations.running, 0);
         let id = world.restart(true);
@@ -565,21 +574,21 @@ fn a_log_may_be_deleted_or_fail_while_it_is_truncated() {
 }
 
 #[test]
-fn a_truncation_waits_for_room() {
+fn a_truncation_waits_for_space() {
     for steps in 0..60 {
         let mut world = world_with(steps, 60);
         let id = world.find("t");
-        ask(&mut world, id, Ask::To(21));
+        start_truncation(&mut world, id, Truncation::To(21));
         for _ in 0..steps {
             world.step();
         }
-        world.disk.room = Some(0);
+        world.disk.free_bytes = Some(0);
         for _ in 0..200 {
             world.step();
         }
-        world.disk.room = None;
+        world.disk.free_bytes = None;
         world.sleep(world.config.checkpoint_interval_ms + 1);
-        assert_eq!(told(&world, id), Some(20), "{steps} steps");
+        assert_eq!(reported_end(&world, id), Some(20), "{steps} steps");
         let id = world.restart(true);
         assert_eq!(world.values(id), values(0, 20));
     }
@@ -595,26 +604,26 @@ fn small_files_are_replaced_while_the_log_is_truncated() {
         for n in 0..20 {
             world.put(id, &batch(&long_values(2 * n, 2), 5, None));
         }
-        ask(&mut world, id, Ask::To(11));
+        start_truncation(&mut world, id, Truncation::To(11));
         for _ in 0..steps {
             world.step();
         }
         let (state, vote) = (Name::new("quorum-state").expect("a name"), "vote");
-        let wanted = world.call(|store, cx| store.replace_file(cx, id, state.clone(), vote.into()));
+        let write = world.call(|store, cx| store.replace_file(cx, id, state.clone(), vote.into()));
         let read = world.call(|store, cx| store.read_file(cx, id, state));
         world.settle();
-        let replaced = LogEvent::FileReplaced(wanted, Ok(()));
+        let replaced = LogEvent::FileReplaced(write, Ok(()));
         assert!(world.reported.contains(&replaced), "{steps} steps");
         let is_read =
             |event: &LogEvent| matches!(event, LogEvent::FileRead(id, Ok(_)) if *id == read);
         assert!(world.reported.iter().any(is_read), "{steps} steps");
-        assert_eq!(told(&world, id), Some(10), "{steps} steps");
+        assert_eq!(reported_end(&world, id), Some(10), "{steps} steps");
     }
 }
 
 /// Many followers may truncate at once: a few logs are read back at a time.
 #[test]
-fn truncations_of_many_logs_take_turns() {
+fn only_a_few_logs_are_truncated_at_a_time() {
     let mut world = World::new(4, small());
     world.start();
     let logs: Vec<LogId> = (0..9)
@@ -624,14 +633,15 @@ fn truncations_of_many_logs_take_turns() {
         world.put(id, &batch(&values(0, 2), 5, None));
         world.put(id, &batch(&values(2, 2), 5, None));
     }
-    logs.iter().for_each(|&id| ask(&mut world, id, Ask::To(3)));
+    logs.iter()
+        .for_each(|&id| start_truncation(&mut world, id, Truncation::To(3)));
     let mut most = 0;
     while world.step() {
         most = most.max(world.store.truncations.running);
     }
     assert_eq!(most, world.config.concurrency);
     for id in logs {
-        assert_eq!(told(&world, id), Some(2));
+        assert_eq!(reported_end(&world, id), Some(2));
     }
 }
 
@@ -641,11 +651,11 @@ fn what_another_broker_truncated_since_is_not_missed() {
     for crashed in [false, true] {
         let mut world = world_with(5, 8);
         let id = world.find("t");
-        assert_eq!(truncate(&mut world, id, Ask::To(6)), 6);
+        assert_eq!(truncate(&mut world, id, Truncation::To(6)), 6);
         world.stop();
         let log = "t-0/00000000000000000000.log";
         let first = batch(&values(0, 2), 1000, None).len();
-        world.disk.rot(log, |bytes| bytes.truncate(first));
+        world.disk.corrupt(log, |bytes| bytes.truncate(first));
         let points = b"0\n1\nt 0 2\n";
         world.disk.put("recovery-point-offset-checkpoint", points);
         world.disk.remove("t-0", "00000000000000000006.snapshot");
@@ -662,21 +672,21 @@ fn what_another_broker_truncated_since_is_not_missed() {
     }
 }
 
-/// The killed process has named the cut in the page cache only. The next one finishes the cut, and then the power fails.
+/// The crashed process recorded the truncation only in the page cache. The next one completes it, and then the power fails.
 #[test]
-fn a_cut_that_a_killed_process_noted_survives_a_power_cut() {
+fn a_truncation_that_a_killed_process_recorded_survives_a_power_cut() {
     for seed in 0..30 {
         let mut world = world_with(seed, 10);
         let id = world.find("t");
         let segment = |world: &World| world.disk.tree()[FIRST_SEGMENT].len();
-        let whole = segment(&world);
-        ask(&mut world, id, Ask::To(4));
+        let full_len = segment(&world);
+        start_truncation(&mut world, id, Truncation::To(4));
         while !world.disk.tree().contains_key("t-0/trialog-truncation") {
             assert!(world.step());
         }
         world.crash(false);
         world.call(LogStore::start);
-        while segment(&world) == whole {
+        while segment(&world) == full_len {
             assert!(world.step());
         }
         let id = world.restart(true);
@@ -687,16 +697,16 @@ fn a_cut_that_a_killed_process_noted_survives_a_power_cut() {
 const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
 
 #[test]
-fn a_rotten_offset_is_not_taken_for_the_cut() {
+fn a_corrupt_offset_is_not_taken_for_the_truncation_point() {
     let mut world = world_with(1, 10);
     let id = world.find("t");
     let second = batch(&values(0, 2), 1000, None).len();
     world
         .disk
-        .rot(FIRST_SEGMENT, |bytes| bytes[second + 7] ^= 0x10);
-    ask(&mut world, id, Ask::To(8));
+        .corrupt(FIRST_SEGMENT, |bytes| bytes[second + 7] ^= 0x10);
+    start_truncation(&mut world, id, Truncation::To(8));
     world.settle();
-    assert_eq!(told(&world, id), None);
+    assert_eq!(reported_end(&world, id), None);
     let offline = world.store.view(id).expect("there").offline;
     assert!(
         offline.is_some_and(|why| why.contains("is damaged")),

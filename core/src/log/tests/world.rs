@@ -1,10 +1,10 @@
-//! A store with a disk, jobs and a clock around it, all driven by dice.
+//! A store with a disk, jobs and a clock around it, all driven by one seed.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::disk::{Dice, Disk};
+use super::disk::{Disk, Draws};
 use crate::event::Event;
 use crate::ids::{DirId, LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, Uuid};
 use crate::io::{Boot, Cx, Effect, Effects, LogDirBoot, Token};
@@ -17,7 +17,7 @@ use crate::mutant::Mutants;
 use crate::rng::Rng;
 use crate::time::{Instant, Now, WallMs};
 use crate::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
-use crate::work::{self, Facts, Job, TimestampTarget, ValidBatch};
+use crate::work::{self, Job, JobResult, TimestampTarget, ValidBatch};
 
 pub(super) const ROOT: DirId = DirId(7);
 pub(super) const META: &[u8] =
@@ -27,13 +27,13 @@ pub(super) const META: &[u8] =
 pub(super) struct World {
     pub(super) store: LogStore,
     pub(super) disk: Disk,
-    pub(super) dice: Dice,
+    pub(super) draws: Draws,
     pub(super) now: Now,
     pub(super) mutants: Mutants,
     pub(super) config: StoreConfig,
     jobs: Vec<(Token, Job)>,
     out: Effects,
-    /// Everything told so far.
+    /// All events that the store has reported so far.
     pub(super) reported: Vec<LogEvent>,
     pub(super) events: Vec<Event>,
 }
@@ -58,7 +58,7 @@ impl World {
         World {
             store: LogStore::new(config.clone(), &boot()),
             disk,
-            dice: Dice(seed),
+            draws: Draws(seed),
             now: Now {
                 mono: Instant(0),
                 wall: WallMs(1_000_000),
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// Calls the store and takes what it asks for.
+    /// Calls the store and collects its effects.
     pub(super) fn call<T>(&mut self, call: impl FnOnce(&mut LogStore, &mut Cx<'_>) -> T) -> T {
         let rng = Rng::new([9; 32]);
         let mut cx = Cx {
@@ -107,14 +107,14 @@ impl World {
             self.call(LogStore::on_wakeup);
             return true;
         }
-        if !self.jobs.is_empty() && (self.disk.is_idle() || self.dice.one_in(2)) {
-            let at = self.dice.below(self.jobs.len());
+        if !self.jobs.is_empty() && (self.disk.is_idle() || self.draws.one_in(2)) {
+            let at = self.draws.below(self.jobs.len());
             let (token, job) = self.jobs.remove(at);
-            let facts: Facts = work::run(job);
-            self.call(|store, cx| store.on_worked(cx, token, facts));
+            let result: JobResult = work::run(job);
+            self.call(|store, cx| store.on_worked(cx, token, result));
             return true;
         }
-        match self.disk.complete(&mut self.dice) {
+        match self.disk.complete(&mut self.draws) {
             Some((token, result)) => {
                 self.call(|store, cx| store.on_disk(cx, token, result));
                 true
@@ -153,7 +153,7 @@ impl World {
             "{:?}",
             self.reported.last()
         );
-        self.reborn(false, false);
+        self.replace_store(false, false);
     }
 
     /// Crashes and starts again; the log `t` then.
@@ -165,12 +165,12 @@ impl World {
 
     /// Crashes and makes a store that has not started.
     pub(super) fn crash(&mut self, power: bool) {
-        self.reborn(true, power);
+        self.replace_store(true, power);
     }
 
-    fn reborn(&mut self, crash: bool, power: bool) {
+    fn replace_store(&mut self, crash: bool, power: bool) {
         assert!(crash || self.disk.is_idle());
-        self.disk.crash(&mut self.dice, power, ROOT);
+        self.disk.crash(&mut self.draws, power, ROOT);
         self.jobs.clear();
         self.reported.clear();
         self.store = LogStore::new(self.config.clone(), &boot());
@@ -246,14 +246,14 @@ impl World {
             below: end,
             at_least_one: true,
             skips_empty,
-            room: crate::io::Room::Api,
+            component: crate::io::Component::Api,
         };
         match self.call(|store, cx| store.read(cx, id, read))? {
             ReadOutcome::Ready(records) => Ok(records),
-            ReadOutcome::Later(wanted) => {
+            ReadOutcome::Later(pending) => {
                 self.settle();
                 let done = self.reported.iter().find_map(|event| match event {
-                    LogEvent::ReadDone(id, result) if *id == wanted => Some(result.clone()),
+                    LogEvent::ReadDone(id, result) if *id == pending => Some(result.clone()),
                     _ => None,
                 });
                 done.expect("the read is answered")
@@ -265,13 +265,13 @@ impl World {
     pub(super) fn look_up(&mut self, id: LogId, target: TimestampTarget) -> Option<(i64, i64)> {
         let below = self.store.view(id).expect("there").end;
         let query = TimestampQuery { target, below };
-        let asked = self.call(|store, cx| store.lookup_timestamp(cx, id, query));
-        let found = match asked.expect("online") {
+        let outcome = self.call(|store, cx| store.lookup_timestamp(cx, id, query));
+        let found = match outcome.expect("online") {
             LookupOutcome::Ready(found) => found,
-            LookupOutcome::Later(wanted) => {
+            LookupOutcome::Later(pending) => {
                 self.settle();
                 let done = self.reported.iter().find_map(|event| match event {
-                    LogEvent::LookupDone(id, result) if *id == wanted => Some(result.clone()),
+                    LogEvent::LookupDone(id, result) if *id == pending => Some(result.clone()),
                     _ => None,
                 });
                 done.expect("answered").expect("readable")

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::clients::{self, create_topic, fetched, produced, topic_request};
 use super::cluster::Cluster;
-use super::stories::{self, create_topic, fetched, produced, topic_request};
 use super::world::{World, batch};
 use crate::acl::Operation::{
     self, All, Alter, ClusterAction, Create, Delete, Describe, Read, Write,
@@ -68,7 +68,7 @@ fn on_cluster(permission_type: i8, operation: Operation) -> AclCreation {
 
 fn create(world: &mut World, creations: &[AclCreation]) {
     let conn = world.connect();
-    let response = world.ask(
+    let response = world.call(
         conn,
         3,
         &m!(CreateAclsRequest {
@@ -146,7 +146,7 @@ impl Denials {
         let conn = self.world.connect_at(ListenerId(is_for_controller.into()));
         for version in served_versions(R::API).filter(|version| *version >= R::MIN_VERSION) {
             self.world.events.clear();
-            let response = self.world.ask(conn, version, &request(version));
+            let response = self.world.call(conn, version, &request(version));
             let (_, errors) = counted_response_frame(R::API, version, 0, &response).expect("valid");
             let codes: Vec<Code> = errors.iter().map(|(code, _)| code).collect();
             assert_eq!(codes, [code(version)], "{:?} {version}", R::API);
@@ -172,12 +172,12 @@ fn only_if<T: Default>(condition: bool, value: T) -> T {
 fn deny_records(all: &mut Denials, id: Uuid) {
     let t = || Str::from("t");
     all.expect(TOPIC, |_| {
-        let mut request = stories::produce(1, id, 0, &["a"]);
+        let mut request = clients::produce(1, id, 0, &["a"]);
         request.topic_data[0].name = t();
         request
     });
     all.expect(TOPIC, |_| {
-        let mut request = stories::fetch(id, 0);
+        let mut request = clients::fetch(id, 0);
         request.topics[0].topic = t();
         request
     });
@@ -398,14 +398,14 @@ fn deny_administration(all: &mut Denials) {
     let conn = all.world.connect();
     assert_eq!(
         all.world
-            .ask(conn, 4, &DescribeLogDirsRequest::default())
+            .call(conn, 4, &DescribeLogDirsRequest::default())
             .error_code,
         CLUSTER
     );
     // The first versions have no error code.
     assert_eq!(
         all.world
-            .ask(conn, 1, &DescribeLogDirsRequest::default())
+            .call(conn, 1, &DescribeLogDirsRequest::default())
             .results,
         []
     );
@@ -440,12 +440,14 @@ fn every_version_of_every_api_denies_a_client_without_rights() {
     deny_administration(&mut all);
     let conn = all.world.connect_at(ListenerId(1));
     assert_eq!(
-        all.world.ask(conn, 17, &FetchRequest::default()).error_code,
+        all.world
+            .call(conn, 17, &FetchRequest::default())
+            .error_code,
         CLUSTER
     );
     assert_eq!(
         all.world
-            .ask(conn, 1, &DescribeClusterRequest::default())
+            .call(conn, 1, &DescribeClusterRequest::default())
             .error_code,
         CLUSTER
     );
@@ -481,18 +483,18 @@ fn acls_are_created_once_and_survive_a_restart_until_deleted() {
     world.restart();
     let conn = world.connect();
     assert_eq!(
-        world.ask(conn, 3, &describe_all()).resources[0].acls.len(),
+        world.call(conn, 3, &describe_all()).resources[0].acls.len(),
         2
     );
-    let produce = stories::produce(1, topic, 0, &["a"]);
-    assert_eq!(produced(&world.ask(conn, 13, &produce)).error_code, TOPIC);
+    let produce = clients::produce(1, topic, 0, &["a"]);
+    assert_eq!(produced(&world.call(conn, 13, &produce)).error_code, TOPIC);
     assert_eq!(
-        world.ask(conn, 3, &delete_denials()).filter_results[0]
+        world.call(conn, 3, &delete_denials()).filter_results[0]
             .matching_acls
             .len(),
         1
     );
-    assert_eq!(produced(&world.ask(conn, 13, &produce)).base_offset, 0);
+    assert_eq!(produced(&world.call(conn, 13, &produce)).base_offset, 0);
 }
 
 #[test]
@@ -524,7 +526,7 @@ fn invalid_acls_are_rejected_one_by_one() {
         rule(ALLOW, Alter, ResourceType::Cluster, "other"),
     ];
     let results = world
-        .ask(
+        .call(
             conn,
             3,
             &m!(CreateAclsRequest {
@@ -546,11 +548,11 @@ fn a_produce_appends_only_to_permitted_topics() {
     let (mut world, conn, hidden) = world_with_topic();
     let open = create_topic(&mut world, conn, "open", 1);
     create(&mut world, &[on_topic(ALLOW, Read, "t")]);
-    let mut request = stories::produce(1, hidden, 0, &["a"]);
+    let mut request = clients::produce(1, hidden, 0, &["a"]);
     request
         .topic_data
-        .extend(stories::produce(1, open, 0, &["b"]).topic_data);
-    let responses = world.ask(conn, 13, &request).responses;
+        .extend(clients::produce(1, open, 0, &["b"]).topic_data);
+    let responses = world.call(conn, 13, &request).responses;
     let results = responses
         .iter()
         .map(|topic| (topic.topic_id, topic.partition_responses[0].error_code));
@@ -565,14 +567,14 @@ fn a_produce_appends_only_to_permitted_topics() {
     let conn = world.connect();
     let fetch = |topic| FetchRequest {
         max_wait_ms: 0,
-        ..stories::fetch(topic, 0)
+        ..clients::fetch(topic, 0)
     };
     assert_eq!(
-        fetched(&world.ask(conn, 17, &fetch(hidden))).high_watermark,
+        fetched(&world.call(conn, 17, &fetch(hidden))).high_watermark,
         0
     );
     assert_eq!(
-        fetched(&world.ask(conn, 17, &fetch(open))).high_watermark,
+        fetched(&world.call(conn, 17, &fetch(open))).high_watermark,
         2
     );
 }
@@ -588,7 +590,7 @@ fn metadata_hides_topics_and_creates_only_with_the_right() {
     ];
     create(&mut world, &acls);
     let topics = world
-        .ask(conn, 12, &metadata(Some(&["t", "gone", "new"])))
+        .call(conn, 12, &metadata(Some(&["t", "gone", "new"])))
         .topics;
     assert!(
         topics
@@ -601,7 +603,7 @@ fn metadata_hides_topics_and_creates_only_with_the_right() {
         name: None
     });
     let topic = &world
-        .ask(
+        .call(
             conn,
             12,
             &m!(MetadataRequest {
@@ -612,12 +614,12 @@ fn metadata_hides_topics_and_creates_only_with_the_right() {
     assert_eq!((topic.error_code, &topic.name), (TOPIC, &None));
 
     create(&mut world, &[on_topic(ALLOW, Create, "new")]);
-    world.ask(conn, 12, &metadata(Some(&["new"])));
+    world.call(conn, 12, &metadata(Some(&["new"])));
     let request = MetadataRequest {
         include_topic_authorized_operations: true,
         ..metadata(None)
     };
-    let topics = world.ask(conn, 12, &request).topics;
+    let topics = world.call(conn, 12, &request).topics;
     assert_eq!((topics.len(), topics[0].name.as_deref()), (1, Some("new")));
     let operations = [Write, Create, Describe].map(|operation| 1 << operation as i8);
     assert_eq!(
@@ -634,7 +636,7 @@ fn a_listing_in_chunks_continues_past_hidden_topics() {
     request
         .topics
         .extend((0..150).flat_map(|n| topic_request(&format!("hidden-{n}"), 1).topics));
-    world.ask(conn, 7, &request);
+    world.call(conn, 7, &request);
     create(
         &mut world,
         &[AclCreation {
@@ -642,7 +644,7 @@ fn a_listing_in_chunks_continues_past_hidden_topics() {
             ..on_topic(DENY, All, "hidden-")
         }],
     );
-    let topics = world.ask(conn, 12, &metadata(None)).topics;
+    let topics = world.call(conn, 12, &metadata(None)).topics;
     assert_eq!((topics.len(), topics[0].name.as_deref()), (1, Some("z")));
 }
 
@@ -667,10 +669,10 @@ fn a_deletion_names_a_topic_only_to_who_may_describe_it() {
         (Delete, Code::NONE, Some("t")),
     ] {
         create(&mut world, &[on_topic(ALLOW, added, "t")]);
-        let result = &world.ask(conn, 6, &request).responses[0];
+        let result = &world.call(conn, 6, &request).responses[0];
         assert_eq!((result.error_code, result.name.as_deref()), (error, name));
     }
-    let created = &world.ask(conn, 7, &topic_request("t", 1)).topics[0];
+    let created = &world.call(conn, 7, &topic_request("t", 1)).topics[0];
     assert_eq!(
         (
             created.error_code,
@@ -685,9 +687,9 @@ fn a_deletion_names_a_topic_only_to_who_may_describe_it() {
 fn a_fetch_with_a_replica_id_needs_cluster_action() {
     let (mut world, conn, topic) = world_with_topic();
     create(&mut world, &[on_cluster(DENY, ClusterAction)]);
-    let mut request = stories::fetch(topic, 0);
+    let mut request = clients::fetch(topic, 0);
     request.replica_state.replica_id = 1;
-    assert_eq!(fetched(&world.ask(conn, 17, &request)).error_code, TOPIC);
+    assert_eq!(fetched(&world.call(conn, 17, &request)).error_code, TOPIC);
 }
 
 #[test]
@@ -696,7 +698,7 @@ fn revoking_read_ends_a_session_and_a_long_poll() {
     let first = FetchRequest {
         session_epoch: 0,
         max_wait_ms: 0,
-        ..stories::fetch(topic, 0)
+        ..clients::fetch(topic, 0)
     };
     let next = |session_id, session_epoch, max_wait_ms| FetchRequest {
         session_id,
@@ -705,23 +707,23 @@ fn revoking_read_ends_a_session_and_a_long_poll() {
         topics: Vec::new(),
         ..first.clone()
     };
-    let [quiet, polling] = [(); 2].map(|()| world.ask(conn, 17, &first).session_id);
-    assert_eq!(world.ask(conn, 17, &next(quiet, 1, 0)).responses, []);
-    assert_eq!(world.ask(conn, 17, &next(polling, 1, 0)).responses, []);
+    let [quiet, polling] = [(); 2].map(|()| world.call(conn, 17, &first).session_id);
+    assert_eq!(world.call(conn, 17, &next(quiet, 1, 0)).responses, []);
+    assert_eq!(world.call(conn, 17, &next(polling, 1, 0)).responses, []);
     let poller = world.connect();
     let poll = world.send(poller, 17, &next(polling, 2, 10_000));
 
     create(&mut world, &[on_topic(ALLOW, Write, "t")]);
     assert_eq!(
-        fetched(&world.ask(conn, 17, &next(quiet, 2, 0))).error_code,
+        fetched(&world.call(conn, 17, &next(quiet, 2, 0))).error_code,
         TOPIC
     );
-    world.ask(conn, 13, &stories::produce(-1, topic, 0, &["secret"]));
-    let response = world.answer::<FetchRequest>(poller, poll);
+    world.call(conn, 13, &clients::produce(-1, topic, 0, &["secret"]));
+    let response = world.receive::<FetchRequest>(poller, poll);
     assert_eq!(
         (
             fetched(&response).error_code,
-            stories::bytes(fetched(&response))
+            clients::bytes(fetched(&response))
         ),
         (TOPIC, 0)
     );
@@ -729,7 +731,7 @@ fn revoking_read_ends_a_session_and_a_long_poll() {
 
 fn world_with_coordinator() -> (World, ConnId, Uuid) {
     let (mut world, conn, topic) = world_with_topic();
-    world.ask(conn, 3, &m!(FindCoordinatorRequest { key: "g".into() }));
+    world.call(conn, 3, &m!(FindCoordinatorRequest { key: "g".into() }));
     world.pass(Duration::from_secs(1));
     (world, conn, topic)
 }
@@ -745,7 +747,7 @@ fn offsets_and_groups_are_hidden_without_describe() {
                 partitions: vec![Default::default()]
             })
         });
-        let response = world.ask(
+        let response = world.call(
             conn,
             8,
             &m!(OffsetCommitRequest {
@@ -783,7 +785,7 @@ fn offsets_and_groups_are_hidden_without_describe() {
         (Some(vec![named]), ("t", -1, TOPIC)),
     ] {
         let topics = world
-            .ask(
+            .call(
                 conn,
                 7,
                 &m!(OffsetFetchRequest {
@@ -801,7 +803,7 @@ fn offsets_and_groups_are_hidden_without_describe() {
         });
         assert_eq!(results.collect::<Vec<_>>(), [expected]);
     }
-    let groups = world.ask(conn, 5, &ListGroupsRequest::default()).groups;
+    let groups = world.call(conn, 5, &ListGroupsRequest::default()).groups;
     assert_eq!((groups.len(), groups[0].group_id.as_str()), (1, "g"));
 }
 
@@ -819,7 +821,7 @@ fn a_regular_expression_loses_a_topic_with_describe() {
         let mut topics = Vec::new();
         for _ in 0..4 {
             world.pass(Duration::from_secs(5));
-            let response = world.ask(conn, 1, &request);
+            let response = world.call(conn, 1, &request);
             request.member_epoch = response.member_epoch;
             topics = response
                 .assignment
@@ -847,7 +849,7 @@ fn an_envelope_needs_a_valid_principal() {
             client_host_address: Bytes::from_static(&[10, 0, 0, 1])
         });
         assert_eq!(
-            world.ask(conn, 0, &request).error_code,
+            world.call(conn, 0, &request).error_code,
             Code::PRINCIPAL_DESERIALIZATION_FAILURE
         );
     }
@@ -885,7 +887,7 @@ fn an_automatic_creation_reaches_a_remote_controller_with_its_client() {
         host: "10.0.0.7".into(),
         ..on_topic(ALLOW, operation, "t")
     };
-    cluster.ask(
+    cluster.call(
         broker,
         3,
         &m!(CreateAclsRequest {
@@ -939,7 +941,7 @@ fn too_many_denials_fail_the_envelope_and_keep_the_brokers_connection() {
     });
     let conn = world.connect_at(ListenerId(1));
     assert_eq!(
-        world.ask(conn, 0, &request).error_code,
+        world.call(conn, 0, &request).error_code,
         Code::INVALID_REQUEST
     );
     assert_eq!(world.closed(conn), None);

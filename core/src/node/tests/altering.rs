@@ -1,6 +1,6 @@
 //! Properties and feature levels that change while the node runs.
 
-use super::stories::{create_topic, produce, produced};
+use super::clients::{create_topic, produce, produced};
 use super::world::World;
 use crate::ids::{ConnId, ListenerId};
 use crate::metadata::Resource;
@@ -16,14 +16,14 @@ use crate::wire::{
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-type Asked<'a> = (i8, &'a str, &'a [(&'a str, i8, Option<&'a str>)]);
+type Alteration<'a> = (i8, &'a str, &'a [(&'a str, i8, Option<&'a str>)]);
 
 fn text(text: &str) -> Str {
     Str::from(text.to_owned())
 }
 
-fn request(resources: &[Asked]) -> IncrementalAlterConfigsRequest {
-    let resource = |(kind, name, configs): &Asked| {
+fn request(resources: &[Alteration]) -> IncrementalAlterConfigsRequest {
+    let resource = |(kind, name, configs): &Alteration| {
         let config = |(name, operation, value): &(&str, i8, Option<&str>)| AlterableConfig {
             name: text(name),
             config_operation: *operation,
@@ -43,15 +43,15 @@ fn request(resources: &[Asked]) -> IncrementalAlterConfigsRequest {
     }
 }
 
-/// What became of each resource: the code and the words.
-fn alter(world: &mut World, conn: ConnId, resources: &[Asked]) -> Vec<(ErrorCode, String)> {
-    let response = world.ask(conn, 1, &request(resources));
-    let answers = response.responses.iter();
-    let told = answers.map(|answer| {
-        let message = answer.error_message.as_deref().unwrap_or_default();
-        (answer.error_code, message.to_owned())
+/// The error code and message of each resource.
+fn alter(world: &mut World, conn: ConnId, resources: &[Alteration]) -> Vec<(ErrorCode, String)> {
+    let response = world.call(conn, 1, &request(resources));
+    let results = response.responses.iter();
+    let outcomes = results.map(|result| {
+        let message = result.error_message.as_deref().unwrap_or_default();
+        (result.error_code, message.to_owned())
     });
-    told.collect()
+    outcomes.collect()
 }
 
 fn altered() -> Vec<(ErrorCode, String)> {
@@ -70,7 +70,7 @@ fn described(world: &mut World, conn: ConnId, kind: i8, of: &str, name: &str) ->
         resources: vec![resource],
         ..Default::default()
     };
-    let response = world.ask(conn, 4, &request);
+    let response = world.call(conn, 4, &request);
     let configs = &response.results[0].configs;
     assert_eq!(configs.len(), 1, "{name}: {:?}", response.results);
     let value = configs[0].value.as_deref().unwrap_or_default();
@@ -83,11 +83,11 @@ fn a_topic_goes_by_a_new_property_at_once_and_after_a_restart() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     let large = produce(-1, topic, 0, &["a value of some length"]);
-    let code = |world: &mut World, conn| produced(&world.ask(conn, 13, &large)).error_code;
+    let code = |world: &mut World, conn| produced(&world.call(conn, 13, &large)).error_code;
     assert_eq!(code(&mut world, conn), ErrorCode::NONE);
     let small = [("max.message.bytes", SET, Some("70"))];
-    let asked = [(Resource::TOPIC, "t", &small[..])];
-    assert_eq!(alter(&mut world, conn, &asked), altered());
+    let changes = [(Resource::TOPIC, "t", &small[..])];
+    assert_eq!(alter(&mut world, conn, &changes), altered());
     assert_eq!(code(&mut world, conn), ErrorCode::MESSAGE_TOO_LARGE);
     world.restart();
     let conn = world.connect();
@@ -95,8 +95,8 @@ fn a_topic_goes_by_a_new_property_at_once_and_after_a_restart() {
     let shown = described(&mut world, conn, Resource::TOPIC, "t", "max.message.bytes");
     assert_eq!(shown, ("70".to_owned(), 1));
     let default = [("max.message.bytes", DELETE, None)];
-    let asked = [(Resource::TOPIC, "t", &default[..])];
-    assert_eq!(alter(&mut world, conn, &asked), altered());
+    let changes = [(Resource::TOPIC, "t", &default[..])];
+    assert_eq!(alter(&mut world, conn, &changes), altered());
     assert_eq!(code(&mut world, conn), ErrorCode::NONE);
 }
 
@@ -106,7 +106,7 @@ fn a_broker_goes_by_new_properties_and_its_topics_do() {
     let mut conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     let large = produce(-1, topic, 0, &["a value of some length"]);
-    let code = |world: &mut World, conn| produced(&world.ask(conn, 13, &large)).error_code;
+    let code = |world: &mut World, conn| produced(&world.call(conn, 13, &large)).error_code;
     let all = [
         ("message.max.bytes", SET, Some("70")),
         ("my.own", SET, Some("x")),
@@ -126,7 +126,7 @@ fn a_broker_goes_by_new_properties_and_its_topics_do() {
         assert_eq!(shown, ("1000".to_owned(), 2));
         let shown = described(&mut world, conn, broker, "", "message.max.bytes");
         assert_eq!(shown, ("70".to_owned(), 3));
-        // What nobody knows may be a secret.
+        // An unknown property may be a secret.
         let shown = described(&mut world, conn, broker, "1", "my.own");
         assert_eq!(shown, (String::new(), 3));
         world.restart();
@@ -141,21 +141,21 @@ fn who_waits_for_a_connection_gets_it_when_more_are_allowed() {
     let second = world.connect();
     assert!(world.paused(second));
     let two = [("max.connections", SET, Some("2"))];
-    let asked = [(Resource::BROKER, "", &two[..])];
-    assert_eq!(alter(&mut world, first, &asked), altered());
+    let changes = [(Resource::BROKER, "", &two[..])];
+    assert_eq!(alter(&mut world, first, &changes), altered());
     assert!(!world.paused(second));
     let third = world.connect();
     assert!(world.paused(third));
 }
 
 #[test]
-fn a_broker_refuses_what_it_cannot_go_by() {
+fn a_broker_rejects_invalid_dynamic_properties() {
     let mut world = World::ready();
     let conn = world.connect();
     create_topic(&mut world, conn, "t", 1);
     let (malformed, invalid) = (ErrorCode::INVALID_REQUEST, ErrorCode::INVALID_CONFIG);
     let (broker, logger) = (Resource::BROKER, Resource::BROKER_LOGGER);
-    let cases: &[(Asked, ErrorCode, &str)] = &[
+    let cases: &[(Alteration, ErrorCode, &str)] = &[
         (
             (broker, "2", &[]),
             malformed,
@@ -225,11 +225,11 @@ fn a_broker_refuses_what_it_cannot_go_by() {
         ),
         ((logger, "1", &[]), ErrorCode::NONE, ""),
     ];
-    for (asked, code, message) in cases {
+    for (changes, code, message) in cases {
         let expected = [(*code, (*message).to_owned())];
-        assert_eq!(alter(&mut world, conn, &[*asked]), expected);
+        assert_eq!(alter(&mut world, conn, &[*changes]), expected);
     }
-    // Each answer stands where its resource stood.
+    // The results are in the order of the resources.
     let longer = [("retention.ms", SET, Some("5"))];
     let mixed = [
         (broker, "2", &longer[..]),
@@ -252,7 +252,7 @@ fn a_controller_listener_checks_broker_properties_too() {
     let mut world = World::ready();
     let conn = world.connect_at(ListenerId(1));
     let broker = Resource::BROKER;
-    let cases: &[(&[Asked], &[ErrorCode])] = &[
+    let cases: &[(&[Alteration], &[ErrorCode])] = &[
         (
             &[(broker, "", &[("num.partitions", SET, Some("4"))])],
             &[ErrorCode::INVALID_REQUEST],
@@ -275,10 +275,10 @@ fn a_controller_listener_checks_broker_properties_too() {
             &[ErrorCode::INVALID_CONFIG],
         ),
     ];
-    for (asked, expected) in cases {
-        let codes = alter(&mut world, conn, asked);
+    for (changes, expected) in cases {
+        let codes = alter(&mut world, conn, changes);
         let codes: Vec<_> = codes.into_iter().map(|(code, _)| code).collect();
-        assert_eq!(codes, *expected, "{asked:?}");
+        assert_eq!(codes, *expected, "{changes:?}");
     }
     let conn = world.connect();
     let shown = described(&mut world, conn, broker, "1", "num.partitions");
@@ -286,7 +286,7 @@ fn a_controller_listener_checks_broker_properties_too() {
 }
 
 #[test]
-fn alter_configs_tells_everything_that_a_resource_has() {
+fn alter_configs_replaces_all_properties_of_a_resource() {
     let mut world = World::ready();
     let conn = world.connect();
     create_topic(&mut world, conn, "t", 1);
@@ -294,8 +294,8 @@ fn alter_configs_tells_everything_that_a_resource_has() {
         ("retention.ms", SET, Some("5")),
         ("segment.ms", SET, Some("6")),
     ];
-    let asked = [(Resource::TOPIC, "t", &both[..])];
-    assert_eq!(alter(&mut world, conn, &asked), altered());
+    let changes = [(Resource::TOPIC, "t", &both[..])];
+    assert_eq!(alter(&mut world, conn, &changes), altered());
     let config = alter_configs_request::AlterableConfig {
         name: "segment.ms".into(),
         value: Some("7".into()),
@@ -311,7 +311,7 @@ fn alter_configs_tells_everything_that_a_resource_has() {
         ..Default::default()
     };
     for version in 0..=2 {
-        let response = world.ask(conn, version, &request);
+        let response = world.call(conn, version, &request);
         assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
     }
     let of = |world: &mut World, name| described(world, conn, Resource::TOPIC, "t", name);
@@ -320,18 +320,18 @@ fn alter_configs_tells_everything_that_a_resource_has() {
 }
 
 #[test]
-fn an_answer_waits_until_the_change_is_durable() {
+fn the_response_waits_until_the_change_is_durable() {
     let mut world = World::ready();
     let conn = world.connect();
     world.hold_syncs = true;
-    let asked = [("consumer.session.timeout.ms", SET, Some("46000"))];
-    let request = request(&[(Resource::GROUP, "g", &asked[..])]);
+    let changes = [("consumer.session.timeout.ms", SET, Some("46000"))];
+    let request = request(&[(Resource::GROUP, "g", &changes[..])]);
     let id = world.send(conn, 1, &request);
     world.settle();
-    assert!(!world.has_answer(conn));
+    assert!(!world.has_response(conn));
     world.hold_syncs = false;
     world.settle();
-    let response = world.answer::<IncrementalAlterConfigsRequest>(conn, id);
+    let response = world.receive::<IncrementalAlterConfigsRequest>(conn, id);
     assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
 }
 
@@ -345,7 +345,7 @@ fn a_feature_level_is_finalized_for_good() {
             client_software_version: "1".into(),
             ..Default::default()
         };
-        let response = world.ask(conn, 4, &request);
+        let response = world.call(conn, 4, &request);
         let mut finalized = response.finalized_features.iter();
         let group = finalized.find(|feature| feature.name == "group.version");
         group.map_or(0, |feature| feature.max_version_level)
@@ -362,7 +362,7 @@ fn a_feature_level_is_finalized_for_good() {
             ..Default::default()
         };
         let conn = world.connect();
-        let response = world.ask(conn, 2, &request);
+        let response = world.call(conn, 2, &request);
         assert_eq!(
             response.error_code,
             ErrorCode::NONE,

@@ -1,4 +1,4 @@
-//! Three nodes that talk to each other: who decides, what survives, and what a client sees of it. Disks answer at once, messages take a
+//! A cluster of three nodes, for tests of elections, durability and the clients' view. Disk operations complete at once, and messages take a
 //! millisecond.
 
 mod controllers;
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::clients::{fetch, fetched, produced};
 use super::disk::Disk;
-use super::stories::{fetch, fetched, produced};
 use super::world::batch;
 use crate::config::Config;
 use crate::event::Event;
@@ -39,7 +39,7 @@ pub(super) struct Member {
     pub(super) node: Option<Node>,
     config: Config,
     pub(super) disk: Disk,
-    life: u8,
+    incarnation: u8,
     pub(super) events: Vec<Event>,
     pub(super) marks: Vec<Mark>,
 }
@@ -49,7 +49,7 @@ pub(super) struct Member {
 pub(super) enum Message {
     Opened(ConnId, ListenerId),
     Connected(crate::io::Token, ConnId),
-    Refused(crate::io::Token),
+    ConnectFailed(crate::io::Token),
     Frame(ConnId, Bytes),
     Closed(ConnId),
 }
@@ -60,9 +60,9 @@ pub(super) struct Cluster {
     queue: BTreeMap<(Instant, u64), (usize, Message)>,
     /// The other end of each connection; a client's has none.
     ends: BTreeMap<(usize, ConnId), (usize, ConnId)>,
-    answers: BTreeMap<(usize, ConnId), VecDeque<Bytes>>,
-    /// Members that reach nobody.
-    pub(super) cut: Vec<usize>,
+    responses: BTreeMap<(usize, ConnId), VecDeque<Bytes>>,
+    /// The members that are isolated from all others.
+    pub(super) isolated: Vec<usize>,
     nth: u64,
 }
 
@@ -106,7 +106,7 @@ impl Cluster {
                 node: None,
                 config,
                 disk,
-                life: 0,
+                incarnation: 0,
                 events: Vec::new(),
                 marks: Vec::new(),
             }
@@ -119,24 +119,24 @@ impl Cluster {
             members: members.collect(),
             queue: BTreeMap::new(),
             ends: BTreeMap::new(),
-            answers: BTreeMap::new(),
-            cut: Vec::new(),
+            responses: BTreeMap::new(),
+            isolated: Vec::new(),
             nth: 0,
         }
     }
 
-    /// The machine gets a new disk, and somebody formats it.
+    /// Gives the machine a newly formatted disk.
     pub(super) fn wipe(&mut self, at: usize) {
         let member = &mut self.members[at];
         member.disk = Disk::default();
         member.disk.add_root(ROOT);
-        let directory = Uuid([100 + 10 * member.life + at as u8; 16]);
+        let directory = Uuid([100 + 10 * member.incarnation + at as u8; 16]);
         super::format_as(&mut member.disk, ROOT, &member.config, directory);
     }
 
     pub(super) fn start(&mut self, at: usize) {
         let member = &mut self.members[at];
-        member.life += 1;
+        member.incarnation += 1;
         member.events.clear();
         let listener = |name: &str, port| ListenerBoot {
             name: name.to_owned(),
@@ -144,7 +144,7 @@ impl Cluster {
             port,
         };
         let boot = Boot {
-            boot_id: [member.life; 16],
+            boot_id: [member.incarnation; 16],
             log_dirs: vec![LogDirBoot {
                 dir: ROOT,
                 path: "/data".to_owned(),
@@ -153,7 +153,7 @@ impl Cluster {
             }],
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],
         };
-        let seed = [member.life * 3 + at as u8; 32];
+        let seed = [member.incarnation * 3 + at as u8; 32];
         member.node = Some(Node::new(member.config.clone(), seed, boot));
         self.step(at, Input::Start);
     }
@@ -162,8 +162,8 @@ impl Cluster {
     pub(super) fn kill(&mut self, at: usize) {
         self.members[at].node = None;
         self.members[at].disk.crash(&[ROOT]);
-        let own = (at, ConnId(0))..=(at, ConnId(u64::MAX));
-        let conns: Vec<(usize, ConnId)> = self.ends.range(own).map(|(end, _)| *end).collect();
+        let range = (at, ConnId(0))..=(at, ConnId(u64::MAX));
+        let conns: Vec<(usize, ConnId)> = self.ends.range(range).map(|(end, _)| *end).collect();
         for (at, conn) in conns {
             self.hang_up(at, conn);
         }
@@ -176,9 +176,9 @@ impl Cluster {
         }
     }
 
-    /// From now on nobody reaches this member, and it reaches nobody.
-    pub(super) fn cut_off(&mut self, at: usize) {
-        self.cut.push(at);
+    /// Isolates this member from all others, in both directions.
+    pub(super) fn isolate(&mut self, at: usize) {
+        self.isolated.push(at);
     }
 
     pub(super) fn conn(&mut self) -> ConnId {
@@ -220,8 +220,8 @@ impl Cluster {
                 inputs.push_back(Input::Disk { token, result });
             }
             Effect::Work { token, job } => {
-                let facts = work::run(job);
-                inputs.push_back(Input::Worked { token, facts });
+                let result = work::run(job);
+                inputs.push_back(Input::Worked { token, result });
             }
             Effect::Connect {
                 token, host, port, ..
@@ -232,9 +232,9 @@ impl Cluster {
                     .parse::<usize>()
                     .expect("a member")
                     - 1;
-                let reached = !self.cut.contains(&at) && !self.cut.contains(&other);
+                let reached = !self.isolated.contains(&at) && !self.isolated.contains(&other);
                 if self.members[other].node.is_none() || !reached {
-                    return self.send(at, Message::Refused(token));
+                    return self.send(at, Message::ConnectFailed(token));
                 }
                 let (here, there) = (self.conn(), self.conn());
                 self.ends.insert((at, here), (other, there));
@@ -250,8 +250,8 @@ impl Cluster {
                 match self.ends.get(&(at, conn)).copied() {
                     Some((other, there)) => self.send(other, Message::Frame(there, frame)),
                     None => {
-                        if let Some(answers) = self.answers.get_mut(&(at, conn)) {
-                            answers.push_back(frame);
+                        if let Some(responses) = self.responses.get_mut(&(at, conn)) {
+                            responses.push_back(frame);
                         }
                     }
                 }
@@ -259,8 +259,8 @@ impl Cluster {
             }
             Effect::Close { conn, .. } => {
                 self.hang_up(at, conn);
-                self.answers.remove(&(at, conn));
-                let reason = CloseReason::Asked;
+                self.responses.remove(&(at, conn));
+                let reason = CloseReason::CoreClosed;
                 inputs.push_back(Input::Closed { conn, reason });
             }
             Effect::Halt { halt } => {
@@ -273,7 +273,7 @@ impl Cluster {
     }
 
     pub(super) fn deliver(&mut self, to: usize, message: Message) {
-        if self.cut.contains(&to) && !matches!(message, Message::Refused(_)) {
+        if self.isolated.contains(&to) && !matches!(message, Message::ConnectFailed(_)) {
             return;
         }
         match message {
@@ -286,13 +286,13 @@ impl Cluster {
                 },
             ),
             Message::Connected(token, conn) => self.step(to, Input::Connected { token, conn }),
-            Message::Refused(token) => {
-                let reason = ConnectError::Refused;
+            Message::ConnectFailed(token) => {
+                let reason = ConnectError::ConnectionRefused;
                 self.step(to, Input::ConnectFailed { token, reason });
             }
             Message::Frame(conn, frame) => {
                 let sender = self.ends.get(&(to, conn));
-                if sender.is_none_or(|(from, _)| !self.cut.contains(from)) {
+                if sender.is_none_or(|(from, _)| !self.isolated.contains(from)) {
                     self.step(to, Input::Frame { conn, frame });
                 }
             }
@@ -317,7 +317,10 @@ impl Cluster {
                 _ => (self.now.mono, 0),
             };
             if spins.1 > 20_000 {
-                let wakes = self.members.iter().filter_map(|own| own.node.as_ref());
+                let wakes = self
+                    .members
+                    .iter()
+                    .filter_map(|member| member.node.as_ref());
                 let wakes: Vec<_> = wakes.map(Node::next_wakeup).collect();
                 panic!("a node spins: {wakes:?} at {:?}", self.now.mono);
             }
@@ -367,29 +370,34 @@ impl Cluster {
             node.is_some_and(|node| node.controller.is_active())
         };
         let leaders = self.members.iter().enumerate();
-        let mut leaders = leaders.filter(|(at, member)| leads(member) && !self.cut.contains(at));
+        let mut leaders =
+            leaders.filter(|(at, member)| leads(member) && !self.isolated.contains(at));
         leaders.next().map(|(at, _)| at)
     }
 
     pub(super) fn all_ready(&mut self) {
         let ready = |cluster: &mut Cluster| (0..3).all(|at| cluster.ready(at));
         let became = self.until(Duration::from_secs(30), ready);
-        assert!(became, "{}", self.tell());
+        assert!(became, "{}", self.summary());
     }
 
-    pub(super) fn tell(&self) -> String {
-        let tell = |member: &Member| {
+    pub(super) fn summary(&self) -> String {
+        let summary = |member: &Member| {
             let node = member.node.as_ref();
             let quorum = node.map(|node| (node.quorum.epoch(), node.quorum.leader()));
             format!("{quorum:?} {:?} {:?}", member.marks, member.events)
         };
-        self.members.iter().map(tell).collect::<Vec<_>>().join("\n")
+        self.members
+            .iter()
+            .map(summary)
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
-    /// Asks a node as a client, and waits for the answer.
-    pub(super) fn ask<R: Request>(&mut self, at: usize, version: i16, request: &R) -> R::Response {
+    /// Sends a request to a node as a client, and waits for the response.
+    pub(super) fn call<R: Request>(&mut self, at: usize, version: i16, request: &R) -> R::Response {
         let conn = self.send_request(at, version, request);
-        self.answer::<R>(at, version, conn)
+        self.receive::<R>(at, version, conn)
     }
 
     pub(super) fn send_request<R: Request>(
@@ -409,7 +417,7 @@ impl Cluster {
         request: &R,
     ) -> ConnId {
         let conn = self.conn();
-        self.answers.insert((at, conn), VecDeque::new());
+        self.responses.insert((at, conn), VecDeque::new());
         self.step(
             at,
             Input::Opened {
@@ -424,25 +432,30 @@ impl Cluster {
         conn
     }
 
-    pub(super) fn answer<R: Request>(
+    pub(super) fn receive<R: Request>(
         &mut self,
         at: usize,
         version: i16,
         conn: ConnId,
     ) -> R::Response {
-        let answered = self.until(Duration::from_secs(40), |cluster| {
+        let has_responded = self.until(Duration::from_secs(40), |cluster| {
             cluster
-                .answers
+                .responses
                 .get(&(at, conn))
-                .is_none_or(|answers| !answers.is_empty())
+                .is_none_or(|responses| !responses.is_empty())
         });
-        assert!(answered, "no answer from node {}: {}", at + 1, self.tell());
+        assert!(
+            has_responded,
+            "no response from node {}: {}",
+            at + 1,
+            self.summary()
+        );
         let frame = self
-            .answers
+            .responses
             .remove(&(at, conn))
-            .and_then(|mut answers| answers.pop_front());
+            .and_then(|mut responses| responses.pop_front());
         let frame = frame.expect("the connection was closed");
-        decode_response::<R>(frame, version).expect("an answer").1
+        decode_response::<R>(frame, version).expect("a response").1
     }
 
     pub(super) fn create(&mut self, at: usize, name: &'static str, num_partitions: i32) -> Uuid {
@@ -467,7 +480,7 @@ impl Cluster {
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let response = self.ask(at, 7, &request);
+        let response = self.call(at, 7, &request);
         assert_eq!(
             response.topics[0].error_code,
             ErrorCode::NONE,
@@ -486,7 +499,7 @@ impl Cluster {
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let response = self.ask(at, 6, &request);
+        let response = self.call(at, 6, &request);
         assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
     }
 
@@ -494,30 +507,33 @@ impl Cluster {
     pub(super) fn all_led(&mut self) {
         let led = self.until(Duration::from_secs(20), |cluster| {
             let members = cluster.members.iter().enumerate();
-            let members = members.filter(|(at, _)| !cluster.cut.contains(at));
-            let nodes: Vec<&Node> = members.filter_map(|(_, own)| own.node.as_ref()).collect();
+            let members = members.filter(|(at, _)| !cluster.isolated.contains(at));
+            let nodes: Vec<&Node> = members
+                .filter_map(|(_, member)| member.node.as_ref())
+                .collect();
             let end = nodes.iter().map(|node| node.quorum.next_offset()).max();
             nodes.iter().all(|node| {
                 let topics = node.image().topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());
                 Some(node.image().offset.next()) == end
-                    && partitions.all(|own| {
-                        let at = own.replicas[0] as usize - 1;
-                        let runs = cluster.members[at].node.is_some() && !cluster.cut.contains(&at);
-                        own.leader.0 > 0 || !runs
+                    && partitions.all(|partition| {
+                        let at = partition.replicas[0] as usize - 1;
+                        let runs =
+                            cluster.members[at].node.is_some() && !cluster.isolated.contains(&at);
+                        partition.leader.0 > 0 || !runs
                     })
             })
         });
-        assert!(led, "{}", self.tell());
+        assert!(led, "{}", self.summary());
     }
 
-    /// Topics with the leaders of their partitions, as a node tells them.
+    /// The topics and their partitions' leaders, as a node reports them.
     pub(super) fn topics(&mut self, at: usize) -> BTreeMap<String, Vec<i32>> {
         let request = MetadataRequest {
             topics: None,
             ..Default::default()
         };
-        let response = self.ask(at, 12, &request);
+        let response = self.call(at, 12, &request);
         let topics = response.topics.into_iter().map(|topic| {
             let name = topic.name.expect("named").as_str().to_owned();
             let leaders = topic.partitions.iter().map(|partition| partition.leader_id);

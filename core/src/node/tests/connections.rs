@@ -1,6 +1,6 @@
 //! How many connections there may be, and what partitions say that are not open yet.
 
-use super::stories::{create_topic, fetch, fetched, produce, produced, topic_request};
+use super::clients::{create_topic, fetch, fetched, produce, produced, topic_request};
 use super::world::World;
 use crate::ids::Uuid;
 use crate::io::{CloseWhy, Effect, Input};
@@ -9,7 +9,7 @@ use crate::wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::wire::metadata_request::MetadataRequestTopic;
 use crate::wire::{ErrorCode, ListOffsetsRequest, MetadataRequest};
 
-/// Asks for the end of partition 0 of `t`.
+/// A request for the end offset of partition 0 of `t`.
 fn end() -> ListOffsetsRequest {
     ListOffsetsRequest {
         replica_id: -1,
@@ -43,7 +43,7 @@ fn a_connection_too_many_is_closed_until_another_ends() {
 }
 
 #[test]
-fn a_connection_beyond_the_limit_waits_for_its_turn() {
+fn a_connection_beyond_the_limit_waits_for_a_free_slot() {
     let mut world = World::with(&[
         ("listener.name.plaintext.max.connections", "2"),
         ("socket.listen.backlog.size", "2"),
@@ -75,7 +75,7 @@ fn a_connection_beyond_the_limit_waits_for_its_turn() {
 }
 
 #[test]
-fn whoever_sends_is_paused_while_too_many_requests_wait() {
+fn a_sender_is_paused_while_too_many_requests_wait() {
     let mut world = World::with(&[("queued.max.requests", "2")]);
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -87,9 +87,9 @@ fn whoever_sends_is_paused_while_too_many_requests_wait() {
     assert!(!world.paused(busy), "one has begun, two wait");
     world.send(busy, 17, &fetch(topic, 0));
     assert!(world.paused(busy));
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a"]));
+    world.call(conn, 13, &produce(-1, topic, 0, &["a"]));
     world.settle();
-    assert!(!world.paused(busy), "they were answered");
+    assert!(!world.paused(busy), "its requests have completed");
 }
 
 /// Two connections whose requests wait behind a long poll fill the queue of all, and keep it full.
@@ -109,27 +109,27 @@ fn who_has_one_request_at_a_time_is_served_though_the_queue_is_full() {
     world.settle();
     assert!(!world.paused(strangers[0]) && world.paused(strangers[1]));
     for _ in 0..3 {
-        world.ask(honest, 13, &produce(-1, topic, 0, &["a"]));
+        world.call(honest, 13, &produce(-1, topic, 0, &["a"]));
         assert!(!world.paused(honest));
     }
     let newcomer = world.connect();
-    world.ask(newcomer, 8, &end());
+    world.call(newcomer, 8, &end());
     assert!(!world.paused(newcomer));
-    // Who sends a second one before the first is answered waits for that.
+    // A client that sends a second request before the first response is paused until that response.
     let first = world.send(honest, 13, &produce(-1, topic, 0, &["a"]));
     assert!(world.paused(honest));
     world.settle();
-    world.answer::<crate::wire::ProduceRequest>(honest, first);
+    world.receive::<crate::wire::ProduceRequest>(honest, first);
     assert!(!world.paused(honest));
-    // When there is room again, all have it.
+    // Once the budget has space again, all connections resume.
     world.hang_up(strangers[0]);
     world.settle();
     assert!(!world.paused(strangers[1]));
 }
 
-/// A request that begins waits no more: it makes room by itself, not only when it is answered.
+/// A request frees its queue space when it starts, not only when it completes.
 #[test]
-fn a_request_that_begins_makes_room() {
+fn a_request_that_starts_frees_queue_space() {
     let mut world = World::with(&[("queued.max.requests", "2")]);
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -165,14 +165,14 @@ fn who_has_one_request_at_a_time_is_served_though_the_budget_is_spent() {
     }
     world.settle();
     for _ in 0..3 {
-        world.ask(honest, 13, &produce(-1, topic, 0, &["a"]));
+        world.call(honest, 13, &produce(-1, topic, 0, &["a"]));
         assert!(!world.paused(honest));
     }
 }
 
 /// A fetch that waits holds many times its frame: ten of them would hold gigabytes.
 #[test]
-fn a_fetch_of_many_partitions_waits_only_if_there_is_room_for_it() {
+fn a_fetch_of_many_partitions_waits_only_if_it_fits_the_budget() {
     let mut world = World::with(&[
         ("socket.request.max.bytes", "1000000"),
         ("queued.max.request.bytes", "1000000"),
@@ -190,23 +190,23 @@ fn a_fetch_of_many_partitions_waits_only_if_there_is_room_for_it() {
     request.topics[0].partitions.extend(unknown);
     let waits = world.send(first, 17, &request);
     world.settle();
-    assert!(!world.has_answer(first));
-    world.ask(second, 17, &request);
+    assert!(!world.has_response(first));
+    world.call(second, 17, &request);
     // Others wait as ever.
     let waits_too = world.send(second, 17, &small);
     world.settle();
-    assert!(!world.has_answer(second));
+    assert!(!world.has_response(second));
     world.pass(std::time::Duration::from_secs(1));
-    world.answer::<crate::wire::FetchRequest>(first, waits);
-    world.answer::<crate::wire::FetchRequest>(second, waits_too);
-    // What is answered holds nothing.
+    world.receive::<crate::wire::FetchRequest>(first, waits);
+    world.receive::<crate::wire::FetchRequest>(second, waits_too);
+    // A completed request holds none of the budget.
     world.send(second, 17, &request);
     world.settle();
-    assert!(!world.has_answer(second));
+    assert!(!world.has_response(second));
 }
 
 #[test]
-fn many_topics_are_told_in_pieces_and_the_same() {
+fn metadata_of_many_topics_is_built_in_chunks_with_the_same_result() {
     let mut world = World::ready();
     let conn = world.connect();
     let mut names = Vec::new();
@@ -220,7 +220,7 @@ fn many_topics_are_told_in_pieces_and_the_same() {
             })
             .collect();
         names.extend(request.topics.iter().map(|topic| topic.name.clone()));
-        world.ask(conn, 7, &request);
+        world.call(conn, 7, &request);
     }
     names.sort_unstable();
     for version in 0..=13 {
@@ -237,31 +237,31 @@ fn many_topics_are_told_in_pieces_and_the_same() {
             ..Default::default()
         };
         let all = if version == 0 { Some(Vec::new()) } else { None };
-        let all = world.ask(conn, version, &request(all));
+        let all = world.call(conn, version, &request(all));
         let named = names.iter().map(by_name).collect();
-        let named = world.ask(conn, version, &request(Some(named)));
+        let named = world.call(conn, version, &request(Some(named)));
         assert_eq!(all, named, "version {version}");
         assert_eq!(all.topics.len(), 150);
     }
 }
 
-/// Who names very many partitions is answered in pieces, and as if it had asked for a few topics at a time.
+/// The response for very many partitions is built in chunks, and equals the responses for a few topics at a time.
 #[test]
-fn many_named_partitions_are_told_in_pieces_and_the_same() {
+fn metadata_of_many_named_partitions_is_built_in_chunks_with_the_same_result() {
     let mut world = World::ready();
     let conn = world.connect();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for name in ["a", "b", "c", "d"] {
-        let created = world.ask(conn, 7, &topic_request(name, 300));
-        asked.push((name, created.topics[0].topic_id));
+        let created = world.call(conn, 7, &topic_request(name, 300));
+        requested.push((name, created.topics[0].topic_id));
     }
-    let ask = |world: &mut World, version, topics: Vec<MetadataRequestTopic>| {
+    let metadata = |world: &mut World, version, topics: Vec<MetadataRequestTopic>| {
         let request = MetadataRequest {
             topics: Some(topics),
             allow_auto_topic_creation: true,
             ..Default::default()
         };
-        world.ask(conn, version, &request)
+        world.call(conn, version, &request)
     };
     for (version, by_id) in [(1, false), (9, false), (13, false), (13, true)] {
         let topic = |(name, id): &(&'static str, Uuid)| MetadataRequestTopic {
@@ -269,13 +269,13 @@ fn many_named_partitions_are_told_in_pieces_and_the_same() {
             topic_id: if by_id { *id } else { Uuid::ZERO },
             ..Default::default()
         };
-        let few: Vec<_> = asked
+        let few: Vec<_> = requested
             .iter()
-            .flat_map(|one| ask(&mut world, version, vec![topic(one)]).topics)
+            .flat_map(|one| metadata(&mut world, version, vec![topic(one)]).topics)
             .collect();
-        // Each is told once, however often it is named.
-        let twice = asked.iter().chain(&asked).map(topic).collect();
-        let many = ask(&mut world, version, twice);
+        // Each topic appears once, however often the request names it.
+        let twice = requested.iter().chain(&requested).map(topic).collect();
+        let many = metadata(&mut world, version, twice);
         assert_eq!(many.topics, few, "version {version}");
         assert_eq!(many.brokers.len(), 1);
     }
@@ -285,14 +285,14 @@ fn many_named_partitions_are_told_in_pieces_and_the_same() {
             ..Default::default()
         })
         .into();
-    let first = ask(&mut world, 12, topics.clone());
+    let first = metadata(&mut world, 12, topics.clone());
     let new = first
         .topics
         .iter()
         .find(|t| t.name.as_deref() == Some("new"));
-    assert!(new.expect("told").error_code.is_retriable());
+    assert!(new.expect("listed").error_code.is_retriable());
     topics.reverse();
-    let second = ask(&mut world, 12, topics);
+    let second = metadata(&mut world, 12, topics);
     assert!(
         second
             .topics
@@ -301,7 +301,7 @@ fn many_named_partitions_are_told_in_pieces_and_the_same() {
     );
 }
 
-/// As Kafka answers between the metadata of a new topic and its log.
+/// The responses match Kafka's while a new topic is in the metadata but has no log yet.
 #[test]
 fn a_partition_that_opens_is_not_led_yet() {
     let mut world = World::ready();
@@ -311,7 +311,7 @@ fn a_partition_that_opens_is_not_led_yet() {
     let other = world.connect();
     let mut held = Vec::new();
     let topic = loop {
-        let metadata = world.ask_now(
+        let metadata = world.call_now(
             other,
             12,
             &MetadataRequest {
@@ -330,24 +330,24 @@ fn a_partition_that_opens_is_not_led_yet() {
     };
     held.extend(world.waiting.drain(..));
     assert!(held.iter().any(|e| matches!(e, Effect::Disk { .. })));
-    let early = world.ask_now(other, 17, &fetch(topic, 0));
+    let early = world.call_now(other, 17, &fetch(topic, 0));
     assert_eq!(
         fetched(&early).error_code,
         ErrorCode::NOT_LEADER_OR_FOLLOWER
     );
-    let early = world.ask_now(other, 8, &end());
+    let early = world.call_now(other, 8, &end());
     assert_eq!(
         early.topics[0].partitions[0].error_code,
         ErrorCode::NOT_LEADER_OR_FOLLOWER
     );
-    // A produce waits for the log: refusing it would break its producer's sequence.
+    // A produce waits for the log: rejecting it would break its producer's sequence.
     let waits = world.send(other, 13, &produce(-1, topic, 0, &["a"]));
     world.waiting.extend(held);
     world.settle();
-    let response = world.answer::<crate::wire::ProduceRequest>(other, waits);
+    let response = world.receive::<crate::wire::ProduceRequest>(other, waits);
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
-    world.answer::<crate::wire::CreateTopicsRequest>(conn, creating);
-    let now = world.ask(other, 8, &end());
+    world.receive::<crate::wire::CreateTopicsRequest>(conn, creating);
+    let now = world.call(other, 8, &end());
     assert_eq!(now.topics[0].partitions[0].offset, 1);
 }
 
@@ -358,12 +358,12 @@ fn the_end_is_known_at_once_after_a_crash() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     for acks in [-1, 1] {
-        world.ask(conn, 13, &produce(acks, topic, 0, &["a", "b"]));
+        world.call(conn, 13, &produce(acks, topic, 0, &["a", "b"]));
     }
     world.restart();
     let conn = world.connect();
-    let answer = world.ask_now(conn, 8, &end());
-    let partition = &answer.topics[0].partitions[0];
+    let response = world.call_now(conn, 8, &end());
+    let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, ErrorCode::NONE);
     assert_eq!(partition.offset, 4);
 }

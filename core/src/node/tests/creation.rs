@@ -1,6 +1,6 @@
 //! Creations that take more than one batch of the metadata log: what others see meanwhile, and what is left when the node dies in the middle.
 
-use super::stories::{create_topic, topic_request};
+use super::clients::{create_topic, topic_request};
 use super::world::World;
 use crate::ids::ConnId;
 use crate::log::Sizes;
@@ -18,7 +18,7 @@ fn batches_of(metadata_records: usize) -> World {
     World::sized(&[], sizes)
 }
 
-/// How many partitions a topic has for who asks now; none if it does not exist.
+/// The number of partitions that Metadata now reports for a topic; `None` if it does not exist.
 fn partitions(world: &mut World, conn: ConnId, name: &'static str) -> Option<usize> {
     let request = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
@@ -28,13 +28,13 @@ fn partitions(world: &mut World, conn: ConnId, name: &'static str) -> Option<usi
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let mut answer = world.ask_now(conn, 12, &request);
-    let topic = answer.topics.remove(0);
+    let mut response = world.call_now(conn, 12, &request);
+    let topic = response.topics.remove(0);
     (topic.error_code == ErrorCode::NONE).then_some(topic.partitions.len())
 }
 
 #[test]
-fn who_changes_the_metadata_waits_for_a_large_creation_and_nobody_else_does() {
+fn only_metadata_changes_wait_for_a_large_creation() {
     let mut world = batches_of(2);
     let conns = [(); 4].map(|()| world.connect());
     let old = create_topic(&mut world, conns[0], "old", 1);
@@ -49,15 +49,15 @@ fn who_changes_the_metadata_waits_for_a_large_creation_and_nobody_else_does() {
     let other = world.connect();
     assert_eq!(partitions(&mut world, other, "t"), None);
     let produced =
-        world.ask::<ProduceRequest>(other, 13, &super::stories::produce(1, old, 0, &["a"]));
+        world.call::<ProduceRequest>(other, 13, &super::clients::produce(1, old, 0, &["a"]));
     assert_eq!(
-        super::stories::produced(&produced).error_code,
+        super::clients::produced(&produced).error_code,
         ErrorCode::NONE
     );
     world.settle();
     let code = |world: &mut World, conn, id| {
-        let answer = world.answer::<CreateTopicsRequest>(conn, id);
-        answer.topics[0].error_code
+        let response = world.receive::<CreateTopicsRequest>(conn, id);
+        response.topics[0].error_code
     };
     assert_eq!(code(&mut world, conns[0], large), ErrorCode::NONE);
     assert_eq!(
@@ -65,7 +65,7 @@ fn who_changes_the_metadata_waits_for_a_large_creation_and_nobody_else_does() {
         ErrorCode::TOPIC_ALREADY_EXISTS
     );
     assert_eq!(code(&mut world, conns[2], small), ErrorCode::NONE);
-    let given = world.answer::<InitProducerIdRequest>(conns[3], ids);
+    let given = world.receive::<InitProducerIdRequest>(conns[3], ids);
     assert_eq!((given.error_code, given.producer_id), (ErrorCode::NONE, 0));
     assert_eq!(partitions(&mut world, other, "t"), Some(7));
 }
@@ -78,7 +78,7 @@ fn a_node_that_dies_in_a_large_creation_has_all_of_it_or_nothing() {
         let conn = world.connect();
         create_topic(&mut world, conn, "old", 1);
         let id = world.send(conn, 7, &topic_request("t", 5));
-        // The disk is faster than the node: every piece is durable before the next.
+        // The disk is faster than the node: every chunk is durable before the next.
         for _ in 0..steps {
             if let Some(effect) = world.waiting.pop_front() {
                 world.happen(effect);
@@ -90,17 +90,17 @@ fn a_node_that_dies_in_a_large_creation_has_all_of_it_or_nothing() {
                 world.step(crate::io::Input::Wakeup);
             }
         }
-        let answered = world.has_answer(conn);
-        if answered {
-            let answer = world.answer::<CreateTopicsRequest>(conn, id);
-            assert_eq!(answer.topics[0].error_code, ErrorCode::NONE);
+        let has_responded = world.has_response(conn);
+        if has_responded {
+            let response = world.receive::<CreateTopicsRequest>(conn, id);
+            assert_eq!(response.topics[0].error_code, ErrorCode::NONE);
         }
         open += usize::from(world.node.image().in_transaction());
         world.restart();
         let conn = world.connect();
         let there = partitions(&mut world, conn, "t");
         assert!(there.is_none_or(|count| count == 5), "{there:?}");
-        if answered {
+        if has_responded {
             assert_eq!(there, Some(5));
             break;
         }

@@ -1,6 +1,6 @@
-//! DescribeConfigs that takes many steps, and what is told at the listener of the controllers.
+//! DescribeConfigs that takes many steps, and requests on the controller listener.
 
-use super::stories::{create_topic, topic_request};
+use super::clients::{create_topic, topic_request};
 use super::world::World;
 use crate::event::Event;
 use crate::ids::{ConnId, ListenerId};
@@ -23,7 +23,7 @@ fn of(kind: i8, names: &[Str]) -> DescribeConfigsRequest {
 }
 
 #[test]
-fn many_resources_are_described_in_pieces_and_the_same() {
+fn many_resources_are_described_in_chunks_with_the_same_result() {
     let mut world = World::ready();
     let conn = world.connect();
     let mut request = topic_request("t", 1);
@@ -35,83 +35,83 @@ fn many_resources_are_described_in_pieces_and_the_same() {
         })
         .collect();
     let names: Vec<Str> = request.topics.iter().map(|t| t.name.clone()).collect();
-    world.ask(conn, 7, &request);
+    world.call(conn, 7, &request);
     for version in 1..=4 {
-        let whole = world.ask(conn, version, &of(Resource::TOPIC, &names));
-        assert_eq!(whole.results.len(), 150, "version {version}");
-        for (name, result) in names.iter().zip(whole.results) {
+        let combined = world.call(conn, version, &of(Resource::TOPIC, &names));
+        assert_eq!(combined.results.len(), 150, "version {version}");
+        for (name, result) in names.iter().zip(combined.results) {
             let alone = of(Resource::TOPIC, std::slice::from_ref(name));
-            let alone = world.ask_now(conn, version, &alone);
+            let alone = world.call_now(conn, version, &alone);
             assert_eq!(alone.results, [result], "version {version}");
         }
     }
 }
 
-/// Ten brokers' properties are a piece.
+/// One chunk has the properties of ten brokers.
 #[test]
-fn whoever_asks_meanwhile_is_answered_before_a_large_description() {
+fn other_requests_complete_during_a_large_description() {
     let mut world = World::ready();
     let (many, few) = (world.connect(), world.connect());
     let repeated = of(Resource::BROKER, &vec!["1".into(); 305]);
     let described = world.send(many, 4, &repeated);
     for _ in 0..4 {
-        world.ask_now(few, 4, &ApiVersionsRequest::default());
-        assert!(!world.has_answer(many));
+        world.call_now(few, 4, &ApiVersionsRequest::default());
+        assert!(!world.has_response(many));
     }
     // Two descriptions take turns.
     let second = world.send(few, 4, &of(Resource::BROKER, &vec!["1".into(); 25]));
     let mut steps = 0;
-    while !world.has_answer(many) {
-        assert!(steps <= 8 || world.has_answer(few), "the short one waits");
+    while !world.has_response(many) {
+        assert!(steps <= 8 || world.has_response(few), "the short one waits");
         world.step(Input::Wakeup);
         steps += 1;
     }
     assert!((20..=30).contains(&steps), "{steps} steps for what is left");
-    let whole = world.answer::<DescribeConfigsRequest>(many, described);
-    assert_eq!(whole.results.len(), 305);
-    let first = &whole.results[0];
+    let combined = world.receive::<DescribeConfigsRequest>(many, described);
+    assert_eq!(combined.results.len(), 305);
+    let first = &combined.results[0];
     assert!(first.configs.len() > 300);
-    assert!(whole.results.iter().all(|result| result == first));
-    let other = world.answer::<DescribeConfigsRequest>(few, second);
-    assert_eq!(other.results, whole.results[..25]);
+    assert!(combined.results.iter().all(|result| result == first));
+    let other = world.receive::<DescribeConfigsRequest>(few, second);
+    assert_eq!(other.results, combined.results[..25]);
 }
 
 #[test]
-fn a_description_that_nobody_waits_for_ends() {
+fn a_description_ends_when_its_connection_closes() {
     let mut world = World::ready();
     let (gone, conn) = (world.connect(), world.connect());
     world.send(gone, 4, &of(Resource::BROKER, &vec!["1".into(); 500]));
     world.hang_up(gone);
     world.step(Input::Wakeup);
-    let alone = world.ask_now(conn, 4, &of(Resource::BROKER, &["1".into()]));
+    let alone = world.call_now(conn, 4, &of(Resource::BROKER, &["1".into()]));
     assert_eq!(alone.results.len(), 1);
 }
 
-/// Asks as an administrator who was given a controller's address.
+/// Sends DescribeCluster as an admin client that bootstraps from a controller.
 fn describe_controllers(world: &mut World, conn: ConnId, version: i16) -> DescribeClusterResponse {
     let request = DescribeClusterRequest {
         include_cluster_authorized_operations: true,
         endpoint_type: if version == 0 { 1 } else { 2 },
         ..Default::default()
     };
-    world.ask_now(conn, version, &request)
+    world.call_now(conn, version, &request)
 }
 
 #[test]
-fn a_controller_tells_of_the_controllers() {
+fn a_controller_describes_the_controllers() {
     let mut world = World::ready();
     let conn = world.connect_at(ListenerId(1));
     for version in 1..=2 {
-        let told = describe_controllers(&mut world, conn, version);
-        assert_eq!(told.error_code, ErrorCode::NONE);
-        assert_eq!((told.endpoint_type, told.controller_id), (2, 1));
-        assert_eq!(told.cluster_authorized_operations, 0x1fa0);
-        assert!(!told.cluster_id.is_empty());
-        let brokers = told.brokers.iter();
-        let told: Vec<_> = brokers
+        let response = describe_controllers(&mut world, conn, version);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        assert_eq!((response.endpoint_type, response.controller_id), (2, 1));
+        assert_eq!(response.cluster_authorized_operations, 0x1fa0);
+        assert!(!response.cluster_id.is_empty());
+        let brokers = response.brokers.iter();
+        let endpoints: Vec<_> = brokers
             .map(|broker| (broker.broker_id, broker.host.as_str(), broker.port))
             .collect();
-        assert_eq!(told, [(1, "127.0.0.1", 9093)]);
+        assert_eq!(endpoints, [(1, "127.0.0.1", 9093)]);
     }
     let old = describe_controllers(&mut world, conn, 0);
     assert_eq!(old.error_code, ErrorCode::INVALID_REQUEST);
@@ -124,8 +124,8 @@ fn a_controller_tells_of_the_controllers() {
             endpoint_type,
             ..Default::default()
         };
-        let refused = world.ask_now(conn, 1, &request);
-        assert_eq!((refused.error_code, refused.brokers.len()), (code, 0));
+        let rejected = world.call_now(conn, 1, &request);
+        assert_eq!((rejected.error_code, rejected.brokers.len()), (code, 0));
     }
 }
 
@@ -137,9 +137,9 @@ fn a_controller_describes_what_a_broker_describes() {
     let controller = world.connect_at(ListenerId(1));
     for (kind, name) in [(Resource::BROKER, "1"), (Resource::TOPIC, "t")] {
         let request = of(kind, &[name.into()]);
-        let told = world.ask_now(controller, 4, &request);
-        assert_eq!(told.results[0].error_code, ErrorCode::NONE);
-        assert_eq!(told, world.ask_now(broker, 4, &request));
+        let response = world.call_now(controller, 4, &request);
+        assert_eq!(response.results[0].error_code, ErrorCode::NONE);
+        assert_eq!(response, world.call_now(broker, 4, &request));
     }
 }
 
@@ -147,8 +147,8 @@ fn a_controller_describes_what_a_broker_describes() {
 #[test]
 fn a_quota_for_a_host_name_is_reported_at_the_start() {
     let mut world = World::ready();
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("quota of app.example"));
-    assert!(!world.events.iter().any(told));
+    let is_warning = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("quota of app.example"));
+    assert!(!world.events.iter().any(is_warning));
     let quota = (
         vec![("ip".into(), Some("app.example".into()))],
         "connection_creation_rate".into(),
@@ -156,5 +156,5 @@ fn a_quota_for_a_host_name_is_reported_at_the_start() {
     world.node.image.quotas.insert(quota, F64Bits(0));
     world.node.phase = Phase::Starting;
     world.step(Input::Wakeup);
-    assert!(world.events.iter().any(told));
+    assert!(world.events.iter().any(is_warning));
 }

@@ -36,13 +36,13 @@ impl Disk {
         self.dirs.retain(|dir, _| roots.contains(dir));
     }
 
-    /// What stands in a root.
+    /// The names of the entries in a root directory.
     pub fn names(&mut self, dir: DirId) -> Vec<String> {
         let entries = self.entries(self.dirs[&dir]).keys();
         entries.map(|name| name.as_str().to_owned()).collect()
     }
 
-    /// Writes a whole file into a root.
+    /// Writes a complete file into a root directory.
     pub fn put(&mut self, dir: DirId, path: &str, content: Bytes) {
         let mut at = self.dirs[&dir];
         let (parents, name) = path.rsplit_once('/').unwrap_or(("", path));
@@ -89,8 +89,8 @@ impl Disk {
         }
     }
 
-    /// Turns one bit of a file in a root, as rot does.
-    pub fn rot(&mut self, dir: DirId, path: &str, at: usize) {
+    /// Corrupts a file in a root directory by flipping one bit.
+    pub fn corrupt(&mut self, dir: DirId, path: &str, at: usize) {
         let mut inode = self.dirs[&dir];
         for part in path.split('/') {
             inode = self.lookup(inode, &Name::new(part).unwrap()).unwrap();

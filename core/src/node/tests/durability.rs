@@ -1,10 +1,10 @@
-//! What an answer promises: that it comes no sooner than the disk has it, and that it is there after a crash.
+//! A response is sent only once its change is on disk, and the change survives a crash.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::stories::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
+use super::clients::{bytes, create_topic, fetch, fetched, produce, produced, topic_request};
 use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::{PartitionIndex, ProducerId, Uuid};
 use crate::io::{Halt, Input};
@@ -47,18 +47,18 @@ fn acks_all_waits_for_the_sync_and_acks_one_for_the_write() {
     let second = world.send(all, 13, &produce(-1, topic, 0, &["b"]));
     let poll = world.send(consumer, 17, &fetch(topic, 0));
     world.settle();
-    let response = world.answer::<ProduceRequest>(one, first);
+    let response = world.receive::<ProduceRequest>(one, first);
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
-    assert!(!world.has_answer(all), "nothing is synced");
+    assert!(!world.has_response(all), "nothing is synced");
     assert!(
-        !world.has_answer(consumer),
-        "nobody reads what a power cut can take back"
+        !world.has_response(consumer),
+        "no consumer reads records that power loss can remove"
     );
     world.hold_syncs = false;
     world.settle();
-    let response = world.answer::<ProduceRequest>(all, second);
+    let response = world.receive::<ProduceRequest>(all, second);
     assert_eq!(produced(&response).base_offset, 1);
-    let response = world.answer::<FetchRequest>(consumer, poll);
+    let response = world.receive::<FetchRequest>(consumer, poll);
     assert_eq!(
         fetched(&response).high_watermark,
         1,
@@ -72,7 +72,7 @@ fn write_during_a_round(world: &mut World) -> Uuid {
     let topic = create_topic(world, producer, "t", 1);
     world.hold_syncs = true;
     for value in ["a", "b"] {
-        world.ask(producer, 13, &produce(1, topic, 0, &[value]));
+        world.call(producer, 13, &produce(1, topic, 0, &[value]));
     }
     world.hold_syncs = false;
     world.settle();
@@ -81,7 +81,7 @@ fn write_during_a_round(world: &mut World) -> Uuid {
 
 fn high_watermark(world: &mut World, topic: Uuid) -> i64 {
     let consumer = world.connect();
-    fetched(&world.ask(consumer, 17, &fetch(topic, 0))).high_watermark
+    fetched(&world.call(consumer, 17, &fetch(topic, 0))).high_watermark
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn acks_all_ends_a_pause_of_the_sync_rounds() {
     let (topic, producer) = (write_during_a_round(&mut world), world.connect());
     let request = world.send(producer, 13, &produce(-1, topic, 0, &["c"]));
     world.settle();
-    let response = world.answer::<ProduceRequest>(producer, request);
+    let response = world.receive::<ProduceRequest>(producer, request);
     assert_eq!(produced(&response).base_offset, 2);
 }
 
@@ -125,7 +125,7 @@ fn acks_all_ends_a_pause_of_the_sync_rounds() {
 fn a_waiting_consumer_ends_a_pause_of_the_sync_rounds() {
     let mut world = World::ready();
     let (topic, consumer) = (write_during_a_round(&mut world), world.connect());
-    let response = world.ask(consumer, 17, &fetch(topic, 1));
+    let response = world.call(consumer, 17, &fetch(topic, 1));
     assert_eq!(fetched(&response).high_watermark, 2);
 }
 
@@ -147,7 +147,7 @@ fn list_offsets_ends_a_pause_of_the_sync_rounds() {
         ..Default::default()
     };
     let client = world.connect();
-    let response = world.ask(client, 7, &request);
+    let response = world.call(client, 7, &request);
     assert_eq!(response.topics[0].partitions[0].offset, 2);
 }
 
@@ -156,16 +156,20 @@ fn a_topic_is_there_or_not_only_when_that_is_committed() {
     let mut world = World::ready();
     let (first, again) = (world.connect(), world.connect());
     world.hold_syncs = true;
-    let asked = [first, again].map(|conn| world.send(conn, 7, &topic_request("t", 1)));
+    let ids = [first, again].map(|conn| world.send(conn, 7, &topic_request("t", 1)));
     world.settle();
     for conn in [first, again] {
-        assert!(!world.has_answer(conn), "a power cut can undo the creation");
+        assert!(
+            !world.has_response(conn),
+            "a power cut can undo the creation"
+        );
     }
     world.hold_syncs = false;
     world.settle();
-    let mut told = |conn, id| world.answer::<CreateTopicsRequest>(conn, id).topics[0].error_code;
-    assert_eq!(told(first, asked[0]), ErrorCode::NONE);
-    assert_eq!(told(again, asked[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
+    let mut error_code =
+        |conn, id| world.receive::<CreateTopicsRequest>(conn, id).topics[0].error_code;
+    assert_eq!(error_code(first, ids[0]), ErrorCode::NONE);
+    assert_eq!(error_code(again, ids[1]), ErrorCode::TOPIC_ALREADY_EXISTS);
 }
 
 #[test]
@@ -177,12 +181,12 @@ fn a_produce_that_the_disk_keeps_waiting_times_out() {
     let id = world.send(conn, 13, &produce(-1, topic, 0, &["a"]));
     world.settle();
     world.pass(Duration::from_millis(999));
-    assert!(!world.has_answer(conn));
+    assert!(!world.has_response(conn));
     world.pass(Duration::from_millis(1));
-    let response = world.answer::<ProduceRequest>(conn, id);
+    let response = world.receive::<ProduceRequest>(conn, id);
     assert_eq!(produced(&response).error_code, ErrorCode::REQUEST_TIMED_OUT);
     world.hold_syncs = false;
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(
         fetched(&response).high_watermark,
         1,
@@ -191,23 +195,23 @@ fn a_produce_that_the_disk_keeps_waiting_times_out() {
 }
 
 #[test]
-fn a_duplicate_is_answered_as_the_first_time_and_no_sooner() {
+fn a_duplicate_gets_the_original_response_and_no_sooner() {
     let mut world = World::ready();
     let (first, again) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, first, "t", 1);
-    world.ask(first, 13, &produce(-1, topic, 0, &["a"]));
+    world.call(first, 13, &produce(-1, topic, 0, &["a"]));
     world.hold_syncs = true;
     let one = world.send(first, 13, &sequenced(topic, 0, "b"));
     world.settle();
     let two = world.send(again, 13, &sequenced(topic, 0, "b"));
     world.settle();
     assert!(world.marked(Mark::DuplicateBatch));
-    assert!(!world.has_answer(first) && !world.has_answer(again));
+    assert!(!world.has_response(first) && !world.has_response(again));
     world.hold_syncs = false;
     world.settle();
-    let response = world.answer::<ProduceRequest>(first, one);
+    let response = world.receive::<ProduceRequest>(first, one);
     assert_eq!(produced(&response).base_offset, 1);
-    let response = world.answer::<ProduceRequest>(again, two);
+    let response = world.receive::<ProduceRequest>(again, two);
     assert_eq!(
         (
             produced(&response).error_code,
@@ -215,7 +219,7 @@ fn a_duplicate_is_answered_as_the_first_time_and_no_sooner() {
         ),
         (ErrorCode::NONE, 1)
     );
-    let response = world.ask(first, 13, &sequenced(topic, 5, "c"));
+    let response = world.call(first, 13, &sequenced(topic, 5, "c"));
     assert_eq!(
         produced(&response).error_code,
         ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
@@ -223,27 +227,27 @@ fn a_duplicate_is_answered_as_the_first_time_and_no_sooner() {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_in_the_next_life() {
+fn acknowledged_records_survive_a_restart() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 2);
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-    world.ask(conn, 13, &sequenced(topic, 0, "c"));
-    for life in 0..2 {
+    world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    world.call(conn, 13, &sequenced(topic, 0, "c"));
+    for incarnation in 0..2 {
         world.restart();
         let conn = world.connect();
-        let response = world.ask(conn, 17, &fetch(topic, 0));
+        let response = world.call(conn, 17, &fetch(topic, 0));
         let partition = fetched(&response);
         assert_eq!(
             (partition.error_code, partition.high_watermark),
             (ErrorCode::NONE, 3)
         );
         assert!(bytes(partition) > batch(&["a", "b"]).len());
-        let response = world.ask(conn, 13, &sequenced(topic, 0, "c"));
+        let response = world.call(conn, 13, &sequenced(topic, 0, "c"));
         assert_eq!(
             produced(&response).base_offset,
             2,
-            "life {life} knows the producer"
+            "incarnation {incarnation} knows the producer"
         );
         assert!(world.marked(Mark::DuplicateBatch));
     }
@@ -251,7 +255,7 @@ fn what_was_acknowledged_is_there_in_the_next_life() {
 }
 
 #[test]
-fn a_graceful_stop_answers_what_it_has_and_leaves_a_clean_disk() {
+fn a_graceful_stop_completes_its_requests_and_leaves_a_clean_disk() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -262,12 +266,12 @@ fn a_graceful_stop_answers_what_it_has_and_leaves_a_clean_disk() {
     world.hold_syncs = false;
     world.settle();
     assert_eq!(world.halted, Some(Halt::Clean));
-    let response = world.answer::<ProduceRequest>(conn, id);
+    let response = world.receive::<ProduceRequest>(conn, id);
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     world.restart();
     assert!(world.marked(Mark::CleanStart));
     let conn = world.connect();
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 1);
 }
 
@@ -285,35 +289,35 @@ fn appends_that_wait_for_the_same_disk_share_a_sync() {
     world.hold_syncs = false;
     world.settle();
     for id in ids {
-        let response = world.answer::<ProduceRequest>(conn, id);
+        let response = world.receive::<ProduceRequest>(conn, id);
         assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     }
     assert!(world.marked(Mark::GroupCommit));
 }
 
 #[test]
-fn two_runs_of_the_same_story_are_the_same() {
-    let story = || {
+fn two_runs_of_the_same_scenario_are_the_same() {
+    let scenario = || {
         let mut world = World::ready();
         let conn = world.connect();
         let topic = create_topic(&mut world, conn, "t", 2);
-        world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+        world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
         world.restart();
         let conn = world.connect();
-        world.ask(conn, 13, &produce(1, topic, 1, &["c"]));
+        world.call(conn, 13, &produce(1, topic, 1, &["c"]));
         (world.node.digest(), world.marks)
     };
-    assert_eq!(story(), story());
+    assert_eq!(scenario(), scenario());
 }
 
 #[test]
 fn the_digest_knows_what_waits_and_not_what_it_is_called() {
-    let story = |before: usize, wait_ms: u64, values: &'static [&'static str]| {
+    let scenario = |before: usize, wait_ms: u64, values: &'static [&'static str]| {
         let mut world = World::ready();
         // Connections and requests that are over leave names that were used, and nothing else.
         for _ in 0..before {
             let conn = world.connect();
-            world.ask(conn, 12, &MetadataRequest::default());
+            world.call(conn, 12, &MetadataRequest::default());
             world.hang_up(conn);
         }
         let conn = world.connect();
@@ -327,9 +331,9 @@ fn the_digest_knows_what_waits_and_not_what_it_is_called() {
         world.node.digest()
     };
     let one = &["a"];
-    assert_eq!(story(0, 5, one), story(3, 5, one));
-    assert_ne!(story(0, 5, one), story(0, 6, one), "time has passed");
-    assert_ne!(story(0, 5, one), story(0, 5, &["a", "b"]));
+    assert_eq!(scenario(0, 5, one), scenario(3, 5, one));
+    assert_ne!(scenario(0, 5, one), scenario(0, 6, one), "time has passed");
+    assert_ne!(scenario(0, 5, one), scenario(0, 5, &["a", "b"]));
 }
 
 #[test]
@@ -361,31 +365,34 @@ fn a_topic_that_is_being_created_keeps_a_producers_batches_in_order() {
             .iter()
             .all(|partition| partition.is_opening())
     );
-    assert!(!world.has_answer(admin), "told when it can be written");
+    assert!(
+        !world.has_response(admin),
+        "the response waits until the topic is writable"
+    );
     let first = world.send(conn, 13, &sequenced(topic, 0, "a"));
     let second = world.send(conn, 13, &sequenced(topic, 1, "b"));
     world.hold_syncs = false;
     world.settle();
     for (base, id) in [(0, first), (1, second)] {
-        let response = world.answer::<ProduceRequest>(conn, id);
+        let response = world.receive::<ProduceRequest>(conn, id);
         let partition = produced(&response);
         assert_eq!(
             (partition.error_code, partition.base_offset),
             (ErrorCode::NONE, base)
         );
     }
-    let response = world.answer::<CreateTopicsRequest>(admin, created);
+    let response = world.receive::<CreateTopicsRequest>(admin, created);
     assert_eq!(response.topics[0].error_code, ErrorCode::NONE);
 }
 
-/// The partitions of a wide topic come in pieces. Who wrote to one before this node knows it would be refused, and what he sent behind
-/// that be taken: his sequence would be broken.
+/// The partitions of a wide topic are opened in chunks. A produce to one that the node does not have yet would be rejected, and the producer's
+/// next batch accepted, which would break its sequence.
 #[test]
 fn a_partition_has_no_leader_before_the_node_knows_it() {
     let mut world = World::ready();
     let (admin, conn) = (world.connect(), world.connect());
     world.send(admin, 7, &topic_request("t", 2000));
-    let ask = |world: &mut World| {
+    let metadata = |world: &mut World| {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
                 name: Some("t".into()),
@@ -394,20 +401,20 @@ fn a_partition_has_no_leader_before_the_node_knows_it() {
             ..Default::default()
         };
         let id = world.send(conn, 12, &request);
-        while !world.has_answer(conn) {
+        while !world.has_response(conn) {
             world.step(Input::Wakeup);
         }
-        world.answer::<MetadataRequest>(conn, id)
+        world.receive::<MetadataRequest>(conn, id)
     };
     let mut unknown = 0;
     while world.node.partitions().len() < 2000 {
         if world.node.image().topics.id("t").is_some() {
-            let told = ask(&mut world).topics.remove(0);
-            for partition in &told.partitions {
+            let topic = metadata(&mut world).topics.remove(0);
+            for partition in &topic.partitions {
                 let index = PartitionIndex(partition.partition_index);
-                let known = world.node.partitions().find(told.topic_id, index);
+                let known = world.node.partitions().find(topic.topic_id, index);
                 let led = partition.leader_id == 1;
-                // More may have come while the answer was put together.
+                // More partitions may have been opened while the response was built.
                 assert!(!led || known.is_some());
                 assert_eq!(led, partition.error_code == ErrorCode::NONE);
                 unknown += usize::from(!led);
@@ -425,27 +432,30 @@ fn a_partition_has_no_leader_before_the_node_knows_it() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_room() {
+fn a_stop_does_not_wait_for_disk_space() {
     let mut world = World::ready();
-    let (conn, asking) = (world.connect(), world.connect());
+    let (conn, blocked) = (world.connect(), world.connect());
     create_topic(&mut world, conn, "t", 1);
     world.full = true;
-    world.send(asking, 7, &topic_request("u", 1));
+    world.send(blocked, 7, &topic_request("u", 1));
     world.settle();
-    assert!(world.marked(Mark::DiskFull) && !world.has_answer(asking));
+    assert!(world.marked(Mark::DiskFull) && !world.has_response(blocked));
     world.step(Input::Shutdown);
     world.settle();
     assert_eq!(world.halted, Some(Halt::Clean), "{:?}", world.events);
     world.full = false;
     world.restart();
     let conn = world.connect();
-    let answer = world.ask(conn, 7, &topic_request("t", 1));
-    assert_eq!(answer.topics[0].error_code, ErrorCode::TOPIC_ALREADY_EXISTS);
-    let answer = world.ask(conn, 7, &topic_request("u", 1));
+    let response = world.call(conn, 7, &topic_request("t", 1));
     assert_eq!(
-        answer.topics[0].error_code,
+        response.topics[0].error_code,
+        ErrorCode::TOPIC_ALREADY_EXISTS
+    );
+    let response = world.call(conn, 7, &topic_request("u", 1));
+    assert_eq!(
+        response.topics[0].error_code,
         ErrorCode::NONE,
-        "nobody was told of it"
+        "the creation was never acknowledged"
     );
 }
 
@@ -458,7 +468,7 @@ fn what_the_leader_acknowledges_alone_never_times_out() {
     for (acks, error) in [(1, ErrorCode::NONE), (-1, ErrorCode::REQUEST_TIMED_OUT)] {
         let mut request = produce(acks, topic, 0, &["a"]);
         request.timeout_ms = 0;
-        let answer = world.ask(conn, 13, &request);
-        assert_eq!(produced(&answer).error_code, error, "acks={acks}");
+        let response = world.call(conn, 13, &request);
+        assert_eq!(produced(&response).error_code, error, "acks={acks}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stories::{create_topic, fetch, produce, topic_request};
+use super::clients::{create_topic, fetch, produce, topic_request};
 use super::world::{World, batch};
 use crate::event::{CompletedRequest, Event, Flow};
 use crate::ids::ListenerId;
@@ -41,7 +41,7 @@ fn every_row_completes_its_request_exactly_once() {
             assert_eq!(seen, [(api, 100)]);
             assert_eq!(
                 completed[0].response_bytes > 0,
-                world.has_answer(conn),
+                world.has_response(conn),
                 "{api:?}"
             );
         }
@@ -54,8 +54,8 @@ fn requests_report_their_bytes_errors_and_latency() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     world.events.clear();
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-    world.ask(conn, 17, &fetch(topic, 0));
+    world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    world.call(conn, 17, &fetch(topic, 0));
     for (flow, records) in [(Flow::Produced, 2), (Flow::Consumed, 0)] {
         let (topic, bytes) = ("t".into(), batch(&["a", "b"]).len() as u64);
         assert!(
@@ -75,7 +75,7 @@ fn requests_report_their_bytes_errors_and_latency() {
             .all(|request| request.errors.is_empty())
     );
 
-    world.ask(conn, 13, &produce(-1, topic, 9, &["a"]));
+    world.call(conn, 13, &produce(-1, topic, 9, &["a"]));
     world.send(conn, 17, &fetch(topic, 2));
     world.pass(Duration::from_secs(1));
     let completed = take_completed(&mut world);
@@ -104,7 +104,7 @@ fn an_ignored_property_is_reported_when_set_and_after_a_restart() {
             ..Default::default()
         });
     }
-    world.ask(conn, 7, &request);
+    world.call(conn, 7, &request);
     for _ in 0..2 {
         let ignored = world
             .events
@@ -131,13 +131,13 @@ fn producer_ids_are_consecutive_and_committed_before_use() {
     for expected in 0..2_100 {
         let id = world.send(conn, 5, &request);
         assert_eq!(
-            world.has_answer(conn),
+            world.has_response(conn),
             expected % 1_000 != 0,
             "a new block waits for the disk"
         );
         world.settle();
         assert_eq!(
-            world.answer::<InitProducerIdRequest>(conn, id).producer_id,
+            world.receive::<InitProducerIdRequest>(conn, id).producer_id,
             expected
         );
         assert!(expected < world.node.image().next_producer_id);

@@ -1,8 +1,8 @@
-//! What fetch sessions tell, and what they cost.
+//! The responses of fetch sessions, and their cost.
 
 use std::time::Duration;
 
-use super::stories::{bytes, create_topic, fetch, fetched, produce, produced};
+use super::clients::{bytes, create_topic, fetch, fetched, produce, produced};
 use super::world::World;
 use crate::ids::{ConnId, Uuid};
 use crate::io::{DiskOp, Effect};
@@ -42,22 +42,22 @@ fn a_session_knows_a_topic_that_gave_way_to_another_of_its_name() {
         max_wait_ms: 0,
         ..fetch(topic, 0)
     };
-    let id = world.ask(conn, 17, &opening).session_id;
-    world.ask(conn, 6, &delete_topic(topic));
-    let gone = world.ask(conn, 17, &next(id, 1));
+    let id = world.call(conn, 17, &opening).session_id;
+    world.call(conn, 6, &delete_topic(topic));
+    let gone = world.call(conn, 17, &next(id, 1));
     assert_eq!(
         fetched(&gone).error_code,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     );
     create_topic(&mut world, conn, "t", 1);
-    let other = world.ask(conn, 17, &next(id, 2));
+    let other = world.call(conn, 17, &next(id, 2));
     assert_eq!(fetched(&other).error_code, ErrorCode::INCONSISTENT_TOPIC_ID);
-    // Without a session nobody remembers the name.
-    let unknown = world.ask(conn, 17, &fetch(topic, 0));
+    // Without a session the broker does not remember the name.
+    let unknown = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(fetched(&unknown).error_code, ErrorCode::UNKNOWN_TOPIC_ID);
 }
 
-/// A session over all partitions of a topic, everything in it told, by a request that waits 500 ms.
+/// Opens a session over all partitions of a topic and fetches until it has nothing to report. Its requests wait 500 ms.
 fn quiet_session(world: &mut World, conn: ConnId, topic: Uuid, partitions: i32) -> (i32, i32) {
     let mut opening = FetchRequest {
         session_epoch: 0,
@@ -71,14 +71,14 @@ fn quiet_session(world: &mut World, conn: ConnId, topic: Uuid, partitions: i32) 
             ..one.clone()
         })
         .collect();
-    let response = world.ask(conn, 17, &opening);
-    let told: usize = response.responses.iter().map(|t| t.partitions.len()).sum();
-    assert_eq!(told, partitions.unsigned_abs() as usize);
+    let response = world.call(conn, 17, &opening);
+    let count: usize = response.responses.iter().map(|t| t.partitions.len()).sum();
+    assert_eq!(count, partitions.unsigned_abs() as usize);
     let id = response.session_id;
     // Each is looked at once more; a request looks at a thousand.
     let epochs = 1 + (partitions - 1) / 1000;
     for epoch in 1..=epochs {
-        assert_eq!(world.ask(conn, 17, &next(id, epoch)).responses, []);
+        assert_eq!(world.call(conn, 17, &next(id, epoch)).responses, []);
     }
     (id, epochs + 1)
 }
@@ -98,12 +98,12 @@ fn a_fetch_in_a_session_is_woken_by_whatever_moves_in_it() {
     let (id, epoch) = quiet_session(&mut world, conn, topic, 3);
     let waits = world.send(conn, 17, &patient(id, epoch));
     world.settle();
-    assert!(!world.has_answer(conn));
-    world.ask(other, 13, &produce(-1, topic, 2, &["a"]));
-    let response = world.answer::<FetchRequest>(conn, waits);
+    assert!(!world.has_response(conn));
+    world.call(other, 13, &produce(-1, topic, 2, &["a"]));
+    let response = world.receive::<FetchRequest>(conn, waits);
     assert_eq!(fetched(&response).partition_index, 2);
-    // It was not asked for from its new end: it is told again, then it is forgotten and tells nothing.
-    let again = world.ask(conn, 17, &patient(id, epoch + 1));
+    // The client has not fetched from the new end, so the partition is returned again. Once forgotten, it is not.
+    let again = world.call(conn, 17, &patient(id, epoch + 1));
     assert_eq!(fetched(&again).partition_index, 2);
     let mut forgets = patient(id, epoch + 2);
     forgets.forgotten_topics_data = vec![ForgottenTopic {
@@ -112,20 +112,20 @@ fn a_fetch_in_a_session_is_woken_by_whatever_moves_in_it() {
         ..Default::default()
     }];
     let waits = world.send(conn, 17, &forgets);
-    world.ask(other, 13, &produce(-1, topic, 2, &["b"]));
+    world.call(other, 13, &produce(-1, topic, 2, &["b"]));
     world.settle();
-    assert!(!world.has_answer(conn));
+    assert!(!world.has_response(conn));
     world.pass(Duration::from_millis(500));
     assert_eq!(
-        world.answer::<FetchRequest>(conn, waits).responses,
+        world.receive::<FetchRequest>(conn, waits).responses,
         Vec::new()
     );
-    // A topic that goes away is told to whoever waits for it.
+    // A waiting fetch reports the deletion of its topic.
     let waits = world.send(conn, 17, &patient(id, epoch + 3));
     world.settle();
-    assert!(!world.has_answer(conn));
-    world.ask(other, 6, &delete_topic(topic));
-    let response = world.answer::<FetchRequest>(conn, waits);
+    assert!(!world.has_response(conn));
+    world.call(other, 6, &delete_topic(topic));
+    let response = world.receive::<FetchRequest>(conn, waits);
     assert_eq!(
         fetched(&response).error_code,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
@@ -143,10 +143,10 @@ fn what_a_lost_fetch_looked_at_is_due_for_the_next() {
         ..patient(id, epoch)
     };
     world.send(conn, 17, &hungry);
-    world.ask(other, 13, &produce(-1, topic, 1, &["a"]));
-    assert!(!world.has_answer(conn), "it wants more than there is");
-    // The client asks again over another connection.
-    let response = world.ask(other, 17, &patient(id, epoch + 1));
+    world.call(other, 13, &produce(-1, topic, 1, &["a"]));
+    assert!(!world.has_response(conn), "it wants more than there is");
+    // The client retries over another connection.
+    let response = world.call(other, 17, &patient(id, epoch + 1));
     assert_eq!(fetched(&response).partition_index, 1);
     // The same after it hung up.
     let last = FetchRequest {
@@ -157,37 +157,37 @@ fn what_a_lost_fetch_looked_at_is_due_for_the_next() {
     world.send(lost, 17, &last);
     world.settle();
     world.hang_up(lost);
-    let response = world.ask(other, 17, &patient(id, epoch + 3));
+    let response = world.call(other, 17, &patient(id, epoch + 3));
     assert_eq!(fetched(&response).partition_index, 1);
 }
 
 #[test]
-fn a_large_session_has_its_turn_in_pieces() {
+fn a_large_session_is_served_in_chunks() {
     let mut world = World::ready();
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 1100);
     let (id, mut epoch) = quiet_session(&mut world, conn, topic, 1100);
     for index in [0, 600, 1099] {
-        world.ask(other, 13, &produce(-1, topic, index, &["a"]));
+        world.call(other, 13, &produce(-1, topic, index, &["a"]));
     }
-    let response = world.ask(conn, 17, &patient(id, epoch));
-    let told: Vec<i32> = response.responses[0]
+    let response = world.call(conn, 17, &patient(id, epoch));
+    let indexes: Vec<i32> = response.responses[0]
         .partitions
         .iter()
         .map(|partition| partition.partition_index)
         .collect();
-    assert_eq!(told, [0, 600, 1099]);
+    assert_eq!(indexes, [0, 600, 1099]);
     // All of them fail at once: everyone has a turn.
-    world.ask(other, 6, &delete_topic(topic));
+    world.call(other, 6, &delete_topic(topic));
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..2 {
         epoch += 1;
-        let response = world.ask(conn, 17, &patient(id, epoch));
-        let told = response
+        let response = world.call(conn, 17, &patient(id, epoch));
+        let returned = response
             .responses
             .iter()
             .flat_map(|topic| &topic.partitions);
-        seen.extend(told.map(|partition| partition.partition_index));
+        seen.extend(returned.map(|partition| partition.partition_index));
     }
     assert_eq!(seen.len(), 1100);
     // Another session in its place: the partitions forget the one that is gone.
@@ -196,39 +196,39 @@ fn a_large_session_has_its_turn_in_pieces() {
         session_epoch: -1,
         ..Default::default()
     };
-    world.ask(conn, 17, &ends);
+    world.call(conn, 17, &ends);
     world.settle();
 }
 
 #[test]
-fn the_log_start_is_told_with_what_the_log_refuses() {
+fn a_rejection_by_the_log_includes_the_log_start_offset() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     let mut request = produce(-1, topic, 0, &["a"]);
     let good = request.topic_data[0].partition_data[0].records.clone();
     let good = good.expect("records");
-    let mut told = |records: bytes::Bytes| {
+    let mut outcome = |records: bytes::Bytes| {
         request.topic_data[0].partition_data[0].records = Some(records);
-        let response = world.ask(conn, 13, &request);
+        let response = world.call(conn, 13, &request);
         let partition = produced(&response);
         (partition.error_code, partition.log_start_offset)
     };
-    // Not one batch, and a damaged one: refused before the log. A sequence without a producer: by the log.
+    // Two batches, or a corrupt one, are rejected before the log. The log itself rejects a sequence without a producer id.
     let twice = bytes::Bytes::from([&good[..], &good[..]].concat());
-    assert_eq!(told(twice), (ErrorCode::INVALID_RECORD, -1));
+    assert_eq!(outcome(twice), (ErrorCode::INVALID_RECORD, -1));
     let mut damaged = good.to_vec();
     damaged[20] ^= 1;
-    assert_eq!(told(damaged.into()), (ErrorCode::CORRUPT_MESSAGE, -1));
+    assert_eq!(outcome(damaged.into()), (ErrorCode::CORRUPT_MESSAGE, -1));
     let mut empty = good.to_vec();
     empty[57..61].copy_from_slice(&0_i32.to_be_bytes());
     let crc = crate::wire::batch::checksum(&empty);
     empty[17..21].copy_from_slice(&crc.to_be_bytes());
-    assert_eq!(told(empty.into()), (ErrorCode::INVALID_RECORD, 0));
+    assert_eq!(outcome(empty.into()), (ErrorCode::INVALID_RECORD, 0));
 }
 
 #[test]
-fn a_waiting_fetch_gathers_no_more_partitions_than_one_step_answers() {
+fn a_waiting_fetch_gathers_no_more_partitions_than_one_step_serves() {
     let mut world = World::ready();
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 1010);
@@ -241,20 +241,24 @@ fn a_waiting_fetch_gathers_no_more_partitions_than_one_step_answers() {
     let mut to_all = produce(-1, topic, 0, &["a"]);
     let others = (1..1010).flat_map(|index| produce(-1, topic, index, &["a"]).topic_data);
     to_all.topic_data.extend(others);
-    world.ask(other, 13, &to_all);
+    world.call(other, 13, &to_all);
     world.pass(Duration::from_millis(500));
-    let first = world.answer::<FetchRequest>(conn, waits);
+    let first = world.receive::<FetchRequest>(conn, waits);
     assert_eq!(first.responses[0].partitions.len(), 1000);
-    let second = world.ask(conn, 17, &next(id, epoch + 1));
-    let told = [&first, &second].map(|answer| &answer.responses[0].partitions);
-    let served = told.into_iter().flatten().filter(|own| bytes(own) > 0);
-    let served: std::collections::BTreeSet<i32> = served.map(|own| own.partition_index).collect();
+    let second = world.call(conn, 17, &next(id, epoch + 1));
+    let returned = [&first, &second].map(|response| &response.responses[0].partitions);
+    let served = returned
+        .into_iter()
+        .flatten()
+        .filter(|partition| bytes(partition) > 0);
+    let served: std::collections::BTreeSet<i32> =
+        served.map(|partition| partition.partition_index).collect();
     assert_eq!(served.len(), 1010);
 }
 
 #[test]
 fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
-    // Records on disk count as the 1,000 bytes that the fetch asks of the partition.
+    // Records on disk count as the 1,000 bytes that the fetch requests from the partition.
     for (min_bytes, is_enough) in [(500, true), (2000, false)] {
         let sizes = Sizes {
             hot_bytes: 0,
@@ -269,7 +273,7 @@ fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
         };
         request.topics[0].partitions[0].partition_max_bytes = 1000;
         let waits = world.send(conn, 17, &request);
-        world.ask(other, 13, &produce(-1, topic, 0, &["a"]));
+        world.call(other, 13, &produce(-1, topic, 0, &["a"]));
         // The second batch pushes the first one out of memory.
         world.send(other, 13, &produce(-1, topic, 0, &["b"]));
         let mut reads = 0;
@@ -284,10 +288,10 @@ fn a_waiting_fetch_reads_the_disk_only_when_its_wait_ends() {
             world.happen(effect);
         }
         assert_eq!(
-            (world.has_answer(conn), reads),
+            (world.has_response(conn), reads),
             (is_enough, usize::from(is_enough))
         );
         world.pass(Duration::from_millis(500));
-        assert!(bytes(fetched(&world.answer::<FetchRequest>(conn, waits))) > 0);
+        assert!(bytes(fetched(&world.receive::<FetchRequest>(conn, waits))) > 0);
     }
 }

@@ -1,8 +1,8 @@
-//! Bytes that nobody who means well would send: no frame may break a node, whatever it does to its own connection.
+//! Hostile input. A frame may cost its sender the connection, but must never break the node.
 
 use bytes::Bytes;
 
-use super::stories::{create_topic, fetch, produce};
+use super::clients::{create_topic, fetch, produce};
 use super::world::World;
 use crate::ids::Uuid;
 use crate::log::Sizes;
@@ -97,7 +97,7 @@ fn sensible(topic: Uuid) -> Vec<Bytes> {
             ..Default::default()
         },
     );
-    frame(all, &super::stories::topic_request("u", 1));
+    frame(all, &super::clients::topic_request("u", 1));
     frame(
         all,
         &CreatePartitionsRequest {
@@ -163,7 +163,7 @@ fn sensible(topic: Uuid) -> Vec<Bytes> {
     frames
 }
 
-/// A frame with some of its bytes changed, cut, or doubled.
+/// A frame with some of its bytes changed, removed, or duplicated.
 fn mutated(frame: &Bytes, nth: u64) -> Vec<u8> {
     let draw = |what: u64, below: usize| {
         let bits = keyed(1, 2, [nth, what]);
@@ -172,7 +172,7 @@ fn mutated(frame: &Bytes, nth: u64) -> Vec<u8> {
     let mut bytes = frame.to_vec();
     for change in 0..=draw(0, 3) as u64 {
         let at = draw(10 * change + 1, bytes.len());
-        let telling = [
+        let edge_values = [
             0x00,
             0x01,
             0x7f,
@@ -180,7 +180,7 @@ fn mutated(frame: &Bytes, nth: u64) -> Vec<u8> {
             0xff,
             draw(10 * change + 2, 256) as u8,
         ];
-        let value = telling[draw(10 * change + 3, telling.len())];
+        let value = edge_values[draw(10 * change + 3, edge_values.len())];
         match draw(10 * change + 4, 8) {
             0 => bytes.truncate(at),
             1 => bytes.insert(at.min(bytes.len()), value),
@@ -236,14 +236,14 @@ fn no_frame_breaks_a_node() {
     assert!(closed > FRAMES / 20, "only {closed} frames were bad");
     assert!(closed < FRAMES, "no frame was good");
     let request = fetch(topic, 0);
-    let response = world.ask(conn, 17, &request);
+    let response = world.call(conn, 17, &request);
     assert!(
         response.error_code == ErrorCode::NONE,
         "the node still serves"
     );
 }
 
-/// What a log keeps of a batch is a slice of its frame, which must not be much more than the batch.
+/// A log keeps a batch as a slice of its frame, so the frame must not be much larger than the batch.
 #[test]
 fn a_small_batch_does_not_keep_a_large_frame_in_memory() {
     let mut world = World::ready();
@@ -304,9 +304,9 @@ fn a_small_batch_does_not_keep_the_large_one_beside_it() {
     assert!(frame.is_unique());
 }
 
-/// A client that waits for no answer is no faster than the disk: its frames would fill the memory.
+/// An `acks=0` producer is slowed to the speed of the disk. Otherwise its frames would fill the memory.
 #[test]
-fn a_produce_without_an_answer_is_in_work_until_it_is_written() {
+fn an_acks_zero_produce_is_in_flight_until_it_is_written() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -315,7 +315,7 @@ fn a_produce_without_an_answer_is_in_work_until_it_is_written() {
     world.happen(check);
     // Whatever is no produce waits for those before it.
     let next = world.send(conn, 9, &MetadataRequest::default());
-    assert!(!world.has_answer(conn));
+    assert!(!world.has_response(conn));
     world.settle();
-    world.answer::<MetadataRequest>(conn, next);
+    world.receive::<MetadataRequest>(conn, next);
 }

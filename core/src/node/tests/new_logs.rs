@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use super::clients::{produce, produced, topic_request};
 use super::durability::sequenced;
-use super::stories::{produce, produced, topic_request};
 use super::world::World;
 use crate::ids::{ConnId, Uuid};
 use crate::wire::{ErrorCode, ProduceRequest};
 
-const REFUSED: (ErrorCode, i64) = (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1);
+const REJECTED: (ErrorCode, i64) = (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1);
 
 /// A node with a topic of two partitions, of which partition 0 has no log yet.
 fn stuck() -> (World, ConnId, Uuid) {
@@ -27,7 +27,7 @@ fn release(world: &mut World) {
 }
 
 fn outcome(world: &mut World, conn: ConnId, request: &ProduceRequest) -> (ErrorCode, i64) {
-    let response = world.ask(conn, 13, request);
+    let response = world.call(conn, 13, request);
     (
         produced(&response).error_code,
         produced(&response).base_offset,
@@ -35,22 +35,24 @@ fn outcome(world: &mut World, conn: ConnId, request: &ProduceRequest) -> (ErrorC
 }
 
 #[test]
-fn a_produce_is_answered_within_its_timeout_and_its_retry_is_appended_once() {
+fn a_produce_completes_within_its_timeout_and_its_retry_is_appended_once() {
     for acks in [1, -1] {
         let (mut world, conn, topic) = stuck();
         let mut both = produce(acks, topic, 0, &["a"]);
         both.topic_data
             .extend(produce(acks, topic, 1, &["b"]).topic_data);
-        // The second one does not wait anew when its turn comes.
+        // The second request's timeout does not restart when it leaves the queue.
         let sent = [0, 1].map(|base| (base, world.send(conn, 13, &both)));
         world.settle();
-        assert!(!world.has_answer(conn));
+        assert!(!world.has_response(conn));
         world.pass(Duration::from_millis(500));
         for (base, id) in sent {
-            let response = world.answer::<ProduceRequest>(conn, id);
-            let told = response.responses[0].partition_responses.iter();
-            let told: Vec<_> = told.map(|own| (own.error_code, own.base_offset)).collect();
-            assert_eq!(told, [REFUSED, (ErrorCode::NONE, base)]);
+            let response = world.receive::<ProduceRequest>(conn, id);
+            let results = response.responses[0].partition_responses.iter();
+            let results: Vec<_> = results
+                .map(|result| (result.error_code, result.base_offset))
+                .collect();
+            assert_eq!(results, [REJECTED, (ErrorCode::NONE, base)]);
         }
         release(&mut world);
         assert_eq!(outcome(&mut world, conn, &both), (ErrorCode::NONE, 0));
@@ -70,11 +72,11 @@ fn the_batch_of_a_producer_that_hung_up_is_not_appended_beside_its_retry() {
 }
 
 #[test]
-fn no_batch_overtakes_the_refused_one_of_an_idempotent_producer() {
+fn no_batch_overtakes_the_rejected_one_of_an_idempotent_producer() {
     let (mut world, conn, topic) = stuck();
     let (mut first, second) = (sequenced(topic, 0, "a"), sequenced(topic, 1, "b"));
     first.timeout_ms = 0;
-    assert_eq!(outcome(&mut world, conn, &first), REFUSED);
+    assert_eq!(outcome(&mut world, conn, &first), REJECTED);
     release(&mut world);
     first.timeout_ms = 1000;
     let early = outcome(&mut world, conn, &second);
@@ -84,7 +86,7 @@ fn no_batch_overtakes_the_refused_one_of_an_idempotent_producer() {
 }
 
 #[test]
-fn a_creation_waits_for_its_own_logs_only() {
+fn a_creation_does_not_wait_for_other_logs() {
     for released in [false, true] {
         let mut world = World::ready();
         world.hold_directory = Some("t-1");
@@ -92,11 +94,11 @@ fn a_creation_waits_for_its_own_logs_only() {
         world.send(slow, 7, &topic_request("t", 3));
         world.send(quick, 7, &topic_request("other", 3));
         world.settle();
-        assert!(world.has_answer(quick) && !world.has_answer(slow));
+        assert!(world.has_response(quick) && !world.has_response(slow));
         match released {
             true => release(&mut world),
             false => world.pass(Duration::from_secs(5)),
         }
-        assert!(world.has_answer(slow));
+        assert!(world.has_response(slow));
     }
 }

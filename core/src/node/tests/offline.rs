@@ -1,6 +1,6 @@
-//! What clients are told of a partition whose log is offline: KAFKA_STORAGE_ERROR, which makes them look for another leader.
+//! A partition whose log is offline returns KAFKA_STORAGE_ERROR, which makes clients look for another leader.
 
-use super::stories::{create_topic, fetch, produce, produced};
+use super::clients::{create_topic, fetch, produce, produced};
 use super::world::World;
 use crate::event::Event;
 use crate::ids::{ConnId, Uuid};
@@ -16,18 +16,18 @@ use crate::wire::{
 
 const OFFLINE: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;
 
-/// A node with a topic `t` whose partition 0 is damaged below what was promised, and whose partition 1 is whole.
+/// A node with a topic `t` whose partition 0 is corrupt below the durable frontier, and whose partition 1 is intact.
 fn damaged() -> (World, ConnId, Uuid) {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 2);
     for partition in [0, 1] {
         for value in ["a", "b"] {
-            let answer = world.ask(conn, 13, &produce(-1, topic, partition, &[value]));
-            assert_eq!(produced(&answer).error_code, ErrorCode::NONE);
+            let response = world.call(conn, 13, &produce(-1, topic, partition, &[value]));
+            assert_eq!(produced(&response).error_code, ErrorCode::NONE);
         }
     }
-    world.rot("t-0/00000000000000000000.log", 65);
+    world.corrupt("t-0/00000000000000000000.log", 65);
     world.restart();
     let offline =
         |event: &Event| matches!(event, Event::PartitionOffline { log, .. } if log == "t-0");
@@ -36,8 +36,8 @@ fn damaged() -> (World, ConnId, Uuid) {
     (world, conn, topic)
 }
 
-/// Both partitions in every version that is served: what is said of each.
-fn told<R: crate::wire::Request>(
+/// The error codes of both partitions in every version that is served.
+fn error_codes<R: crate::wire::Request>(
     world: &mut World,
     conn: ConnId,
     api: ApiKey,
@@ -48,18 +48,18 @@ fn told<R: crate::wire::Request>(
     served
         .map(|version| {
             let codes = [0, 1]
-                .map(|partition| code(world.ask(conn, version, &request(version, partition))));
+                .map(|partition| code(world.call(conn, version, &request(version, partition))));
             (version, codes)
         })
         .collect()
 }
 
-fn check(told: Vec<(i16, [ErrorCode; 2])>, wanted: impl Fn(i16) -> ErrorCode) {
-    assert!(!told.is_empty());
-    for (version, codes) in told {
+fn check(actual: Vec<(i16, [ErrorCode; 2])>, expected: impl Fn(i16) -> ErrorCode) {
+    assert!(!actual.is_empty());
+    for (version, codes) in actual {
         assert_eq!(
             codes,
-            [wanted(version), ErrorCode::NONE],
+            [expected(version), ErrorCode::NONE],
             "version {version}"
         );
     }
@@ -68,7 +68,7 @@ fn check(told: Vec<(i16, [ErrorCode; 2])>, wanted: impl Fn(i16) -> ErrorCode) {
 #[test]
 fn an_offline_partition_is_a_storage_error_to_producers_and_consumers() {
     let (mut world, conn, topic) = damaged();
-    let produces = told::<ProduceRequest>(
+    let produces = error_codes::<ProduceRequest>(
         &mut world,
         conn,
         ApiKey::Produce,
@@ -80,10 +80,10 @@ fn an_offline_partition_is_a_storage_error_to_producers_and_consumers() {
             }
             request
         },
-        |answer| produced(&answer).error_code,
+        |response| produced(&response).error_code,
     );
     check(produces, |_| OFFLINE);
-    let fetches = told::<FetchRequest>(
+    let fetches = error_codes::<FetchRequest>(
         &mut world,
         conn,
         ApiKey::Fetch,
@@ -96,7 +96,7 @@ fn an_offline_partition_is_a_storage_error_to_producers_and_consumers() {
             }
             request
         },
-        |answer| answer.responses[0].partitions[0].error_code,
+        |response| response.responses[0].partitions[0].error_code,
     );
     // Clients of that time do not know the code.
     check(fetches, |version| match version {
@@ -106,10 +106,10 @@ fn an_offline_partition_is_a_storage_error_to_producers_and_consumers() {
 }
 
 #[test]
-fn an_offline_partition_is_a_storage_error_to_who_asks_for_its_offsets() {
+fn offset_requests_for_an_offline_partition_get_a_storage_error() {
     let (mut world, conn, _) = damaged();
     for timestamp in [-1, -2, 0] {
-        let offsets = told::<ListOffsetsRequest>(
+        let offsets = error_codes::<ListOffsetsRequest>(
             &mut world,
             conn,
             ApiKey::ListOffsets,
@@ -126,11 +126,11 @@ fn an_offline_partition_is_a_storage_error_to_who_asks_for_its_offsets() {
                 }],
                 ..Default::default()
             },
-            |answer| answer.topics[0].partitions[0].error_code,
+            |response| response.topics[0].partitions[0].error_code,
         );
         check(offsets, |_| OFFLINE);
     }
-    let epochs = told::<OffsetForLeaderEpochRequest>(
+    let epochs = error_codes::<OffsetForLeaderEpochRequest>(
         &mut world,
         conn,
         ApiKey::OffsetForLeaderEpoch,
@@ -145,10 +145,10 @@ fn an_offline_partition_is_a_storage_error_to_who_asks_for_its_offsets() {
             }],
             ..Default::default()
         },
-        |answer| answer.topics[0].partitions[0].error_code,
+        |response| response.topics[0].partitions[0].error_code,
     );
     check(epochs, |_| OFFLINE);
-    let deletions = told::<DeleteRecordsRequest>(
+    let deletions = error_codes::<DeleteRecordsRequest>(
         &mut world,
         conn,
         ApiKey::DeleteRecords,
@@ -165,7 +165,7 @@ fn an_offline_partition_is_a_storage_error_to_who_asks_for_its_offsets() {
             timeout_ms: 1000,
             ..Default::default()
         },
-        |answer| answer.topics[0].partitions[0].error_code,
+        |response| response.topics[0].partitions[0].error_code,
     );
     check(deletions, |_| OFFLINE);
 }

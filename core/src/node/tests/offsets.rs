@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stories::create_topic;
+use super::clients::create_topic;
 use super::world::World;
 use crate::ids::{ConnId, LogId, PartitionIndex};
 use crate::io::{Cx, Effects, Input};
@@ -59,9 +59,9 @@ fn committed(world: &mut World, group: i64) -> Vec<i64> {
         groups: vec![group],
         ..Default::default()
     };
-    let answer = world.ask(conn, 8, &request);
-    assert_eq!(answer.groups[0].error_code, ErrorCode::NONE);
-    let partitions = &answer.groups[0].topics[0].partitions;
+    let response = world.call(conn, 8, &request);
+    assert_eq!(response.groups[0].error_code, ErrorCode::NONE);
+    let partitions = &response.groups[0].topics[0].partitions;
     partitions.iter().map(|p| p.committed_offset).collect()
 }
 
@@ -91,7 +91,7 @@ fn world(more: &[(&str, &str)], sizes: Sizes) -> (World, ConnId) {
         coordinator_keys: vec!["g".into()],
         ..Default::default()
     };
-    world.ask(conn, 4, &find);
+    world.call(conn, 4, &find);
     world.pass(Duration::from_secs(1));
     create_topic(&mut world, conn, "t", PARTITIONS);
     (world, conn)
@@ -99,8 +99,8 @@ fn world(more: &[(&str, &str)], sizes: Sizes) -> (World, ConnId) {
 
 fn commits(world: &mut World, conn: ConnId, nths: std::ops::Range<i64>, groups: i64) {
     for nth in nths {
-        let answer = world.ask(conn, 8, &commit(nth, groups));
-        let code = answer.topics[0].partitions[0].error_code;
+        let response = world.call(conn, 8, &commit(nth, groups));
+        let code = response.topics[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::NONE);
     }
 }
@@ -114,8 +114,8 @@ fn stays_small(more: &[(&str, &str)], groups: i64, most: u64) {
     assert!(size < most, "{size} bytes");
     for _ in 0..2 {
         for last in 300 - groups..300 {
-            let own = committed(&mut world, last % groups);
-            assert_eq!(own, [last; PARTITIONS as usize]);
+            let offsets = committed(&mut world, last % groups);
+            assert_eq!(offsets, [last; PARTITIONS as usize]);
         }
         world.restart();
     }
@@ -140,8 +140,13 @@ fn a_loosely_flushed_log_is_compacted_too() {
 #[test]
 fn a_log_does_not_grow_with_restarts() {
     let (mut world, mut conn) = world(&[], Sizes::default());
-    for life in 0..12 {
-        commits(&mut world, conn, life * 25..(life + 1) * 25, 3);
+    for incarnation in 0..12 {
+        commits(
+            &mut world,
+            conn,
+            incarnation * 25..(incarnation + 1) * 25,
+            3,
+        );
         world.restart();
         world.pass(Duration::from_secs(600));
         conn = world.connect();
@@ -162,11 +167,11 @@ fn a_new_topic_has_no_offsets_of_a_deleted_one() {
         ..Default::default()
     };
     let id = world.send(conn, 5, &delete);
-    while !world.has_answer(conn) {
-        go_on(&mut world);
+    while !world.has_response(conn) {
+        resume(&mut world);
     }
-    let answer = world.answer::<DeleteTopicsRequest>(conn, id);
-    assert_eq!(answer.responses[0].error_code, ErrorCode::NONE);
+    let response = world.receive::<DeleteTopicsRequest>(conn, id);
+    assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
     world.restart();
     let conn = world.connect();
     create_topic(&mut world, conn, "t", PARTITIONS);
@@ -174,7 +179,7 @@ fn a_new_topic_has_no_offsets_of_a_deleted_one() {
 }
 
 /// The next thing happens that needs no time.
-fn go_on(world: &mut World) {
+fn resume(world: &mut World) {
     let wakeup = world.node.next_wakeup();
     if wakeup.is_some_and(|(due, _)| due <= world.now.mono) {
         world.step(Input::Wakeup);
@@ -183,7 +188,7 @@ fn go_on(world: &mut World) {
     }
 }
 
-/// What the coordinator has appended last is lost: it begins anew with what the log holds.
+/// Loses the coordinator's last append, so that it reloads its state from the log.
 fn lose(world: &mut World) {
     let log = log(world);
     let node = &mut world.node;
@@ -201,7 +206,7 @@ fn lose(world: &mut World) {
 
 /// The disk may still be reading for the load that was given up.
 #[test]
-fn a_load_that_begins_anew_leaves_nothing_out() {
+fn a_restarted_load_leaves_nothing_out() {
     let sizes = Sizes {
         hot_bytes: 0,
         cold_bytes: 0,
@@ -212,7 +217,7 @@ fn a_load_that_begins_anew_leaves_nothing_out() {
     for steps in 0..60 {
         lose(&mut world);
         for _ in 0..steps {
-            go_on(&mut world);
+            resume(&mut world);
         }
         lose(&mut world);
         for _ in 0..3 {
@@ -220,21 +225,21 @@ fn a_load_that_begins_anew_leaves_nothing_out() {
         }
         world.settle();
         for group in 0..20 {
-            let own = committed(&mut world, group);
-            assert_eq!(own, [group; PARTITIONS as usize], "{steps} steps");
+            let offsets = committed(&mut world, group);
+            assert_eq!(offsets, [group; PARTITIONS as usize], "{steps} steps");
         }
     }
 }
 
 /// Nothing is forgotten, and the node comes to rest.
 #[test]
-fn a_full_disk_refuses_commits_and_keeps_the_offsets() {
+fn a_full_disk_rejects_commits_and_keeps_the_offsets() {
     let (mut world, conn) = world(&[], Sizes::default());
     commits(&mut world, conn, 0..40, 3);
     world.full = true;
     for _ in 0..3 {
-        let answer = world.ask(conn, 8, &commit(41, 3));
-        let code = answer.topics[0].partitions[0].error_code;
+        let response = world.call(conn, 8, &commit(41, 3));
+        let code = response.topics[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::COORDINATOR_NOT_AVAILABLE);
         assert_eq!(committed(&mut world, 2), [38; PARTITIONS as usize]);
         world.pass(Duration::from_secs(60));
@@ -246,17 +251,17 @@ fn a_full_disk_refuses_commits_and_keeps_the_offsets() {
 }
 
 #[test]
-fn what_a_request_repeats_is_answered_and_written_once() {
+fn duplicates_in_a_request_are_returned_and_written_once() {
     let mut world = World::with(&[("offsets.topic.num.partitions", "1")]);
     let conn = world.connect();
     let find = FindCoordinatorRequest {
         coordinator_keys: vec!["g".into()],
         ..Default::default()
     };
-    world.ask(conn, 4, &find);
+    world.call(conn, 4, &find);
     world.pass(Duration::from_secs(1));
     create_topic(&mut world, conn, "t", PARTITIONS);
-    world.ask(conn, 8, &commit(0, 1));
+    world.call(conn, 8, &commit(0, 1));
 
     let topic = OffsetFetchRequestTopics {
         name: "t".into(),
@@ -272,13 +277,13 @@ fn what_a_request_repeats_is_answered_and_written_once() {
         groups: vec![group.clone(), group],
         ..Default::default()
     };
-    let answer = world.ask(conn, 8, &request);
-    assert_eq!(answer.groups.len(), 1);
+    let response = world.call(conn, 8, &request);
+    assert_eq!(response.groups.len(), 1);
     let request = DescribeGroupsRequest {
         groups: vec!["g0".into(), "g0".into()],
         ..Default::default()
     };
-    assert_eq!(world.ask(conn, 5, &request).groups.len(), 1);
+    assert_eq!(world.call(conn, 5, &request).groups.len(), 1);
 
     // Each record would repeat the name of the group: gigabytes from a request of a megabyte.
     let mut large = commit(1, 1);
@@ -288,15 +293,19 @@ fn what_a_request_repeats_is_answered_and_written_once() {
         ..Default::default()
     };
     large.topics[0].partitions = vec![partition; 2_000];
-    let answer = world.ask(conn, 8, &large);
-    let partitions = &answer.topics[0].partitions;
+    let response = world.call(conn, 8, &large);
+    let partitions = &response.topics[0].partitions;
     assert_eq!(partitions.len(), 2_000);
-    let refused = ErrorCode::UNKNOWN_SERVER_ERROR;
-    assert!(partitions.iter().all(|own| own.error_code == refused));
+    let expected = ErrorCode::UNKNOWN_SERVER_ERROR;
+    assert!(
+        partitions
+            .iter()
+            .all(|partition| partition.error_code == expected)
+    );
 }
 
 #[test]
-fn the_longest_names_are_refused_in_words_that_can_be_written() {
+fn errors_for_the_longest_names_can_be_encoded() {
     let mut world = World::with(&[("offsets.topic.num.partitions", "1")]);
     let conn = world.connect();
     let name = Str::from("é".repeat(16_383));
@@ -304,22 +313,22 @@ fn the_longest_names_are_refused_in_words_that_can_be_written() {
         coordinator_keys: vec![name.clone()],
         ..Default::default()
     };
-    world.ask(conn, 4, &find);
+    world.call(conn, 4, &find);
     world.pass(Duration::from_secs(1));
     let request = DescribeGroupsRequest {
         groups: vec![name.clone()],
         ..Default::default()
     };
-    let answer = world.ask(conn, 6, &request);
-    assert_eq!(answer.groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND);
+    let response = world.call(conn, 6, &request);
+    assert_eq!(response.groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND);
     let request = ConsumerGroupHeartbeatRequest {
         group_id: name.clone(),
         member_id: "m".into(),
         member_epoch: 1,
         ..Default::default()
     };
-    let answer = world.ask(conn, 1, &request);
-    assert_eq!(answer.error_code, ErrorCode::GROUP_ID_NOT_FOUND);
+    let response = world.call(conn, 1, &request);
+    assert_eq!(response.error_code, ErrorCode::GROUP_ID_NOT_FOUND);
     let request = UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {
             feature: name,
@@ -329,6 +338,6 @@ fn the_longest_names_are_refused_in_words_that_can_be_written() {
         }],
         ..Default::default()
     };
-    let answer = world.ask(conn, 1, &request);
-    assert_eq!(answer.error_code, ErrorCode::INVALID_UPDATE_VERSION);
+    let response = world.call(conn, 1, &request);
+    assert_eq!(response.error_code, ErrorCode::INVALID_UPDATE_VERSION);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stories::{bytes, create_topic, fetch, fetched, produce, topic_request};
+use super::clients::{bytes, create_topic, fetch, fetched, produce, topic_request};
 use super::world::World;
 use crate::config::quotas::QuotaKind;
 use crate::event::Event;
@@ -49,7 +49,7 @@ fn alter(world: &mut World, conn: ConnId, entries: Vec<EntryData>) -> Vec<ErrorC
         entries,
         ..Default::default()
     };
-    let entries = world.ask(conn, 1, &request).entries;
+    let entries = world.call(conn, 1, &request).entries;
     entries.iter().map(|entry| entry.error_code).collect()
 }
 
@@ -96,7 +96,7 @@ fn a_producer_is_held_to_its_rate_with_and_without_responses() {
             let id = world.send(conn, 13, &request);
             world.settle();
             if acks != 0 {
-                let response = world.answer::<ProduceRequest>(conn, id);
+                let response = world.receive::<ProduceRequest>(conn, id);
                 assert_eq!(response.throttle_time_ms > 0, world.paused(conn));
                 assert!(response.throttle_time_ms <= 1010);
             }
@@ -117,7 +117,7 @@ fn pipelined_requests_wait_for_the_throttle_and_survive_a_disconnect() {
     }
     world.settle();
     assert_eq!(
-        fetched(&world.ask(other, 17, &fetch(topic, 0))).high_watermark,
+        fetched(&world.call(other, 17, &fetch(topic, 0))).high_watermark,
         1
     );
     world.send(other, 17, &fetch(topic, 1));
@@ -129,7 +129,7 @@ fn pipelined_requests_wait_for_the_throttle_and_survive_a_disconnect() {
     world.settle();
     world.read_all(other);
     assert_eq!(
-        fetched(&world.ask(other, 17, &fetch(topic, 0))).high_watermark,
+        fetched(&world.call(other, 17, &fetch(topic, 0))).high_watermark,
         10
     );
 }
@@ -141,12 +141,12 @@ fn a_raised_quota_takes_effect_at_once_and_a_restart_keeps_it() {
     let topic = create_topic(&mut world, conn, "t", 1);
     set(&mut world, CLIENT, QuotaKind::Produce, Some(1.0));
     let request = produce(-1, topic, 0, &[value(20_000)]);
-    assert!(world.ask(conn, 13, &request).throttle_time_ms > 20_000_000);
+    assert!(world.call(conn, 13, &request).throttle_time_ms > 20_000_000);
     set(&mut world, CLIENT, QuotaKind::Produce, Some(1000.0));
     assert!(!world.paused(conn));
     world.restart();
     let conn = world.connect();
-    let millis = world.ask(conn, 13, &request).throttle_time_ms;
+    let millis = world.call(conn, 13, &request).throttle_time_ms;
     assert!((10_000..10_200).contains(&millis), "{millis}");
 }
 
@@ -155,7 +155,7 @@ fn a_consumer_is_held_to_its_rate() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    world.ask(conn, 13, &produce(-1, topic, 0, &[value(9900)]));
+    world.call(conn, 13, &produce(-1, topic, 0, &[value(9900)]));
     set(
         &mut world,
         &[("user", None)],
@@ -163,7 +163,7 @@ fn a_consumer_is_held_to_its_rate() {
         Some(10_000.0),
     );
     let total = greedily(&mut world, conn, |world| {
-        let response = world.ask(conn, 17, &fetch(topic, 0));
+        let response = world.call(conn, 17, &fetch(topic, 0));
         assert_eq!(response.throttle_time_ms > 0, response.responses.is_empty());
         match response.throttle_time_ms {
             0 => bytes(fetched(&response)) as u64,
@@ -178,8 +178,8 @@ fn a_throttled_fetch_leaves_its_partitions_due() {
     let mut world = World::ready();
     let (conn, producer) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 1);
-    world.ask(producer, 13, &produce(-1, topic, 0, &[value(5000)]));
-    world.ask(producer, 13, &produce(-1, topic, 0, &["second"]));
+    world.call(producer, 13, &produce(-1, topic, 0, &[value(5000)]));
+    world.call(producer, 13, &produce(-1, topic, 0, &["second"]));
     set(&mut world, CLIENT, QuotaKind::Fetch, Some(100.0));
     let in_session = |session_id, session_epoch, offset| FetchRequest {
         session_id,
@@ -187,10 +187,10 @@ fn a_throttled_fetch_leaves_its_partitions_due() {
         ..fetch(topic, offset)
     };
     // A batch above the burst is served, but nothing after it.
-    let first = world.ask(conn, 17, &in_session(0, 0, 0));
+    let first = world.call(conn, 17, &in_session(0, 0, 0));
     assert!((5000..5100).contains(&bytes(fetched(&first))));
     let id = first.session_id;
-    let throttled = world.ask(conn, 17, &in_session(id, 1, 1));
+    let throttled = world.call(conn, 17, &in_session(id, 1, 1));
     assert_eq!((throttled.session_id, throttled.responses.len()), (id, 0));
     let unchanged = FetchRequest {
         topics: Vec::new(),
@@ -198,9 +198,9 @@ fn a_throttled_fetch_leaves_its_partitions_due() {
     };
     let request = world.send(conn, 17, &unchanged);
     world.pass(Duration::from_millis(throttled.throttle_time_ms as u64 - 1));
-    assert!(!world.has_answer(conn));
+    assert!(!world.has_response(conn));
     world.pass(Duration::from_millis(1));
-    assert!(bytes(fetched(&world.answer::<FetchRequest>(conn, request))) > 0);
+    assert!(bytes(fetched(&world.receive::<FetchRequest>(conn, request))) > 0);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn requests_are_held_to_their_share_of_time() {
     set(&mut world, CLIENT, QuotaKind::Request, Some(0.02));
     let request = MetadataRequest::default();
     let total = greedily(&mut world, conn, |world| {
-        let response = world.ask(conn, 12, &request);
+        let response = world.call(conn, 12, &request);
         assert_eq!(response.throttle_time_ms > 0, world.paused(conn));
         21
     });
@@ -236,13 +236,13 @@ fn handshakes_replicas_and_brokers_are_exempt() {
     replica.replica_state.replica_id = 2;
     replica.max_wait_ms = 0;
     for _ in 0..3 {
-        assert_eq!(world.ask(conn, 17, &replica).throttle_time_ms, 0);
-        let heartbeat = world.ask(controller, 1, &BrokerHeartbeatRequest::default());
+        assert_eq!(world.call(conn, 17, &replica).throttle_time_ms, 0);
+        let heartbeat = world.call(controller, 1, &BrokerHeartbeatRequest::default());
         assert_eq!(heartbeat.throttle_time_ms, 0);
     }
     let versions = ApiVersionsRequest::default();
-    assert_eq!(world.ask(conn, 2, &versions).throttle_time_ms, 0);
-    assert_eq!(world.ask(conn, 2, &versions).throttle_time_ms, 1000);
+    assert_eq!(world.call(conn, 2, &versions).throttle_time_ms, 0);
+    assert_eq!(world.call(conn, 2, &versions).throttle_time_ms, 1000);
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn topic_changes_are_held_to_their_rate() {
         let mut request = topic_request("t", 4);
         request.validate_only = true;
         let total = greedily(&mut world, conn, |world| {
-            let response = world.ask(conn, version, &request);
+            let response = world.call(conn, version, &request);
             assert_eq!(response.throttle_time_ms > 0, world.paused(conn));
             let code = response.topics[0].error_code;
             let is_rejected = version == 7 && world.paused(conn);
@@ -281,7 +281,7 @@ fn automatic_creations_are_held_to_the_rate() {
     };
     for (wait_ms, created) in [(0, 1), (999, 1), (1, 2)] {
         world.pass(Duration::from_millis(wait_ms));
-        world.ask(conn, 12, &request);
+        world.call(conn, 12, &request);
         assert_eq!(world.node.image.topics.len(), created);
     }
 }
@@ -308,19 +308,19 @@ fn growth_and_deletion_count_as_mutations() {
         ..Default::default()
     };
     let exceeded = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-    assert_eq!(world.ask(conn, 3, &grow(15)).throttle_time_ms, 0);
-    let response = world.ask(conn, 3, &grow(16));
+    assert_eq!(world.call(conn, 3, &grow(15)).throttle_time_ms, 0);
+    let response = world.call(conn, 3, &grow(16));
     assert_eq!(
         (response.results[0].error_code, response.throttle_time_ms),
         (exceeded, 3000)
     );
     let other = world.connect();
     assert_eq!(
-        world.ask(other, 5, &delete).responses[0].error_code,
+        world.call(other, 5, &delete).responses[0].error_code,
         exceeded
     );
     world.pass(Duration::from_secs(3));
-    let response = world.ask(conn, 4, &delete);
+    let response = world.call(conn, 4, &delete);
     assert_eq!(
         (response.responses[0].error_code, response.throttle_time_ms),
         (ErrorCode::NONE, 15_000)
@@ -423,7 +423,7 @@ fn filters_select_entities_whatever_the_order_of_their_parts() {
             strict,
             ..Default::default()
         };
-        let entries = world.ask(conn, 1, &request).entries?;
+        let entries = world.call(conn, 1, &request).entries?;
         let values = entries.iter().flat_map(|entry| &entry.values);
         Some(Vec::from_iter(
             values.map(|value| f64::from_bits(value.value.0)),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::clients::{bytes, fetch, fetched, produce, produced};
 use super::cluster::Cluster;
-use super::stories::{bytes, fetch, fetched, produce, produced};
 use super::world::batch;
 use crate::ids::{NodeId, Offset, PartitionIndex, Uuid};
 use crate::io::Input;
@@ -24,8 +24,8 @@ fn replicated(more: &[(&str, &str)]) -> (Cluster, Uuid) {
 impl Cluster {
     fn state_of(&self, topic: Uuid) -> Option<&Partition> {
         let nodes = self.members.iter().enumerate();
-        let nodes = nodes.filter(|(at, _)| !self.cut.contains(at));
-        let nodes = nodes.filter_map(|(_, own)| own.node.as_ref());
+        let nodes = nodes.filter(|(at, _)| !self.isolated.contains(at));
+        let nodes = nodes.filter_map(|(_, member)| member.node.as_ref());
         let images = nodes.map(|node| node.image());
         let image = images.max_by_key(|image| image.offset)?;
         image.topics.partition(topic, 0)
@@ -35,40 +35,42 @@ impl Cluster {
     fn led(&mut self, topic: Uuid, old: Option<usize>, in_sync: usize) -> usize {
         let node = old.map(|at| NodeId(at as i32 + 1));
         let led = self.until(SOON, |cluster| {
-            cluster.state_of(topic).is_some_and(|own| {
-                own.leader != NodeId::NONE && Some(own.leader) != node && own.isr.len() == in_sync
+            cluster.state_of(topic).is_some_and(|state| {
+                state.leader != NodeId::NONE
+                    && Some(state.leader) != node
+                    && state.isr.len() == in_sync
             })
         });
-        assert!(led, "{:?}\n{}", self.state_of(topic), self.tell());
-        let leader = self.state_of(topic).map_or(0, |own| own.leader.0);
+        assert!(led, "{:?}\n{}", self.state_of(topic), self.summary());
+        let leader = self.state_of(topic).map_or(0, |state| state.leader.0);
         let at = usize::try_from(leader).expect("led") - 1;
         let known = self.until(SOON, |cluster| {
             let node = cluster.members[at].node.as_ref();
-            let partition = node.and_then(|own| own.partitions().find(topic, PartitionIndex(0)));
-            partition.is_some_and(|own| own.usable(None).is_ok())
+            let partition = node.and_then(|node| node.partitions().find(topic, PartitionIndex(0)));
+            partition.is_some_and(|partition| partition.usable(None).is_ok())
         });
-        assert!(known, "{}", self.tell());
+        assert!(known, "{}", self.summary());
         at
     }
 
     fn write(&mut self, at: usize, topic: Uuid, values: &[&'static str]) -> ErrorCode {
-        let answer = self.ask(at, 13, &produce(-1, topic, 0, values));
-        produced(&answer).error_code
+        let response = self.call(at, 13, &produce(-1, topic, 0, values));
+        produced(&response).error_code
     }
 
     fn read(&mut self, at: usize, topic: Uuid) -> usize {
-        let answer = self.ask(at, 13, &fetch(topic, 0));
-        bytes(fetched(&answer))
+        let response = self.call(at, 13, &fetch(topic, 0));
+        bytes(fetched(&response))
     }
 
     /// Waits until a node has synced everything up to `end`.
     fn copied(&mut self, at: usize, topic: Uuid, end: i64) {
         let copied = self.until(SOON, |cluster| {
-            let store = cluster.members[at].node.as_ref().map(|own| own.store());
+            let store = cluster.members[at].node.as_ref().map(|node| node.store());
             let log = store.and_then(|store| store.view(store.find(topic, PartitionIndex(0))?));
             log.is_some_and(|log| log.durable == Offset(end))
         });
-        assert!(copied, "{}", self.tell());
+        assert!(copied, "{}", self.summary());
     }
 }
 
@@ -88,12 +90,12 @@ fn what_was_acknowledged_survives_its_leader() {
 }
 
 #[test]
-fn an_answer_waits_until_every_replica_in_sync_has_synced() {
+fn the_response_waits_until_every_isr_member_has_synced() {
     let (mut cluster, topic) = replicated(&[]);
     let leader = cluster.led(topic, None, 3);
     cluster.write(leader, topic, &["a"]);
     for at in 0..3 {
-        let store = cluster.members[at].node.as_ref().map(|own| own.store());
+        let store = cluster.members[at].node.as_ref().map(|node| node.store());
         let log = store.and_then(|store| store.view(store.find(topic, PartitionIndex(0))?));
         assert_eq!(
             log.map(|log| log.durable),
@@ -109,46 +111,48 @@ fn consumers_read_what_is_committed_from_any_replica() {
     let (mut cluster, topic) = replicated(&[]);
     let leader = cluster.led(topic, None, 3);
     cluster.write(leader, topic, &["a", "b"]);
-    let epoch = cluster.state_of(topic).map_or(0, |own| own.leader_epoch.0);
+    let epoch = cluster
+        .state_of(topic)
+        .map_or(0, |state| state.leader_epoch.0);
     let follower = (leader + 1) % 3;
-    // It is told with the next answer of the leader.
+    // The follower learns the high watermark from the leader's next response.
     let knows = cluster.until(SOON, |cluster| {
         let node = cluster.members[follower].node.as_ref();
-        let partition = node.and_then(|own| own.partitions().find(topic, PartitionIndex(0)));
-        partition.is_some_and(|own| own.high_watermark() == Offset(2))
+        let partition = node.and_then(|node| node.partitions().find(topic, PartitionIndex(0)));
+        partition.is_some_and(|partition| partition.high_watermark() == Offset(2))
     });
-    assert!(knows, "{}", cluster.tell());
+    assert!(knows, "{}", cluster.summary());
     assert_eq!(cluster.read(follower, topic), batch(&["a", "b"]).len());
     let mut early = fetch(topic, 0);
     early.topics[0].partitions[0].current_leader_epoch = epoch + 1;
-    let answer = cluster.ask(follower, 13, &early);
-    let refused = fetched(&answer).error_code;
-    assert_eq!(refused, ErrorCode::UNKNOWN_LEADER_EPOCH);
+    let response = cluster.call(follower, 13, &early);
+    let error_code = fetched(&response).error_code;
+    assert_eq!(error_code, ErrorCode::UNKNOWN_LEADER_EPOCH);
     // Older consumers know no other replica than the leader.
     let mut old = fetch(topic, 0);
     old.topics[0].topic = "t".into();
-    let answer = cluster.ask(follower, 10, &old);
-    let refused = fetched(&answer).error_code;
-    assert_eq!(refused, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let response = cluster.call(follower, 10, &old);
+    let error_code = fetched(&response).error_code;
+    assert_eq!(error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
 }
 
-/// Whoever writes finds the next leader before the old one is gone.
+/// Producers find the next leader before the old one is gone.
 #[test]
 fn a_broker_that_stops_hands_its_partitions_over_first() {
     let (mut cluster, topic) = replicated(&[]);
     let first = cluster.led(topic, None, 3);
     cluster.write(first, topic, &["a"]);
     cluster.step(first, Input::Shutdown);
-    let handed_over = cluster.until(SOON, |cluster| {
-        let leader = cluster.state_of(topic).map(|own| own.leader);
-        leader.is_some_and(|own| own != NodeId::NONE && own != NodeId(first as i32 + 1))
+    let has_moved = cluster.until(SOON, |cluster| {
+        let leader = cluster.state_of(topic).map(|state| state.leader);
+        leader.is_some_and(|id| id != NodeId::NONE && id != NodeId(first as i32 + 1))
     });
-    assert!(handed_over, "{}", cluster.tell());
+    assert!(has_moved, "{}", cluster.summary());
     assert!(cluster.members[first].node.is_some(), "it still runs");
     let second = cluster.led(topic, Some(first), 2);
     assert_eq!(cluster.write(second, topic, &["b"]), ErrorCode::NONE);
     let stopped = cluster.until(SOON, |cluster| cluster.members[first].node.is_none());
-    assert!(stopped, "{}", cluster.tell());
+    assert!(stopped, "{}", cluster.summary());
 }
 
 #[test]
@@ -163,9 +167,13 @@ fn all_machines_lose_power_and_nothing_is_lost() {
         let leader = cluster.led(topic, None, 3);
         assert_eq!(cluster.read(leader, topic), nth * batch(&["a"]).len());
         let state = cluster.state_of(topic).expect("there");
-        assert_eq!(state.leader_recovery_state, 0, "nobody may lack anything");
-        let marks = cluster.members.iter().map(|own| &own.marks);
-        assert!(marks.clone().all(|own| own.contains(&Mark::NothingLost)));
+        assert_eq!(state.leader_recovery_state, 0, "the election is clean");
+        let marks = cluster.members.iter().map(|member| &member.marks);
+        assert!(
+            marks
+                .clone()
+                .all(|marks| marks.contains(&Mark::NothingLost))
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::stories::{create_topic, fetch, fetched, produce, produced};
+use super::clients::{create_topic, fetch, fetched, produce, produced};
 use super::world::{World, batch};
 use crate::event::Event;
 use crate::wire::ErrorCode;
@@ -15,14 +15,14 @@ fn records_outlive_the_loss_of_the_metadata_log() {
     let topic = create_topic(&mut world, conn, "t", 1);
     // The metadata log that is lost is longer than the one that takes its place for a while.
     let _ = create_topic(&mut world, conn, "u", 10);
-    let answer = world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-    assert_eq!(produced(&answer).error_code, ErrorCode::NONE);
+    let response = world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    assert_eq!(produced(&response).error_code, ErrorCode::NONE);
 
     world.rename("__cluster_metadata-0", "saved");
     world.format();
     world.restart();
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("is renamed to"));
-    assert!(world.events.iter().any(told), "{:?}", world.events);
+    let is_warning = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("is renamed to"));
+    assert!(world.events.iter().any(is_warning), "{:?}", world.events);
     let strays = |world: &mut World| -> Vec<String> {
         let names = world.names().into_iter();
         names
@@ -36,7 +36,7 @@ fn records_outlive_the_loss_of_the_metadata_log() {
     assert_eq!(
         strays(&mut world),
         std::slice::from_ref(&stray),
-        "nobody removes it"
+        "it is never removed"
     );
 
     world.rename("__cluster_metadata-0", "wrong");
@@ -44,40 +44,40 @@ fn records_outlive_the_loss_of_the_metadata_log() {
     world.rename(&stray, "t-0");
     world.restart();
     let conn = world.connect();
-    let answer = world.ask(conn, 13, &fetch(topic, 0));
+    let response = world.call(conn, 13, &fetch(topic, 0));
     assert_eq!(
-        super::stories::bytes(fetched(&answer)),
+        super::clients::bytes(fetched(&response)),
         batch(&["a", "b"]).len()
     );
 }
 
 /// A flipped bit in the small file that says whose log it is must not empty the partition.
 #[test]
-fn a_log_with_a_damaged_identity_is_offline_and_not_made_anew() {
+fn a_log_with_a_damaged_identity_is_offline_and_not_recreated() {
     for at in [3, 26, 30] {
         let mut world = World::ready();
         let conn = world.connect();
         let topic = create_topic(&mut world, conn, "t", 1);
-        let answer = world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-        assert_eq!(produced(&answer).error_code, ErrorCode::NONE);
+        let response = world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+        assert_eq!(produced(&response).error_code, ErrorCode::NONE);
 
-        world.rot("t-0/partition.metadata", at);
+        world.corrupt("t-0/partition.metadata", at);
         world.restart();
         let conn = world.connect();
-        let answer = world.ask(conn, 13, &fetch(topic, 0));
+        let response = world.call(conn, 13, &fetch(topic, 0));
         assert_eq!(
-            fetched(&answer).error_code,
+            fetched(&response).error_code,
             ErrorCode::KAFKA_STORAGE_ERROR,
             "{at}"
         );
         assert!(world.names().contains(&"t-0".to_owned()), "{at}");
 
-        world.rot("t-0/partition.metadata", at);
+        world.corrupt("t-0/partition.metadata", at);
         world.restart();
         let conn = world.connect();
-        let answer = world.ask(conn, 13, &fetch(topic, 0));
-        let whole = batch(&["a", "b"]).len();
-        assert_eq!(super::stories::bytes(fetched(&answer)), whole, "{at}");
+        let response = world.call(conn, 13, &fetch(topic, 0));
+        let batch_len = batch(&["a", "b"]).len();
+        assert_eq!(super::clients::bytes(fetched(&response)), batch_len, "{at}");
     }
 }
 
@@ -90,18 +90,18 @@ fn a_log_whose_records_are_all_deleted_keeps_its_offsets() {
     ]);
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    let answer = world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-    assert_eq!(produced(&answer).error_code, ErrorCode::NONE);
+    let response = world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     world.pass(Duration::from_mins(5));
     let conn = world.connect();
-    let answer = world.ask(conn, 13, &fetch(topic, 0));
-    let error = fetched(&answer).error_code;
+    let response = world.call(conn, 13, &fetch(topic, 0));
+    let error = fetched(&response).error_code;
     assert_eq!(error, ErrorCode::OFFSET_OUT_OF_RANGE, "they are gone");
 
-    world.rot("t-0/partition.metadata", 15);
+    world.corrupt("t-0/partition.metadata", 15);
     world.restart();
     let conn = world.connect();
-    let answer = world.ask(conn, 13, &fetch(topic, 2));
-    let error = fetched(&answer).error_code;
+    let response = world.call(conn, 13, &fetch(topic, 2));
+    let error = fetched(&response).error_code;
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
 }

@@ -1,6 +1,6 @@
 //! Produce requests of more partitions than one step appends to.
 
-use super::stories::{create_topic, fetch, fetched};
+use super::clients::{create_topic, fetch, fetched};
 use super::world::{ROUND_PAUSE, World, batch};
 use crate::ids::Uuid;
 use crate::io::{DiskOp, Effect, Input};
@@ -47,21 +47,21 @@ fn requests_of_a_connection_are_appended_one_after_the_other() {
         let third = world.send(other, 13, &wide(topic, acks, "c"));
         world.settle();
         for (conn, id) in [(conn, first), (conn, second), (other, third)] {
-            let answer = world.answer::<ProduceRequest>(conn, id);
-            let told = &answer.responses[0].partition_responses;
-            assert_eq!(told.len(), PARTITIONS as usize);
-            assert!(told.iter().all(|one| one.error_code == ErrorCode::NONE));
+            let response = world.receive::<ProduceRequest>(conn, id);
+            let results = &response.responses[0].partition_responses;
+            assert_eq!(results.len(), PARTITIONS as usize);
+            assert!(results.iter().all(|one| one.error_code == ErrorCode::NONE));
             // Of one connection nothing of the second request stands before anything of the first.
             if id == second {
-                assert!(told.iter().all(|one| one.base_offset >= 1));
+                assert!(results.iter().all(|one| one.base_offset >= 1));
             }
         }
         world.pass(ROUND_PAUSE);
         for partition in 0..PARTITIONS {
             let mut request = fetch(topic, 0);
             request.topics[0].partitions[0].partition = partition;
-            let answer = world.ask(conn, 17, &request);
-            assert_eq!(fetched(&answer).high_watermark, 3, "{partition}");
+            let response = world.call(conn, 17, &request);
+            assert_eq!(fetched(&response).high_watermark, 3, "{partition}");
         }
     }
 }
@@ -72,17 +72,17 @@ fn acknowledged_is_only_what_was_appended_to_the_last_partition() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", PARTITIONS);
     let id = world.send(conn, 13, &wide(topic, -1, "a"));
-    // The disk is faster than the node: each piece is durable before the next is appended.
-    while !world.has_answer(conn) {
+    // The disk is faster than the node: each chunk is durable before the next is appended.
+    while !world.has_response(conn) {
         match world.waiting.pop_front() {
             Some(effect) => world.happen(effect),
             None => world.step(Input::Wakeup),
         }
     }
-    let answer = world.answer::<ProduceRequest>(conn, id);
-    let told = &answer.responses[0].partition_responses;
-    assert_eq!(told.len(), PARTITIONS as usize);
-    assert!(told.iter().all(|one| one.base_offset == 0));
+    let response = world.receive::<ProduceRequest>(conn, id);
+    let results = &response.responses[0].partition_responses;
+    assert_eq!(results.len(), PARTITIONS as usize);
+    assert!(results.iter().all(|one| one.base_offset == 0));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_client_that_goes_leaves_no_request_half_appended() {
         let mut world = two_at_once();
         let conn = world.connect();
         let topic = create_topic(&mut world, conn, "t", PARTITIONS);
-        // The first is not answered when the client goes: of the second nothing is appended, or all of it.
+        // The client leaves before the first response. The second request is appended entirely or not at all.
         world.hold_syncs = true;
         world.send(conn, 13, &wide(topic, -1, "a"));
         world.send(conn, 13, &wide(topic, -1, "b"));
@@ -123,7 +123,7 @@ fn a_client_that_goes_leaves_no_request_half_appended() {
                 let mut request = fetch(topic, 0);
                 request.topics[0].partitions[0].partition = partition;
                 request.max_wait_ms = 0;
-                fetched(&world.ask(conn, 17, &request)).high_watermark
+                fetched(&world.call(conn, 17, &request)).high_watermark
             })
             .collect();
         let all = |count: i64| ends.iter().all(|end| *end == count);

@@ -37,13 +37,13 @@ pub struct World {
     pub waiting: VecDeque<Effect>,
     /// The disk takes its time over syncs: they wait until this is false.
     pub hold_syncs: bool,
-    /// The disk has no room: nothing grows until this is false.
+    /// The disk is full: no file grows while this is true.
     pub full: bool,
     /// The directory of this name is not made while this is set.
     pub hold_directory: Option<&'static str>,
     config: Config,
     sizes: Sizes,
-    lives: u8,
+    incarnations: u8,
     disk: Disk,
     conns: u64,
     clients: BTreeMap<ConnId, Client>,
@@ -56,7 +56,7 @@ struct Client {
     frames: VecDeque<Bytes>,
     closed: Option<CloseWhy>,
     paused: bool,
-    /// Requests by correlation id, to know how to read the answers.
+    /// The version of each request by correlation id, to decode its response.
     versions: BTreeMap<i32, i16>,
 }
 
@@ -92,7 +92,7 @@ impl World {
             hold_directory: None,
             config,
             sizes,
-            lives: 1,
+            incarnations: 1,
             disk,
             conns: 0,
             clients: BTreeMap::new(),
@@ -122,14 +122,14 @@ impl World {
         self.marks.clear();
         self.halted = None;
         self.hold_syncs = false;
-        self.lives += 1;
-        self.node = World::node(&self.config, self.lives).with_sizes(self.sizes);
+        self.incarnations += 1;
+        self.node = World::node(&self.config, self.incarnations).with_sizes(self.sizes);
         self.start();
     }
 
     /// One bit of a file in the log directory turns.
-    pub fn rot(&mut self, path: &str, at: usize) {
-        self.disk.rot(ROOT, path, at);
+    pub fn corrupt(&mut self, path: &str, at: usize) {
+        self.disk.corrupt(ROOT, path, at);
     }
 
     /// Gives an entry of the log directory another name.
@@ -149,7 +149,7 @@ impl World {
         super::format(&mut self.disk, ROOT, &self.config);
     }
 
-    fn node(config: &Config, life: u8) -> Node {
+    fn node(config: &Config, incarnation: u8) -> Node {
         let listener = |name: &str, port| ListenerBoot {
             name: name.to_owned(),
             host: "127.0.0.1".to_owned(),
@@ -165,7 +165,7 @@ impl World {
             }],
             listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],
         };
-        Node::new(config.clone(), [life; 32], boot)
+        Node::new(config.clone(), [incarnation; 32], boot)
     }
 
     /// One step; its disk operations and work wait.
@@ -190,7 +190,7 @@ impl World {
                     let frame = frames
                         .next_frame()
                         .unwrap()
-                        .expect("an answer is a whole frame");
+                        .expect("a response is a complete frame");
                     self.clients.get_mut(&conn).unwrap().frames.push_back(frame);
                 }
                 Effect::Pause { conn } => self.clients.get_mut(&conn).unwrap().paused = true,
@@ -202,11 +202,11 @@ impl World {
                 Effect::FrameLimit { .. } => {}
                 Effect::Halt { halt } => self.halted = Some(halt),
                 Effect::Sasl { .. } => panic!("no listener has SASL"),
-                Effect::Connect { .. } => panic!("nobody to connect to"),
+                Effect::Connect { .. } => panic!("a single node opens no connections"),
             }
         }
         for conn in closed {
-            let reason = CloseReason::Asked;
+            let reason = CloseReason::CoreClosed;
             self.step(Input::Closed { conn, reason });
         }
     }
@@ -225,8 +225,8 @@ impl World {
             };
             self.step(Input::Disk { token, result });
         } else if let Effect::Work { token, job } = effect {
-            let facts = work::run(job);
-            self.step(Input::Worked { token, facts });
+            let result = work::run(job);
+            self.step(Input::Worked { token, result });
         } else {
             panic!("{effect:?} does not wait");
         }
@@ -318,26 +318,26 @@ impl World {
         id
     }
 
-    /// The next answer on a connection, which must be to request `id`.
-    pub fn answer<R: Request>(&mut self, conn: ConnId, id: i32) -> R::Response {
+    /// Takes the next response on a connection, which must be for request `id`.
+    pub fn receive<R: Request>(&mut self, conn: ConnId, id: i32) -> R::Response {
         let client = self.clients.get_mut(&conn).unwrap();
         let frame = client.frames.pop_front();
-        let frame = frame.unwrap_or_else(|| panic!("no answer; closed: {:?}", client.closed));
+        let frame = frame.unwrap_or_else(|| panic!("no response; closed: {:?}", client.closed));
         let version = client.versions[&id];
         let bytes = frame.len() as u64 + 4;
         let (correlation, response) = decode_response::<R>(frame, version).unwrap();
-        assert_eq!(correlation, id, "answers are out of order");
+        assert_eq!(correlation, id, "responses are out of order");
         self.step(Input::Sent { conn, bytes });
         response
     }
 
-    /// The next answer on a connection, whatever it says.
-    pub fn raw_answer(&mut self, conn: ConnId) -> Bytes {
+    /// Takes the next response on a connection, undecoded.
+    pub fn receive_raw(&mut self, conn: ConnId) -> Bytes {
         let frame = self.clients.get_mut(&conn).unwrap().frames.pop_front();
-        frame.expect("an answer")
+        frame.expect("a response")
     }
 
-    /// Reads every answer, whatever they say.
+    /// Reads and discards all responses.
     pub fn read_all(&mut self, conn: ConnId) {
         let frames = std::mem::take(&mut self.clients.get_mut(&conn).unwrap().frames);
         let bytes: usize = frames.iter().map(|frame| frame.len() + 4).sum();
@@ -347,13 +347,13 @@ impl World {
         }
     }
 
-    /// How many answers wait to be read.
-    pub fn answers(&self, conn: ConnId) -> usize {
+    /// The number of unread responses.
+    pub fn response_count(&self, conn: ConnId) -> usize {
         self.clients[&conn].frames.len()
     }
 
-    /// Is there an answer?
-    pub fn has_answer(&self, conn: ConnId) -> bool {
+    /// Is there an unread response?
+    pub fn has_response(&self, conn: ConnId) -> bool {
         !self.clients[&conn].frames.is_empty()
     }
 
@@ -367,28 +367,28 @@ impl World {
         self.clients[&conn].paused
     }
 
-    /// Sends a request, lets everything happen, and takes the answer.
-    pub fn ask<R: Request>(&mut self, conn: ConnId, version: i16, request: &R) -> R::Response {
+    /// Sends a request, runs the node until it is idle, and takes the response.
+    pub fn call<R: Request>(&mut self, conn: ConnId, version: i16, request: &R) -> R::Response {
         let id = self.send(conn, version, request);
         self.settle();
-        self.answer::<R>(conn, id)
+        self.receive::<R>(conn, id)
     }
 
-    /// Sends a fetch, and takes its answer after so long.
-    pub fn ask_after(&mut self, conn: ConnId, request: &FetchRequest, wait: Duration) {
+    /// Sends a fetch, and takes its response after `wait`.
+    pub fn call_after(&mut self, conn: ConnId, request: &FetchRequest, wait: Duration) {
         let id = self.send(conn, 17, request);
         self.settle();
         self.pass(wait);
-        self.answer::<FetchRequest>(conn, id);
+        self.receive::<FetchRequest>(conn, id);
     }
 
-    /// Sends a request and takes its answer, which must come without any disk operation.
-    pub fn ask_now<R: Request>(&mut self, conn: ConnId, version: i16, request: &R) -> R::Response {
+    /// Sends a request and takes its response, which must come without any disk operation.
+    pub fn call_now<R: Request>(&mut self, conn: ConnId, version: i16, request: &R) -> R::Response {
         let id = self.send(conn, version, request);
-        self.answer::<R>(conn, id)
+        self.receive::<R>(conn, id)
     }
 
-    /// Has the node told of `mark`?
+    /// Has the node emitted `mark`?
     pub fn marked(&self, mark: Mark) -> bool {
         self.marks.contains(&mark)
     }

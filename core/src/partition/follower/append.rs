@@ -21,8 +21,8 @@ pub(super) struct Check {
 }
 
 /// The base offset of the first batch, if the replica is empty and starts inside it, as after DeleteRecords.
-pub(super) fn begins_within(store: &LogStore, log: LogId, found: &Scanned) -> Option<Offset> {
-    let (view, first) = (store.view(log)?, found.batches.first()?.header);
+pub(super) fn begins_within(store: &LogStore, log: LogId, scanned: &Scanned) -> Option<Offset> {
+    let (view, first) = (store.view(log)?, scanned.batches.first()?.header);
     let is_within = first.base_offset < view.end && first.last_offset() >= view.end;
     (view.start == view.end && is_within).then_some(first.base_offset)
 }
@@ -43,7 +43,7 @@ pub(super) fn awaits_gap(
         && !store.permit_gap(cx, check.log, base, check.high_watermark)
 }
 
-/// Appends a batch of the leader as it is. One that is there already is passed over.
+/// Appends a batch from the leader unchanged. Skips a batch that the log already has.
 pub(super) fn append(
     cx: &mut Cx,
     store: &mut LogStore,

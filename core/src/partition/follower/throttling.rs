@@ -36,7 +36,7 @@ struct Grant {
     sent_by: Option<FetcherId>,
 }
 
-/// What a replica knows of its position in the present leader epoch.
+/// A replica's view of whether it is in sync, in the current leader epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SyncState {
     /// The leader's high watermark, once a response has reported it.
@@ -95,7 +95,7 @@ impl Followers {
             && (self.throttling.held.is_empty() || !cx.mutants.has(Mutant::HoldAfterThrottleEnds))
         {
             while let Some(log) = self.throttling.held.pop() {
-                self.set(cx, log, Phase::Ready);
+                self.set_phase(cx, log, Phase::Ready);
             }
         }
     }
@@ -113,14 +113,14 @@ impl Followers {
     /// True if the replica waits for a grant.
     #[must_use]
     pub fn is_held(&self, log: LogId) -> bool {
-        let replica = self.copies.get(&log);
+        let replica = self.replicas.get(&log);
         replica.is_some_and(|replica| replica.phase == Phase::Held)
     }
 
     /// Records the high watermark of a response to a replica that ends at `end`. If the replica had reached the previous one, the leader
     /// may have counted it as caught up at any time until now.
     pub(super) fn note_high_watermark(&mut self, cx: &Cx, log: LogId, end: Offset, new: Offset) {
-        if let Some(replica) = self.copies.get_mut(&log) {
+        if let Some(replica) = self.replicas.get_mut(&log) {
             if replica.sync.has_committed(end) {
                 replica.sync.awaited_until = cx.now.mono + self.throttling.lag;
             }
@@ -130,7 +130,7 @@ impl Followers {
 
     /// True if the leader's high watermark may wait for the replica: it is in the ISR, has all committed records, or recently had them.
     fn is_in_sync(&self, cx: &mut Cx, store: &LogStore, partition: &Partition) -> bool {
-        let (replica, view) = (self.copies.get(&partition.log), store.view(partition.log));
+        let (replica, view) = (self.replicas.get(&partition.log), store.view(partition.log));
         partition.assignment().isr.contains(&self.node)
             || replica.zip(view).is_some_and(|(replica, view)| {
                 replica.sync.has_committed(view.end)
@@ -154,7 +154,7 @@ impl Followers {
             return;
         };
         let needs_grant = |log: &LogId| {
-            let replica = self.copies.get(log);
+            let replica = self.replicas.get(log);
             replica.is_some_and(|replica| replica.fetcher == id && replica.phase == Phase::Ready)
                 && !grants.contains_key(log)
                 && partitions.of(*log).is_some_and(|partition| {
@@ -167,7 +167,7 @@ impl Followers {
         };
         let logs = fetcher.changed.iter().copied().filter(needs_grant);
         for log in logs.collect::<Vec<LogId>>() {
-            self.set(cx, log, Phase::Held);
+            self.set_phase(cx, log, Phase::Held);
         }
     }
 
@@ -179,16 +179,16 @@ impl Followers {
             && let Some(log) = self.throttling.held.pop()
         {
             let share = allowance / (self.throttling.held.len() as u64 + 1);
-            let least = self.copies.get(&log).map_or(0, |replica| replica.grant_min);
-            let most = u64::from(self.partition_bytes.max(1).unsigned_abs());
-            let bytes = share
-                .max(allowance.min(SHARE_BYTES_MIN))
-                .max(least)
-                .min(most);
+            let min = self
+                .replicas
+                .get(&log)
+                .map_or(0, |replica| replica.grant_min);
+            let max = u64::from(self.partition_bytes.max(1).unsigned_abs());
+            let bytes = share.max(allowance.min(SHARE_BYTES_MIN)).max(min).min(max);
             self.throttling.throttle.reserve(now, bytes);
             let sent_by = None;
             self.throttling.grants.insert(log, Grant { bytes, sent_by });
-            self.set(cx, log, Phase::Ready);
+            self.set_phase(cx, log, Phase::Ready);
         }
     }
 
@@ -208,7 +208,7 @@ impl Followers {
             true => self.throttling.throttle.charge_in_sync(cx.now.mono, bytes),
             false => self.throttling.throttle.charge(cx.now.mono, bytes),
         }
-        if let Some(replica) = self.copies.get_mut(&partition.log) {
+        if let Some(replica) = self.replicas.get_mut(&partition.log) {
             replica.grant_min = replica.grant_min.min(bytes);
         }
         cx.out.event(Event::Traffic {
@@ -226,7 +226,7 @@ impl Followers {
         } = &mut self.throttling;
         // A replica without any response cannot know whether its fetch made the leader wait for it. It retries with an empty grant.
         for (log, grant) in grants.iter_mut().filter(|_| is_lost) {
-            let replica = self.copies.get(log).filter(|_| grant.sent_by == Some(id));
+            let replica = self.replicas.get(log).filter(|_| grant.sent_by == Some(id));
             if replica.is_some_and(|replica| replica.sync.high_watermark.is_none()) {
                 throttle.refund(std::mem::take(&mut grant.bytes));
                 grant.sent_by = None;
@@ -234,7 +234,7 @@ impl Followers {
         }
         for (log, grant) in grants.extract_if(.., |_, grant| grant.sent_by == Some(id)) {
             throttle.refund(grant.bytes);
-            if let Some(replica) = self.copies.get_mut(&log)
+            if let Some(replica) = self.replicas.get_mut(&log)
                 && replica.phase == Phase::Ready
                 && let Some(fetcher) = self.fetchers.get_mut(&id)
             {

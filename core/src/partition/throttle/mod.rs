@@ -1,6 +1,6 @@
 //! Replication throttles (KIP-73): which replicas are throttled on this broker, and how many bytes they may transfer now.
 //!
-//! Kafka lets whole fetches pass while the average of its windows is below the rate, which overshoots by the size of a fetch. Here each
+//! Kafka lets entire fetches pass while the average of its windows is below the rate, which overshoots by the size of a fetch. Here each
 //! transfer is limited to the credit of a token bucket, so the rate also holds when one fetch is worth many seconds.
 
 mod queue;
@@ -183,9 +183,9 @@ impl Throttle {
         let debt_max = self
             .accrued(self.memory)
             .saturating_add(i128::from(self.reserved) * BYTE);
-        let least = self.credit(now).min(-debt_max);
+        let min = self.credit(now).min(-debt_max);
         self.charge(now, bytes);
-        self.credit = self.credit.max(least);
+        self.credit = self.credit.max(min);
     }
 
     /// Charges bytes in advance. The caller must refund them, after it has charged what was transferred.

@@ -1,4 +1,4 @@
-//! What voters of Apache Kafka do and this implementation does not.
+//! Behaviour of Apache Kafka's voters that Trialog must accept but never shows itself.
 
 use super::*;
 use crate::peer::{Failure, Reply};
@@ -25,7 +25,7 @@ fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
         ..Default::default()
     };
     let request = (LeaderEpoch(1), Offset(0));
-    world.with(|quorum, cx, store| quorum.fetched(cx, store, request, Some(response)));
+    world.with(|quorum, cx, store| quorum.on_fetch_response(cx, store, request, Some(response)));
     let quorum = &world.quorum;
     assert_eq!(
         (quorum.next_offset(), quorum.high_watermark()),
@@ -38,15 +38,15 @@ fn voters_without_pre_vote_get_a_real_election() {
     let mut world = World::new(&[1, 2, 3]);
     world.with(|quorum, cx, store| {
         (quorum.log, quorum.phase) = (Some(LOG_ID), Phase::Voting);
-        quorum.stand(cx, store, true);
+        quorum.start_election(cx, store, true);
         for voter in [2, 3] {
             let reply = Reply {
                 from: NodeId(voter),
-                waiter: Asked::Vote {
+                waiter: SentRequest::Vote {
                     epoch: LeaderEpoch(0),
                     pre: true,
                 },
-                outcome: Err(Failure::Refused),
+                outcome: Err(Failure::NotSent),
             };
             quorum.on_reply(cx, store, &reply);
         }
@@ -70,5 +70,5 @@ fn the_records_of_the_snapshot_at_offset_0_are_bootstrap_records() {
         .insert(SnapshotId::BOOTSTRAP.file_name(), file);
     world.start();
     assert_eq!(world.quorum.bootstrap(), records);
-    assert_eq!(world.told, []);
+    assert_eq!(world.events, []);
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_grown_log_is_written_down_and_a_start_goes_on_from_there() {
+fn a_grown_log_gets_a_snapshot_and_startup_loads_it() {
     let mut world = World::new(&[1]);
     world.start();
     world.durable(1);
@@ -22,14 +22,14 @@ fn a_grown_log_is_written_down_and_a_start_goes_on_from_there() {
         "the log before the older one may go once it is long"
     );
 
-    // What an interrupted snapshot left is cleared away.
-    let rest = "00000000000000000099-0000000001.checkpoint.tmp".to_owned();
-    world.store.files.insert(rest.clone(), Bytes::new());
+    // Startup removes the file of an interrupted snapshot.
+    let leftover = "00000000000000000099-0000000001.checkpoint.tmp".to_owned();
+    world.store.files.insert(leftover.clone(), Bytes::new());
     world.restart(usize::MAX);
     world.start();
-    assert!(!world.store.files.contains_key(&rest));
-    let pieces: Vec<usize> = world
-        .told
+    assert!(!world.store.files.contains_key(&leftover));
+    let chunks: Vec<usize> = world
+        .events
         .iter()
         .filter_map(|event| match event {
             QuorumEvent::Loaded { last, records, .. } if *last == Offset(kept[1].end.0 - 1) => {
@@ -38,13 +38,13 @@ fn a_grown_log_is_written_down_and_a_start_goes_on_from_there() {
             _ => None,
         })
         .collect();
-    assert_eq!(pieces, [1000, 1000, 500]);
+    assert_eq!(chunks, [1000, 1000, 500]);
     assert_eq!(world.quorum.epoch(), LeaderEpoch(2));
 }
 
-/// A log that was cut back to where it begins has no record left: its last one stands in the snapshot.
+/// A log that was truncated to its start has no record. The snapshot has the epoch of the last one.
 #[test]
-fn an_emptied_log_still_tells_its_last_epoch() {
+fn an_emptied_log_still_has_its_last_epoch() {
     let mut world = World::new(&[1]);
     world.start();
     world.durable(1);
@@ -78,7 +78,7 @@ fn a_start_empties_a_log_that_diverges_from_the_snapshot() {
     }
 }
 
-/// Where the log begins, only the snapshot tells the epoch of the record before.
+/// At the log start, only the snapshot has the epoch of the previous record.
 #[test]
 fn a_replica_whose_last_record_is_another_gets_a_snapshot() {
     let mut world = World::new(&[1]);
@@ -93,7 +93,7 @@ fn a_replica_whose_last_record_is_another_gets_a_snapshot() {
         world.snapshots()[0],
         *world.snapshots().last().expect("two"),
     );
-    let mut told = |last_fetched_epoch| {
+    let mut fetch = |last_fetched_epoch| {
         let partition = FetchPartition {
             fetch_offset: oldest.end.0,
             current_leader_epoch: -1,
@@ -109,11 +109,13 @@ fn a_replica_whose_last_record_is_another_gets_a_snapshot() {
             ..Default::default()
         };
         let fetched = world.with(|quorum, cx, store| quorum.on_fetch(cx, store, &request));
-        let (Fetched::Told(told) | Fetched::Nothing(told) | Fetched::Reading(_, told)) = fetched;
-        (told.error_code, told.snapshot_id.end_offset)
+        let (FetchOutcome::Ready(response)
+        | FetchOutcome::Empty(response)
+        | FetchOutcome::Reading(_, response)) = fetched;
+        (response.error_code, response.snapshot_id.end_offset)
     };
-    assert_eq!(told(oldest.epoch.0), (ErrorCode::NONE, -1));
-    assert_eq!(told(oldest.epoch.0 + 1), (ErrorCode::NONE, newest.end.0));
+    assert_eq!(fetch(oldest.epoch.0), (ErrorCode::NONE, -1));
+    assert_eq!(fetch(oldest.epoch.0 + 1), (ErrorCode::NONE, newest.end.0));
 }
 
 #[test]
@@ -150,7 +152,7 @@ fn a_snapshot_is_due_after_its_interval_if_there_is_something_new() {
 }
 
 #[test]
-fn what_is_older_than_the_retention_goes_with_the_next_snapshot() {
+fn the_next_snapshot_deletes_expired_records() {
     let config = QuorumConfig {
         retention_bytes: None,
         retention_ms: Some(1000),
@@ -207,12 +209,12 @@ fn a_snapshot_that_cannot_be_used_stops_the_start() {
         change(&mut world);
         world.restart(usize::MAX);
         world.start();
-        match world.told.last() {
+        match world.events.last() {
             Some(QuorumEvent::Fatal(why)) => why.clone(),
             other => panic!("{other:?}"),
         }
     };
-    let cut = |world: &mut World| {
+    let truncate = |world: &mut World| {
         let newest = world.snapshots().pop().expect("taken").file_name();
         let bytes = world.store.files[&newest].clone();
         world
@@ -220,7 +222,7 @@ fn a_snapshot_that_cannot_be_used_stops_the_start() {
             .files
             .insert(newest, bytes.slice(..bytes.len() - 1));
     };
-    assert!(prepared(&cut).contains("is damaged"));
+    assert!(prepared(&truncate).contains("is damaged"));
     assert!(
         prepared(&|world| world
             .store

@@ -11,7 +11,7 @@ use crate::work::codec::decoder;
 use crate::work::messages;
 use crate::work::records::take_varint;
 
-/// A batch is decompressed as a whole, so this bounds the memory of a job.
+/// A batch is decompressed all at once, so this bounds the memory of a job.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 128 << 20;
 
 /// The number of records whose keys are looked up together.

@@ -122,7 +122,7 @@ impl KeyMap {
         let doubled = (2 * slots).max(SLOTS_AT_FIRST);
         match doubled <= self.slots_max / 8 {
             true => Some(doubled),
-            false => Some(self.slots_max - slots).filter(|rest| *rest > slots),
+            false => Some(self.slots_max - slots).filter(|remaining| *remaining > slots),
         }
     }
 

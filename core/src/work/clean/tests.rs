@@ -70,8 +70,14 @@ fn records(block: &Bytes) -> Vec<(i64, i64, Pair)> {
     let unpacked = unpack(block, &mut budget).expect("valid records").remove(0);
     assert_eq!(unpacked.records.len(), decoded.header.count as usize);
     let both = decoded.records().flatten().zip(unpacked.records);
-    both.map(|(at, own)| (at.offset.0, at.timestamp, (text(own.key), text(own.value))))
-        .collect()
+    both.map(|(at, record)| {
+        (
+            at.offset.0,
+            at.timestamp,
+            (text(record.key), text(record.value)),
+        )
+    })
+    .collect()
 }
 
 proptest! {

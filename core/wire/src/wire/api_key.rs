@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-/// What the schema says of an API.
-struct Facts {
+/// The properties of an API, from the schema.
+struct Spec {
     name: &'static str,
     min: i16,
     max: i16,
@@ -27,50 +27,50 @@ impl ApiKey {
     /// Kafka's name, such as `Fetch`.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        self.facts().name
+        self.spec().name
     }
 
     /// The versions that the schemas describe. (Produce *advertises* 0 as its least all the same: KAFKA-18659.)
     #[must_use]
     pub const fn versions(self) -> RangeInclusive<i16> {
-        self.facts().min..=self.facts().max
+        self.spec().min..=self.spec().max
     }
 
     /// The highest version that is not in development.
     #[must_use]
     pub const fn latest_stable_version(self) -> i16 {
-        self.facts().stable
+        self.spec().stable
     }
 
     /// True if the schemas describe `version`.
     #[must_use]
     pub const fn has_version(self, version: i16) -> bool {
-        self.facts().min <= version && version <= self.facts().max
+        self.spec().min <= version && version <= self.spec().max
     }
 
-    /// True if `version` has compact lengths and tagged fields. Also tells so of versions that are yet to come, which the
-    /// header of an ApiVersions request may name.
+    /// True if `version` has compact lengths and tagged fields. Also works for future versions, which the header of an ApiVersions request may
+    /// name.
     #[must_use]
     pub const fn is_flexible(self, version: i16) -> bool {
-        version >= self.facts().flexible_from
+        version >= self.spec().flexible_from
     }
 
     /// Brokers serve it to clients.
     #[must_use]
     pub const fn on_broker(self) -> bool {
-        self.facts().broker
+        self.spec().broker
     }
 
     /// Controllers serve it.
     #[must_use]
     pub const fn on_controller(self) -> bool {
-        self.facts().controller
+        self.spec().controller
     }
 
     /// Only for members of the cluster.
     #[must_use]
     pub const fn is_cluster_action(self) -> bool {
-        self.facts().cluster_action
+        self.spec().cluster_action
     }
 }
 

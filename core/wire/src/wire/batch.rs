@@ -70,7 +70,7 @@ impl Compression {
 pub enum BatchError {
     /// Fewer bytes than the header, or than its length says: there may be more to come.
     Short {
-        /// Bytes that the whole batch needs, as far as is known.
+        /// The size of the complete batch in bytes, as far as it is known.
         need: usize,
     },
     /// The length field is below what a header needs.
@@ -94,11 +94,11 @@ pub struct BatchHeader {
     pub attributes: i16,
     /// Offset of the last record less the base offset.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from, in ms.
+    /// The base of the records' timestamp deltas, in ms.
     pub base_timestamp: i64,
     /// The greatest timestamp, in ms; -1 is none.
     pub max_timestamp: i64,
-    /// Who produced it.
+    /// The producer that wrote it.
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: i16,
@@ -165,7 +165,7 @@ impl BatchHeader {
         out.put_i32(self.count);
     }
 
-    /// Bytes of the whole batch.
+    /// The size of the batch in bytes, header included.
     #[must_use]
     pub fn size(&self) -> usize {
         LOG_OVERHEAD + usize::try_from(self.length).unwrap_or(0)
@@ -245,7 +245,7 @@ pub fn prefix(base_offset: Offset, length: i32, epoch: LeaderEpoch) -> [u8; PREF
     bytes
 }
 
-/// The CRC that a whole batch should carry: CRC-32C over everything from the attributes on.
+/// The CRC that a complete batch should carry: CRC-32C over everything from the attributes on.
 #[must_use]
 pub fn checksum(batch: &[u8]) -> u32 {
     crc32c(batch.get(CRC_COVERS_FROM..).unwrap_or_default())
@@ -263,7 +263,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 pub struct BatchView {
     /// Its header.
     pub header: BatchHeader,
-    /// The whole batch, header included: a slice of the block.
+    /// The batch, header included: a slice of the block.
     pub bytes: Bytes,
     /// Where it begins in the block.
     pub at: usize,
@@ -366,12 +366,12 @@ pub struct RecordToWrite {
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
-/// Who writes a batch and how it is marked.
+/// The producer of a batch, and its attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
     /// Attributes; the compression bits must be 0.
     pub attributes: i16,
-    /// Who.
+    /// The producer id.
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: i16,
@@ -475,17 +475,17 @@ pub fn put_varlong(out: &mut BytesMut, value: i64) {
     out.put_u8(bits as u8);
 }
 
-/// Reads a zigzag varint from the front of `bytes`; `None` if it is cut off or longer than 64 bits.
+/// Reads a zigzag varint from the front of `bytes`; `None` if it is truncated or longer than 64 bits.
 #[must_use]
 pub fn varlong(bytes: &[u8]) -> Option<(i64, usize)> {
     let mut bits: u64 = 0;
-    for (place, &byte) in bytes.iter().enumerate().take(10) {
-        if place == 9 && byte > 1 {
+    for (index, &byte) in bytes.iter().enumerate().take(10) {
+        if index == 9 && byte > 1 {
             return None;
         }
-        bits |= u64::from(byte & 0x7f) << (place * 7);
+        bits |= u64::from(byte & 0x7f) << (index * 7);
         if byte & 0x80 == 0 {
-            return Some((((bits >> 1) as i64) ^ -((bits & 1) as i64), place + 1));
+            return Some((((bits >> 1) as i64) ^ -((bits & 1) as i64), index + 1));
         }
     }
     None
@@ -528,11 +528,11 @@ mod tests {
     }
 
     #[test]
-    fn short_and_impossible_lengths_are_told_apart() {
+    fn short_and_impossible_lengths_are_distinguished() {
         let one = sample(&[b"a"]);
-        let cut = one.slice(..one.len() - 1);
+        let truncated = one.slice(..one.len() - 1);
         assert_eq!(
-            batches(&cut).next(),
+            batches(&truncated).next(),
             Some(Err(BatchError::Short { need: one.len() }))
         );
         let mut bad = one.to_vec();

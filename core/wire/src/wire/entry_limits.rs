@@ -72,7 +72,7 @@ impl EntryKind {
     }
 }
 
-/// What one request has used of its limits.
+/// How much of its limits one request has used.
 #[derive(Clone, Debug)]
 pub(super) struct EntryCounts {
     api: ApiKey,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What went wrong, as answers say it. A code that we do not know (of a newer peer) is kept as it is.
+/// The error code of a response. An unknown code, from a newer peer, is kept as it is.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 /// Bytes of the length that stands before each frame.
 pub const LENGTH_BYTES: usize = 4;
 
-/// What is always reserved for the next bytes, and the block that an idle connection may keep.
+/// The minimum reservation for the next read, and the size of the buffer that an idle connection may keep.
 const RESERVE_BYTES_MIN: usize = 4 * 1024;
 
 /// A length that no honest peer sends. The connection must be closed: where the next frame starts is unknown.
@@ -18,12 +18,12 @@ const RESERVE_BYTES_MIN: usize = 4 * 1024;
 pub enum FrameError {
     /// The length is below zero.
     Negative {
-        /// What it said.
+        /// The declared length.
         length: i32,
     },
     /// The length is above the connection's limit.
     TooLarge {
-        /// What it said.
+        /// The declared length.
         length: i32,
         /// The limit when it was read.
         limit: u32,
@@ -46,7 +46,7 @@ impl fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 /// The receiving side of one connection. Bytes go in with [`push`](Self::push) or straight into
-/// [`space`](Self::space); whole frames come out of [`next_frame`](Self::next_frame) as slices of the same memory.
+/// [`space`](Self::space); complete frames come out of [`next_frame`](Self::next_frame) as slices of the same memory.
 #[derive(Clone, Debug)]
 pub struct FrameDecoder {
     buffer: BytesMut,
@@ -82,23 +82,22 @@ impl FrameDecoder {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The buffer with room for the next read to append to; nothing else may be done with it. The room is bounded by
-    /// what this peer has sent before or has already sent of the present frame, and nothing is allocated beyond `most` further bytes.
+    /// The buffer, with spare capacity for the next read. The caller may only append to it. The capacity is bounded by the size of this peer's
+    /// recent frames or of the received part of the current one, and at most `most` further bytes are allocated.
     pub fn space(&mut self, most: usize) -> &mut BytesMut {
         let arrived = self.buffer.len();
         let missing = self
             .frame_len()
             .map_or(0, |len| (LENGTH_BYTES + len).saturating_sub(arrived));
         let earned = arrived.max(self.recent_bytes);
-        let room = missing.min(earned).max(RESERVE_BYTES_MIN).min(most);
-        if self.buffer.capacity() - arrived < room.min(missing.max(1)) {
-            self.buffer.reserve(room);
+        let additional = missing.min(earned).max(RESERVE_BYTES_MIN).min(most);
+        if self.buffer.capacity() - arrived < additional.min(missing.max(1)) {
+            self.buffer.reserve(additional);
         }
         &mut self.buffer
     }
 
-    /// The next whole frame without its length, or `None` until more bytes arrive. After an error every further call
-    /// gives the same error.
+    /// The next complete frame without its length, or `None` until more bytes arrive. After an error every further call returns the same error.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
@@ -153,15 +152,15 @@ mod tests {
         #[test]
         fn any_split_of_the_stream_gives_the_same_frames(
             frames in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..20),
-            cuts in prop::collection::vec(1_usize..700, 1..200),
+            chunk_lens in prop::collection::vec(1_usize..700, 1..200),
             into_space in any::<bool>(),
         ) {
             let stream = framed(&frames);
             let mut decoder = FrameDecoder::new(300);
             let mut seen = Vec::new();
             let mut rest = stream.as_slice();
-            for cut in cuts.into_iter().chain([usize::MAX]) {
-                let (chunk, later) = rest.split_at(cut.min(rest.len()));
+            for chunk_len in chunk_lens.into_iter().chain([usize::MAX]) {
+                let (chunk, later) = rest.split_at(chunk_len.min(rest.len()));
                 rest = later;
                 if into_space {
                     decoder.space(usize::MAX).put_slice(chunk);
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promised_length_reserves_nothing() {
+    fn a_declared_length_reserves_nothing() {
         let mut decoder = FrameDecoder::new(u32::MAX);
         decoder.push(&[0x7f, 0xff, 0xff, 0xff]);
         assert!(decoder.space(usize::MAX).capacity() <= 2 * RESERVE_BYTES_MIN);
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_sent_a_large_frame_has_no_more_room_than_it_is_given() {
+    fn the_allocation_limit_also_holds_after_a_large_frame() {
         let mut decoder = FrameDecoder::new(1 << 20);
         decoder.push(&framed(&[vec![1; 65_536]]));
         assert!(decoder.next_frame().unwrap().is_some());

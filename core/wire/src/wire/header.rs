@@ -1,8 +1,8 @@
-//! What stands before a body: request and response headers, and whole frames of both.
+//! Request and response headers, and the encoding of complete frames.
 //!
-//! The header's version follows from the API and the body's version (KIP-482). Two exceptions of Kafka live here: an
-//! ApiVersions response always has the oldest header, so that a client that asked for too much can read the error
-//! (KIP-511); the client id keeps its old encoding in the flexible request header.
+//! The header's version follows from the API and the body's version (KIP-482), with two exceptions. An ApiVersions response always has the
+//! oldest header, so that a client that used too high a version can read the error (KIP-511). The client id keeps its old encoding in the
+//! flexible request header.
 
 use bytes::Bytes;
 
@@ -16,13 +16,13 @@ use super::str::Str;
 use super::types::TaggedFields;
 use super::writer::{EncodeError, EncodeErrorKind, Writer};
 
-/// Room that most answers without records fit in.
+/// An initial capacity that fits most responses without records.
 const FRAME_BYTES_GUESS: usize = 256;
 
 /// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// What is asked.
+    /// The API of the request.
     pub api: ApiKey,
     /// In which version; not checked here, see [`is_supported`](Self::is_supported).
     pub version: i16,
@@ -55,8 +55,8 @@ impl RequestHeader {
         })
     }
 
-    /// True if the schemas have the version. If not, an ApiVersions request is answered with version 0 of its response,
-    /// `UNSUPPORTED_VERSION` and the supported versions, without reading its body; any other closes the connection.
+    /// True if the schemas have the version. If not, an ApiVersions request gets a version 0 response with `UNSUPPORTED_VERSION` and the
+    /// supported versions, and its body is not read. Any other request closes the connection.
     #[must_use]
     pub fn is_supported(&self) -> bool {
         self.api.has_version(self.version)
@@ -119,8 +119,7 @@ fn finish_frame(mut writer: Writer, name: &'static str) -> Result<Parts, EncodeE
     Ok(writer.into_parts())
 }
 
-/// A response as a whole frame, its length included. `version` is that of the body. Records of the body are shared, not
-/// copied.
+/// Encodes a response as a frame, its length included. `version` is that of the body. Records of the body are shared, not copied.
 pub fn response_frame<M: Message>(
     api: ApiKey,
     version: i16,
@@ -155,7 +154,7 @@ pub fn counted_response_frame<M: Message>(
     Ok((finish_frame(writer, M::NAME)?, errors))
 }
 
-/// A request as a whole frame, its length included. For clients and for the channel to other nodes.
+/// Encodes a request as a frame, its length included. For clients and for the channel to other nodes.
 pub fn request_frame<R: Request>(
     version: i16,
     correlation_id: i32,
@@ -174,12 +173,12 @@ pub fn request_frame<R: Request>(
     finish_frame(writer, R::NAME)
 }
 
-/// The number of the request that a frame answers; which of the requests in flight that was decides how to read the rest.
+/// The correlation id of a response frame. It identifies the request in flight, which determines how to decode the body.
 pub fn response_correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     Reader::new(frame.clone()).int32("ResponseHeader.correlation_id")
 }
 
-/// Reads the frame (without its length) that answers a request `R` of `version`: its correlation id and body.
+/// Decodes the response frame (without its length) to a request `R` of `version`: its correlation id and body.
 pub fn decode_response<R: Request>(
     frame: Bytes,
     version: i16,
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_client_can_read_the_answer_to_its_api_versions_request() {
+    fn an_old_client_can_read_the_api_versions_response() {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
             ..Default::default()

@@ -1,8 +1,8 @@
-//! Messages of the versions 0 and 1 of the format, as directories hold them that releases of Kafka before 0.11 wrote, or later ones
-//! with an old `log.message.format.version`. KIP-724: nobody writes them any more, and consumers get them as they are.
+//! Message formats 0 and 1, in directories written by Kafka before 0.11, or by later releases with an old `log.message.format.version`.
+//! KIP-724: they are no longer written, and consumers get them unconverted.
 //!
 //! A message is an offset, a length, a CRC-32, the magic, attributes, from version 1 on a timestamp, then key and value. The value of a
-//! compressed one is a set of messages, and its offset that of the last of them. Owns the layout of what stands before the key.
+//! compressed one is a message set, and its offset is that of the last inner message. This file owns the layout of the fields before the key.
 
 use super::batch::{BatchError, BatchHeader, LOG_OVERHEAD, NO_SEQUENCE, NO_TIMESTAMP, PREFIX_LEN};
 use crate::ids::{LeaderEpoch, Offset, ProducerId};
@@ -18,8 +18,8 @@ pub fn is_message(magic: u8) -> bool {
     magic < 2
 }
 
-/// The header at the front of `bytes` as it stands on disk, of any version. A message looks like a batch of its last record, from
-/// nobody.
+/// The header at the front of `bytes` as stored on disk, in any format version. A message appears as a batch of its last record, without a
+/// producer id.
 ///
 /// # Errors
 /// As [`BatchHeader::decode`] says.
@@ -33,8 +33,8 @@ pub fn decode(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         return BatchHeader::decode(bytes);
     }
     let length = i32::from_be_bytes(array(bytes, 8));
-    let least = MESSAGE_LEN - LOG_OVERHEAD + 8 * usize::from(magic);
-    if usize::try_from(length).is_ok_and(|length| length < least) || length < 0 {
+    let length_min = MESSAGE_LEN - LOG_OVERHEAD + 8 * usize::from(magic);
+    if usize::try_from(length).is_ok_and(|length| length < length_min) || length < 0 {
         return Err(BatchError::Length(length));
     }
     if bytes.len() < MESSAGE_LEN {
@@ -60,7 +60,7 @@ pub fn decode(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     })
 }
 
-/// The CRC that a whole message should carry: CRC-32 over everything from the magic on.
+/// The CRC that a complete message should carry: CRC-32 over everything from the magic on.
 #[must_use]
 pub fn checksum(message: &[u8]) -> u32 {
     let covered = message.get(PREFIX_LEN..).unwrap_or_default();

@@ -36,7 +36,7 @@ pub trait Message: Clone + Debug + Default + PartialEq + Eq {
 
 /// A request, which has an API and a response.
 pub trait Request: Message {
-    /// What answers it, in the same version.
+    /// Its response, which has the same version.
     type Response: Message;
     /// Its API.
     const API: ApiKey;
@@ -58,7 +58,7 @@ fn check_encode<M: Message>(version: i16) -> Result<(), EncodeError> {
     Ok(())
 }
 
-/// What the generated modules name.
+/// The imports of the generated modules.
 mod prelude {
     pub(super) use super::{Message, Request, check_decode, check_encode};
     pub(super) use crate::ids::Uuid;

@@ -4,7 +4,7 @@
 //! is around them: frames, headers, the framing of records. Nothing here knows what a message means. No field is copied
 //! on decode: [`Str`] and `Bytes` are slices of the frame. Bytes are never trusted: see [`reader`].
 //!
-//! Reading a request and answering it:
+//! Reading a request and responding to it:
 //!
 //! ```
 //! # extern crate trialog_wire as trialog_core;
@@ -20,7 +20,7 @@
 //! assert_eq!((header.api, header.version), (ApiKey::Fetch, 17));
 //! let request = wire::FetchRequest::decode(&mut reader, header.version)?;
 //!
-//! let records = bytes::Bytes::from(vec![0; 65_536]); // shared by the answer, not copied into it
+//! let records = bytes::Bytes::from(vec![0; 65_536]); // shared by the response, not copied into it
 //! let partition = wire::fetch_response::PartitionData { records: Some(records.into()), ..Default::default() };
 //! let topic = wire::fetch_response::FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
 //! let response = wire::FetchResponse { responses: vec![topic], ..Default::default() };

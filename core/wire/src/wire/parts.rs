@@ -48,7 +48,7 @@ impl Parts {
         &self.slices
     }
 
-    /// All bytes in one piece: the slice itself if there is just one, else a copy.
+    /// All bytes, contiguous: the slice itself if there is just one, else a copy.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         if let [only] = self.slices.as_slice() {

@@ -19,7 +19,7 @@ use crate::ids::Uuid;
 /// Strings are at most this long in every encoding, as in Kafka.
 pub const STRING_BYTES_MAX: usize = 0x7fff;
 
-/// What a reader may reserve for one array before its elements have been read.
+/// The most that a reader reserves for one array before it has read the elements.
 const RESERVE_BYTES_MAX: usize = 16 * 1024;
 
 /// Memory that the arrays of one frame may occupy: this much in any case …
@@ -27,13 +27,13 @@ pub const ARRAY_BYTES_BASE: usize = 64 * 1024;
 /// … and this many times the bytes of the frame. An honest frame stays far below: it takes a frame of nothing but
 /// empty strings to reach 16.
 pub const ARRAY_BYTES_PER_FRAME_BYTE: usize = 16;
-/// … and never more than this. What makes an honest frame large is records, which are slices of it.
+/// … and never more than this. A legitimate frame is large only because of its records, which are slices of it.
 pub const ARRAY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// The least that a tagged field takes: tag and size.
 const TAGGED_FIELD_BYTES_MIN: usize = 2;
 
-/// What is wrong with the bytes.
+/// Why the bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeErrorKind {
     /// The frame ends inside the field.
@@ -67,7 +67,7 @@ pub enum DecodeErrorKind {
 /// Why a frame or record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError {
-    /// What is wrong.
+    /// The reason.
     pub kind: DecodeErrorKind,
     /// The struct and field that were being read.
     pub field: &'static str,

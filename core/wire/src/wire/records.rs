@@ -15,7 +15,7 @@ include!(concat!(env!("OUT_DIR"), "/records.rs"));
 /// The only version of the frame around metadata records.
 const FRAME_VERSION: u32 = 1;
 
-/// Room that most records fit in.
+/// An initial capacity that fits most records.
 const RECORD_BYTES_GUESS: usize = 128;
 
 /// Keys have one version.

@@ -12,8 +12,8 @@ use bytes::Bytes;
 
 use super::reader::STRING_BYTES_MAX;
 
-/// UTF-8 text that shares the bytes of the frame it came in. Cloning is cheap; a clone keeps the whole frame alive, so
-/// what outlives its request is better stored as [`Str::detached`].
+/// UTF-8 text that shares the bytes of its frame. Cloning is cheap, but a clone keeps the entire frame alive: use [`Str::detached`] for text
+/// that outlives its request.
 #[derive(Clone, Default)]
 pub struct Str(Bytes);
 
@@ -34,7 +34,7 @@ impl Str {
         Ok(Str(bytes))
     }
 
-    /// A sentence for people that may repeat a name from outside: what is longer than a message can hold is cut off.
+    /// A message for people, which may quote a name from outside. It is truncated to the longest string that the protocol can carry.
     #[must_use]
     pub fn sentence(mut text: String) -> Str {
         text.truncate(text.floor_char_boundary(STRING_BYTES_MAX));

@@ -1,7 +1,7 @@
 //! Writing of messages into [`Parts`].
 //!
-//! Inline bytes collect in one growing buffer; large payloads are noted by the place where they belong and shared, not
-//! copied. Because the inline bytes stay in one piece until the end, lengths that are known late are put in place there.
+//! Inline bytes collect in one growing buffer; large payloads are shared, not copied, and noted with their position. The inline bytes stay
+//! contiguous until the end, so a length that is known late is patched into them.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ use crate::ids::Uuid;
 /// Payloads from this size on are shared; smaller ones are cheaper to copy than to send as a slice of their own.
 pub const SHARED_BYTES_MIN: usize = 1024;
 
-/// What cannot be written.
+/// Why a message cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodeErrorKind {
     /// The field has a value that matters and that this version cannot carry.
@@ -34,7 +34,7 @@ pub enum EncodeErrorKind {
 /// Why a message could not be encoded: always a mistake of the one who filled it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncodeError {
-    /// What is wrong.
+    /// The reason.
     pub kind: EncodeErrorKind,
     /// The struct and field.
     pub field: &'static str,
@@ -105,7 +105,7 @@ impl Writer {
         Writer::default()
     }
 
-    /// Empty, with room for `bytes` inline.
+    /// An empty writer with capacity for `bytes` inline.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Writer {
         Writer {
@@ -146,7 +146,7 @@ impl Writer {
         parts
     }
 
-    /// Everything in one piece; copies if a payload was shared.
+    /// All bytes, contiguous; copies if a payload was shared.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         if self.shared.is_empty() {
@@ -173,8 +173,8 @@ impl Writer {
 
     /// Overwrites four inline bytes, those that the length of a frame was reserved in.
     pub(super) fn set_int32(&mut self, at: usize, value: i32) {
-        if let Some(place) = self.inline.get_mut(at..at + 4) {
-            place.copy_from_slice(&value.to_be_bytes());
+        if let Some(slot) = self.inline.get_mut(at..at + 4) {
+            slot.copy_from_slice(&value.to_be_bytes());
         }
     }
 
@@ -478,20 +478,20 @@ impl Writer {
         }
     }
 
-    /// Puts `value` as a varint in the place of the one byte at `at`.
-    fn place_uvarint(&mut self, at: usize, value: u32) {
+    /// Replaces the one byte at `at` with `value` as a varint.
+    fn patch_uvarint(&mut self, at: usize, value: u32) {
         let (bytes, len) = uvarint_bytes(value);
         if len > 1 {
             let old_len = self.inline.len();
             self.inline.resize(old_len + len - 1, 0);
             self.inline.copy_within(at + 1..old_len, at + len);
-            for (cut, _) in self
+            for (position, _) in self
                 .shared
                 .iter_mut()
                 .rev()
-                .take_while(|(cut, _)| *cut > at)
+                .take_while(|(position, _)| *position > at)
             {
-                *cut += len - 1;
+                *position += len - 1;
             }
         }
         self.inline[at..at + len].copy_from_slice(&bytes[..len]);
@@ -513,7 +513,7 @@ impl TagWriter<'_> {
         let before = writer.len();
         value(writer)?;
         match u32::try_from(writer.len() - before) {
-            Ok(size) if size <= i32::MAX as u32 => writer.place_uvarint(size_at, size),
+            Ok(size) if size <= i32::MAX as u32 => writer.patch_uvarint(size_at, size),
             _ => return Err(EncodeError::new(EncodeErrorKind::TooLong, self.name)),
         }
         Ok(())
@@ -523,7 +523,7 @@ impl TagWriter<'_> {
     pub fn finish(mut self, writer: &mut Writer) -> Result<(), EncodeError> {
         self.put_unknown_before(writer, u32::MAX)?;
         if self.count > 0 {
-            writer.place_uvarint(self.count_at, self.count);
+            writer.patch_uvarint(self.count_at, self.count);
         }
         Ok(())
     }
@@ -573,7 +573,7 @@ mod tests {
     use crate::wire::reader::Reader;
 
     #[test]
-    fn large_payloads_are_shared_in_their_place() {
+    fn large_payloads_are_shared_in_position() {
         let large = Bytes::from(vec![7; SHARED_BYTES_MIN]);
         let small = Bytes::from(vec![8; SHARED_BYTES_MIN - 1]);
         let mut writer = Writer::new();
@@ -630,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_that_do_not_ascend_are_refused() {
+    fn tags_that_do_not_ascend_are_rejected() {
         for (unknown, known) in [(vec![2, 1], 9), (vec![1, 1], 9), (vec![3], 3)] {
             let unknown: TaggedFields =
                 unknown.into_iter().map(|tag| (tag, Bytes::new())).collect();
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_or_null_is_refused() {
+    fn too_long_or_null_values_are_rejected() {
         let mut writer = Writer::new();
         let long = vec![b'a'; STRING_BYTES_MAX + 1];
         assert_eq!(

@@ -17,7 +17,7 @@ pub(super) struct Files {
     in_flight: BTreeMap<Token, Operation>,
 }
 
-/// What the redaction of a completion needs to know about its operation.
+/// The details of an operation that are needed to redact its completion.
 #[derive(Clone, Copy)]
 pub(super) enum Operation {
     Open(FileId),
@@ -37,7 +37,7 @@ enum Kind {
     Segment,
     MetadataSegment,
     /// The core reads all of the file before it looks at any of it.
-    ReadWhole(Source),
+    ReadFully(Source),
     /// Indexes, checkpoints and other files without record contents.
     Public,
 }
@@ -96,7 +96,7 @@ impl Files {
             Some(Kind::Public) => data.to_bytes(),
             Some(Kind::Segment) if keep_payloads => data.to_bytes(),
             Some(Kind::MetadataSegment) => metadata::redact(&data.to_bytes()),
-            Some(Kind::Segment | Kind::ReadWhole(_)) | None => Bytes::new(),
+            Some(Kind::Segment | Kind::ReadFully(_)) | None => Bytes::new(),
         }
     }
 
@@ -107,9 +107,9 @@ impl Files {
         } else if name.contains(".log") {
             Kind::Segment
         } else if name.contains(".checkpoint") {
-            Kind::ReadWhole(Source::Snapshot(file))
+            Kind::ReadFully(Source::Snapshot(file))
         } else if name.starts_with("trialog-frontier-") {
-            Kind::ReadWhole(Source::Frontier(file))
+            Kind::ReadFully(Source::Frontier(file))
         } else {
             Kind::Public
         }
@@ -137,7 +137,7 @@ impl Operation {
             }
             Kind::Segment => zeros(bytes.len()),
             Kind::MetadataSegment => metadata::redact(bytes),
-            Kind::ReadWhole(source) => {
+            Kind::ReadFully(source) => {
                 fragment = Some(Fragment {
                     source,
                     position,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, Uuid};
-use trialog_core::io::{Parts, Room};
+use trialog_core::io::{Component, Parts};
 use trialog_core::wire::frame::LENGTH_BYTES;
 use trialog_core::wire::{
     ApiKey, ErrorCode, FetchRequest, FetchSnapshotRequest, SaslAuthenticateRequest,
@@ -23,7 +23,7 @@ pub(super) struct Connections(BTreeMap<ConnId, Connection>);
 #[derive(Default)]
 struct Connection {
     /// The component of this node that opened it; `None` if it was accepted.
-    opener: Option<Room>,
+    opener: Option<Component>,
     /// Correlation id, API and version of the requests without a response, oldest first.
     in_flight: VecDeque<(i32, ApiKey, i16)>,
     /// After SaslHandshake version 0, frames are SASL tokens without a header.
@@ -33,7 +33,7 @@ struct Connection {
 }
 
 impl Connections {
-    pub(super) fn connected(&mut self, conn: ConnId, opener: Room) {
+    pub(super) fn connected(&mut self, conn: ConnId, opener: Component) {
         self.0.entry(conn).or_default().opener = Some(opener);
     }
 
@@ -130,7 +130,7 @@ impl Connection {
     ) -> Option<()> {
         let (_, response) = decode_response::<FetchRequest>(frame.clone(), version).ok()?;
         for topic in &response.responses {
-            let is_metadata = self.opener == Some(Room::Quorum)
+            let is_metadata = self.opener == Some(Component::Quorum)
                 || topic.topic_id == METADATA_TOPIC_ID
                 || topic.topic.as_str() == "__cluster_metadata";
             let records = topic

@@ -16,11 +16,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, FileId, LeaderEpoch, Offset, ProducerId};
-use trialog_core::io::{DiskDone, DiskOp, Input, Parts, Room, Token};
+use trialog_core::io::{Component, DiskDone, DiskOp, Input, Parts, Token};
 use trialog_core::log::frontier_without_batch_checksums;
 use trialog_core::sasl::Outcome;
 use trialog_core::wire::batch::BatchHeader;
-use trialog_core::work::Facts;
+use trialog_core::work::JobResult;
 use trialog_core::work::clean::KeyMap;
 
 use files::Files;
@@ -38,7 +38,7 @@ pub(super) struct Redactor {
     connections: Connections,
 }
 
-/// Part of a file that can only be redacted as a whole, because its checksums span the parts.
+/// Part of a file that can only be redacted once it is complete, because its checksums span the parts.
 pub(super) struct Fragment {
     pub(super) source: Source,
     /// The offset of `content` in the file.
@@ -80,7 +80,7 @@ impl Redactor {
     pub(super) fn input(&mut self, input: &Input) -> (Input, Option<Fragment>) {
         let (mut input, mut fragment) = (input.clone(), None);
         match &mut input {
-            Input::Connected { token, conn } => self.connections.connected(*conn, token.room),
+            Input::Connected { token, conn } => self.connections.connected(*conn, token.component),
             Input::Frame { conn, frame } => {
                 (*frame, fragment) = self.connections.received(*conn, frame, self.keep_payloads);
             }
@@ -101,7 +101,7 @@ impl Redactor {
                     | DiskDone::Listed { .. } => {}
                 }
             }
-            Input::Worked { token, facts } => self.job_result(*token, facts),
+            Input::Worked { token, result } => self.job_result(*token, result),
             Input::Sasl { conn, outcome } => match outcome {
                 Outcome::Continue { token, state } => {
                     (token.0, state.0) = (zeros(token.0.len()), Bytes::new());
@@ -139,25 +139,25 @@ impl Redactor {
         self.files.written(file, data, self.keep_payloads)
     }
 
-    fn job_result(&self, token: Token, facts: &mut Facts) {
-        match facts {
-            Facts::Validated(Ok(batch)) => {
+    fn job_result(&self, token: Token, result: &mut JobResult) {
+        match result {
+            JobResult::Validated(Ok(batch)) => {
                 batch.header.crc = 0;
                 if !self.keep_payloads {
                     batch.body = zeros(batch.body.len());
                 }
             }
-            Facts::Scanned(scanned) => {
+            JobResult::Scanned(scanned) => {
                 for batch in &mut scanned.batches {
                     batch.header.crc = 0;
                     // After a corrupt index entry or length, this "header" is the middle of a record.
-                    if !batch.crc_holds && token.room == Room::Log {
+                    if !batch.crc_holds && token.component == Component::Log {
                         (batch.header, batch.marker) = (EMPTY_HEADER, None);
                     }
                 }
             }
-            Facts::Mapped(Ok(mapped)) => mapped.keys = KeyMap::default(),
-            Facts::Cleaned(Ok(cleaned)) => {
+            JobResult::Mapped(Ok(mapped)) => mapped.keys = KeyMap::default(),
+            JobResult::Cleaned(Ok(cleaned)) => {
                 for header in &mut cleaned.headers {
                     header.crc = 0;
                 }
@@ -165,9 +165,9 @@ impl Redactor {
                     cleaned.data = zeros(cleaned.data.len());
                 }
             }
-            Facts::Mapped(Err(_)) | Facts::Cleaned(Err(_)) => {}
+            JobResult::Mapped(Err(_)) | JobResult::Cleaned(Err(_)) => {}
             // Only the topics of coordinators are unpacked, and a replay needs their records.
-            Facts::Unpacked(_) | Facts::Validated(Err(_)) | Facts::Found(_) => {}
+            JobResult::Unpacked(_) | JobResult::Validated(Err(_)) | JobResult::Found(_) => {}
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, LeaderEpoch};
-use trialog_core::io::{Input, Room, Token};
+use trialog_core::io::{Component, Input, Token};
 use trialog_core::node::api_table;
 use trialog_core::quorum::checkpoint::Checkpoint;
 use trialog_core::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
@@ -165,7 +165,7 @@ fn fetch_in_fragments(file: &Bytes, step: usize) -> Bytes {
     let (mut redactor, mut fragments) = (Redactor::new(true), Fragments::default());
     let (conn, mut chunk) = (ConnId(1), Writer::default());
     let token = Token {
-        room: Room::Quorum,
+        component: Component::Quorum,
         slot: 0,
         generation: 0,
     };

@@ -40,7 +40,7 @@ fn other(reason: impl fmt::Display) -> StoreError {
     StoreError::Other(reason.to_string())
 }
 
-/// What the caller wants from a store.
+/// The kind of entry that the caller needs from a store.
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     Keys { key_password: Option<&'a str> },

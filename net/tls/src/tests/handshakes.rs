@@ -31,13 +31,13 @@ fn bad_certificates_are_rejected_by_both_roles_with_an_alert() {
             ),
             ("self-signed", Untrusted, "\"CN=self\""),
         ] {
-            let [own, peer] =
+            let [local, peer] =
                 connect(&server(&good), &client(&pem(name)), "localhost").unwrap_err();
-            let [other_peer, other_own] =
+            let [other_peer, other_local] =
                 connect(&server(&pem(name)), &client(&good), "localhost").unwrap_err();
-            for (own, peer) in [(own, peer), (other_own, other_peer)] {
-                assert_eq!([own.kind, peer.kind], [kind; 2], "{own}; {peer}");
-                assert_says(own, reason);
+            for (local, peer) in [(local, peer), (other_local, other_peer)] {
+                assert_eq!([local.kind, peer.kind], [kind; 2], "{local}; {peer}");
+                assert_says(local, reason);
                 assert_says(peer, "the peer rejected this side's certificate");
             }
         }

@@ -241,7 +241,7 @@ fn settings_without_effect_are_reported() {
 }
 
 #[test]
-fn the_inter_broker_listener_must_trust_its_own_certificate() {
+fn the_inter_broker_listener_must_trust_itself() {
     let listener = Listener {
         connects: true,
         is_inter_broker: true,

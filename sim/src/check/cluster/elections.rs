@@ -28,7 +28,7 @@ pub(super) struct VoterModel {
     resignations: BTreeSet<(ConnId, i32)>,
 }
 
-/// What has happened since the node's epoch or leader last changed.
+/// The state since the node's epoch or leader last changed.
 #[derive(Debug, Default)]
 struct Role {
     epoch: i32,
@@ -133,7 +133,7 @@ impl VoterModel {
         highest_epoch: &mut i32,
     ) -> Checked {
         let (quorum, voters) = (cx.node.quorum(), history.in_force(cx.machine));
-        let own = cx.machine.replica();
+        let local = cx.machine.replica();
         let (id, epoch, leader) = (
             cx.id,
             quorum.epoch().0,
@@ -143,7 +143,7 @@ impl VoterModel {
         if (epoch, leader) != (self.role.epoch, self.role.leader) {
             let has_won = |epoch, pre_vote| {
                 let grants = self.grants.get(&(epoch, pre_vote)).into_iter().flatten();
-                voters.is_majority(grants.copied().chain([own]))
+                voters.is_majority(grants.copied().chain([local]))
             };
             ensure!(
                 epoch <= *highest_epoch || has_won(epoch - 1, true),
@@ -207,7 +207,7 @@ impl VoterModel {
             .quorum()
             .log()
             .and_then(|log| cx.node.store().view(log));
-        let own = log
+        let local = log
             .filter(|log| log.durable.0 >= end)
             .map(|_| cx.machine.replica());
         let followers = self
@@ -215,17 +215,17 @@ impl VoterModel {
             .followers
             .iter()
             .filter(move |(_, follower)| follower.offset >= end);
-        followers.map(|(replica, _)| *replica).chain(own)
+        followers.map(|(replica, _)| *replica).chain(local)
     }
 
     fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) -> Checked {
         let (role, id, timeout) = (&self.role, cx.id, cx.duration(FETCH_TIMEOUT));
-        let (voters, own) = (history.in_force(cx.machine), cx.machine.replica());
+        let (voters, local) = (history.in_force(cx.machine), cx.machine.replica());
         let record = history.record_in_force(cx.machine);
         let is_pending = record.is_some_and(|record| record.state == State::Pending);
         match role.leader {
-            // A leader resigns when its removal is committed, and an observer disturbs nobody by looking for another leader.
-            Some(leader) if !voters.contains(own) && (leader != id || !is_pending) => {}
+            // A leader resigns when its removal is committed, and an observer may look for another leader without disrupting the quorum.
+            Some(leader) if !voters.contains(local) && (leader != id || !is_pending) => {}
             Some(leader) if leader == id => {
                 let is_recent = |at| !cx.may_have_elapsed(at, timeout * 3 / 2);
                 let fetching = role
@@ -234,7 +234,7 @@ impl VoterModel {
                     .filter(|(_, follower)| is_recent(follower.fetched_at))
                     .map(|(replica, _)| *replica);
                 ensure!(
-                    !is_recent(role.since) && !voters.is_majority(fetching.chain([own])),
+                    !is_recent(role.since) && !voters.is_majority(fetching.chain([local])),
                     Election,
                     "node {id} resigned as quorum leader although a majority had fetched within 1.5 fetch timeouts"
                 );

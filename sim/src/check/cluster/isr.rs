@@ -1,4 +1,4 @@
-//! When a partition leader may, and must, change its ISR, and what it may accept below `min.insync.replicas`.
+//! Checks when a partition leader may, and must, change its ISR, and which writes it may accept below `min.insync.replicas`.
 //!
 //! A follower is caught up at a fetch that reaches the leader's log end, or at its previous fetch if it reaches the log end of that time (Kafka's
 //! `Replica.updateFetchStateOrThrow`). Only fetches that succeeded count against a shrink, and every fetch counts against a missing shrink.
@@ -83,7 +83,7 @@ struct Position {
     epoch: i32,
     offset: i64,
     leader_end: i64,
-    /// What the fetch proves if it succeeds.
+    /// The time at which the follower was caught up, if this fetch succeeds.
     caught_up_at: Option<u64>,
 }
 
@@ -182,7 +182,7 @@ impl IsrModel {
             };
             for result in topic.partition_responses {
                 // Kafka's `ReplicaManager.handleProduceAppend` reports an unavailable transaction coordinator with this code too.
-                // Responses before version 8 have no message that tells the two apart.
+                // Responses before version 8 have no message that distinguishes the two.
                 let message = result.error_message.as_ref();
                 if is_transactional
                     && result.error_code == ErrorCode::NOT_ENOUGH_REPLICAS
@@ -454,7 +454,7 @@ impl IsrModel {
                 .filter(|(end, _)| reached < *end)
                 .or((reached < fetchable).then_some((fetchable, cx.now)));
             if let Some((end, since)) = *behind {
-                // The leader looks every half lag time.
+                // The leader checks for lagging followers every half `replica.lag.time.max.ms`.
                 let lag = cx.duration(LAG_MAX);
                 ensure!(
                     !cx.is_overdue(self.blocked_at.max(since + lag) + lag / 2),

@@ -24,7 +24,7 @@ use trialog_core::node::Node;
 
 use super::traffic::{Packet, Reply, Traffic};
 use super::voters::VoterHistory;
-use super::{About, Checker, Invariant};
+use super::{Checker, Invariant, Subject};
 use crate::client::{MILLISECOND, SECOND, api_probe};
 use crate::coverage::Coverage;
 use crate::machine::Machine;
@@ -288,14 +288,14 @@ impl Alarm {
     }
 
     fn report(self, checker: &mut Checker) {
-        let (about, message) = match self.partition {
+        let (subject, message) = match self.partition {
             Some(name) => (
-                checker.about_dir(&name, None),
+                checker.subject_of_dir(&name, None),
                 format!("{name}: {}", self.message),
             ),
-            None => (About::Node, self.message),
+            None => (Subject::Node, self.message),
         };
-        checker.violate_of(about, self.invariant, message);
+        checker.violate_of(subject, self.invariant, message);
     }
 }
 

@@ -158,7 +158,7 @@ impl Change<'_> {
     }
 }
 
-/// Checks what holds after every record.
+/// Checks the invariants that hold after every record.
 pub(super) fn check_shape(state: &Partition) -> Checked {
     let are_distinct_replicas = |ids: &[i32]| {
         is_subset(ids, &state.replicas)
@@ -188,7 +188,7 @@ pub(super) fn check_shape(state: &Partition) -> Checked {
     Ok(())
 }
 
-/// Checks what holds whenever the controller has nothing left to write. The `draining` brokers may still be in the ISR.
+/// Checks the invariants that hold whenever the controller has nothing left to write. The `draining` brokers may still be in the ISR.
 pub(super) fn check_idle(metadata: &Metadata, state: &Partition, draining: &[i32]) -> Checked {
     if state.leader != NodeId::NONE {
         for id in &state.isr {

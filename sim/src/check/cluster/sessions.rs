@@ -11,7 +11,7 @@ use trialog_core::wire::{
 use super::metadata::Metadata;
 use super::{Checked, Context, ensure};
 
-/// What one node has received from brokers.
+/// The registrations and heartbeats that one node has received from brokers.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     /// By broker id and broker epoch.
@@ -88,7 +88,7 @@ impl Sessions {
         session.renewed_min = session.renewed_min.max(received_at);
     }
 
-    /// Forgets that a broker wanted to stay fenced while it started. Call it only while the controller is idle and the broker unfenced.
+    /// Clears the `want_fence` that a broker sent during its startup. Call it only while the controller is idle and the broker unfenced.
     pub fn confirm_unfenced(&mut self, request: &BrokerHeartbeatRequest) {
         if let Some(session) = self
             .sessions

@@ -97,7 +97,7 @@ fn removals_from_the_isr_and_elr_need_a_cause() {
 }
 
 #[test]
-fn a_failed_directory_explains_only_the_removal_of_its_own_replicas() {
+fn a_failed_directory_explains_only_the_removal_of_replicas_in_it() {
     let [source, destination] = [1, 2].map(|byte| Uuid([byte; 16]));
     let (mut metadata, id) = (cluster(), (Uuid::ZERO, 0));
     for broker in metadata.brokers.values_mut() {
@@ -135,7 +135,7 @@ fn a_reassignment_ends_at_its_target_or_is_cancelled_to_its_origin() {
     assert!(ends(&[1, 3], &[1, 3], &[]));
     assert!(!ends(&[1, 3], &[1], &[]), "too early");
     assert!(ends(&[1, 2], &[1, 2], &[None]));
-    assert!(!ends(&[1, 2], &[1, 2], &[]), "nobody cancelled it");
+    assert!(!ends(&[1, 2], &[1, 2], &[]), "no request cancelled it");
     assert!(!ends(&[1], &[1], &[None]), "too few replicas");
     assert!(check_shape(&partition(&[1, 1], &[1], &[])).is_err());
 }

@@ -1,8 +1,8 @@
 //! Replication throttles (KIP-73), checked against the records in the Fetch responses that a broker sends and receives.
 //!
 //! A response does not show when the broker decided on it, so the model keeps a lower and an upper bound of the throttle's credit. The upper
-//! one must have been positive between any two transfers to a replica that is not in sync, which bounds the rate. The lower one tells the
-//! liveness phases when a throttle may be the reason for a wait.
+//! one must have been positive between any two transfers to a replica that is not in sync, which bounds the rate. The liveness phases use the
+//! lower one to decide whether a throttle may explain a wait.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ struct Meter {
     /// In [`BYTE`]s.
     credit_min: i128,
     credit_max: i128,
-    /// The sum of what the limit of one window has taken from `credit_max`.
+    /// The total credit that `credit_max` has lost to its cap of one window.
     overflow: i128,
     /// When `credit_max` was last positive.
     had_credit_at: u64,
@@ -51,7 +51,7 @@ struct Meter {
     positions: BTreeMap<PartitionId, Position>,
 }
 
-/// What the responses of one leader epoch have shown a follower.
+/// A follower's position, according to the Fetch responses of one leader epoch.
 #[derive(Clone, Copy, Debug)]
 struct Position {
     term: (LogId, LeaderEpoch),

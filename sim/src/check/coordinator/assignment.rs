@@ -1,4 +1,4 @@
-//! What a target assignment must satisfy: it is complete, balanced, and moves no partition without need.
+//! The rules for a target assignment: it is complete, balanced, and moves no partition without need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ fn is_balanced(members: &[Subscriber], side: Side) -> bool {
         let larger = members
             .iter()
             .map(side)
-            .filter(|share| share.len() > side(taker).len() + 1);
+            .filter(|assigned| assigned.len() > side(taker).len() + 1);
         larger
             .flatten()
             .all(|(topic, _)| !taker.topics.contains(topic))
@@ -115,7 +115,7 @@ fn has_ranges(members: &[Subscriber], topic: Uuid) -> bool {
 mod tests {
     use super::*;
 
-    /// Two members share four partitions, which the first had before but for the last.
+    /// Two members split four partitions. Previously the first member owned all but the last.
     fn check(assignor: &str, targets: [&[i32]; 2]) -> Result<(), &'static str> {
         let set = |indexes: &[i32]| indexes.iter().map(|index| (Uuid::ZERO, *index)).collect();
         let (ids, before): ([Str; 2], [Partitions; 2]) =

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_core::coordinator::Waiter;
-use trialog_core::group::Asked;
+use trialog_core::group::RequestContext;
 use trialog_core::time::Instant;
 use trialog_core::wire::leave_group_request::MemberIdentity;
 use trialog_core::wire::{
@@ -74,7 +74,7 @@ pub(super) struct Classic {
     initial_delay: Option<InitialDelay>,
     /// The subscriptions at the start of the generation, if they can be decoded.
     topics: Option<BTreeSet<Str>>,
-    /// What the next coordinator must load; `None` for a group that has only offsets.
+    /// The state that the next coordinator must load; `None` for a group that has only offsets.
     pub stored: Option<Box<Classic>>,
 }
 
@@ -104,7 +104,7 @@ impl Classic {
     pub(super) fn join(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &JoinGroupRequest,
     ) -> Result<(), ErrorCode> {
         let (id, instance) = (&request.member_id, request.group_instance_id.as_ref());
@@ -163,7 +163,13 @@ impl Classic {
             && self.members.values().filter(counts).count() >= cx.limit("group.max.size")
     }
 
-    fn add(&mut self, cx: &mut Context, from: &Asked, request: &JoinGroupRequest, id: Str) {
+    fn add(
+        &mut self,
+        cx: &mut Context,
+        from: &RequestContext,
+        request: &JoinGroupRequest,
+        id: Str,
+    ) {
         let mut member = Member {
             instance: request.group_instance_id.clone(),
             client: from.client_id.clone(),
@@ -185,7 +191,7 @@ impl Classic {
     fn replace(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &JoinGroupRequest,
         previous: &Str,
         id: Str,
@@ -383,10 +389,10 @@ impl Classic {
         }
     }
 
-    fn ids(&self, wanted: impl Fn(&Member) -> bool) -> Vec<Str> {
+    fn ids(&self, predicate: impl Fn(&Member) -> bool) -> Vec<Str> {
         self.members
             .iter()
-            .filter(|(_, member)| wanted(member))
+            .filter(|(_, member)| predicate(member))
             .map(|(id, _)| id.clone())
             .collect()
     }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_core::group::Asked;
+use trialog_core::group::RequestContext;
 use trialog_core::ids::Uuid;
 use trialog_core::time::Instant;
 use trialog_core::wire::{ConsumerGroupHeartbeatRequest, ErrorCode, OffsetCommitRequest, Str};
@@ -131,11 +131,11 @@ pub(super) fn validate(
                 .all(|name| !name.trim_ascii().is_empty()),
         ErrorCode::INVALID_REQUEST,
     )?;
-    let is_offered = |wanted: &Str| {
+    let is_offered = |requested: &Str| {
         cx.config
             .list("group.consumer.assignors")
             .iter()
-            .any(|name| name == wanted.as_str())
+            .any(|name| name == requested.as_str())
     };
     require(
         request.server_assignor.as_ref().is_none_or(is_offered),
@@ -167,7 +167,7 @@ impl Consumer {
     pub(super) fn heartbeat(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<Outcome, ErrorCode> {
         let id = self.id_for(cx, from, &request.member_id);
@@ -288,7 +288,7 @@ impl Consumer {
         }
     }
 
-    pub(super) fn id_for(&self, cx: &Context, from: &Asked, sent: &Str) -> Str {
+    pub(super) fn id_for(&self, cx: &Context, from: &RequestContext, sent: &Str) -> Str {
         match sent.is_empty() {
             true => cx.new_member_id(from.waiter, |id| self.members.contains_key(id)),
             false => sent.clone(),
@@ -444,7 +444,7 @@ impl Consumer {
             .map_or("", |name| name)
     }
 
-    /// If a target assignment is due, validates the coordinator's and takes it over.
+    /// If a target assignment is due, validates the coordinator's and adopts it.
     pub(super) fn assign(&mut self, cx: &mut Context) {
         let is_recent = |at_ms| {
             (0..cx.setting("group.consumer.assignment.interval.ms"))

@@ -15,7 +15,7 @@ use trialog_core::wire::{ErrorCode, GroupRecordKey, GroupRecordValue, Str};
 
 use super::outcome::{Outcome, Partitions, described_partitions};
 
-/// What the coordinator did in one turn.
+/// The output of one coordinator operation: a request, a timer, a load or a metadata change.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Decision<'a> {
     pub records: &'a [Record],
@@ -122,7 +122,7 @@ impl<'a> Context<'a> {
         id.cloned().unwrap_or_else(|| "(a new member id)".into())
     }
 
-    /// The coordinator's description of the group after the turn.
+    /// The coordinator's description of the group after the operation.
     pub(super) fn description(&self) -> Option<&'a Response> {
         self.decision
             .state
@@ -140,7 +140,7 @@ impl<'a> Context<'a> {
             .unwrap_or_default()
     }
 
-    /// The records of this turn, without tombstones.
+    /// The records that this operation wrote, without tombstones.
     fn written(&self) -> impl Iterator<Item = (GroupRecordKey, GroupRecordValue)> {
         self.decision.records.iter().filter_map(|record| {
             let key = GroupRecordKey::decode(record.key.clone()).ok()?;
@@ -154,7 +154,7 @@ impl<'a> Context<'a> {
         self.written().any(|(_, value)| matches!(value, GroupRecordValue::ConsumerGroupMetadata(group) if group.epoch == epoch))
     }
 
-    /// The regular expressions of the group that the coordinator resolved in this turn, with their topics.
+    /// The regular expressions of the group that the coordinator resolved in this operation, with their topics.
     pub(super) fn resolved_regexes(&self) -> Vec<(Str, BTreeSet<Str>)> {
         let resolved = self.written().filter_map(|record| match record {
             (

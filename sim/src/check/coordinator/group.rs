@@ -1,6 +1,6 @@
 //! The model of one group id: routes each request to the rules of the group's current type.
 
-use trialog_core::group::{Asked, Request};
+use trialog_core::group::{Request, RequestContext};
 use trialog_core::time::Instant;
 use trialog_core::wire::leave_group_request::MemberIdentity;
 use trialog_core::wire::{
@@ -37,7 +37,7 @@ impl Group {
     pub(super) fn handle(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &Request,
     ) -> Result<(), ErrorCode> {
         let has_id = require(!cx.group.is_empty(), ErrorCode::INVALID_GROUP_ID);
@@ -108,7 +108,7 @@ impl Group {
     fn join(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         mut request: JoinGroupRequest,
     ) -> Result<(), ErrorCode> {
         let allowed = cx.config.int("group.min.session.timeout.ms")
@@ -183,7 +183,7 @@ impl Group {
     fn consumer_heartbeat(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<Outcome, ErrorCode> {
         consumer::validate(cx, from.version, request)?;
@@ -245,7 +245,7 @@ impl Group {
         }
     }
 
-    /// Takes over the regular expressions that a timer of the coordinator has resolved.
+    /// Adopts the regular expressions that a timer of the coordinator has resolved.
     pub(super) fn adopt_regexes(&mut self, cx: &mut Context) {
         if let Kind::Consumer(group) = &mut self.kind {
             group.regexes.due = None;

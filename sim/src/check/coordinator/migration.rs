@@ -1,6 +1,6 @@
 //! The model of online migration: upgrades, downgrades, and classic members of a consumer group.
 
-use trialog_core::group::Asked;
+use trialog_core::group::RequestContext;
 use trialog_core::wire::{ErrorCode, HeartbeatRequest, JoinGroupRequest, Str, SyncGroupRequest};
 
 use super::classic::{self, Classic, State};
@@ -98,7 +98,7 @@ impl Consumer {
     pub(super) fn classic_join(
         &mut self,
         cx: &mut Context,
-        from: &Asked,
+        from: &RequestContext,
         request: &JoinGroupRequest,
     ) -> Result<Option<Classic>, ErrorCode> {
         let inconsistent = ErrorCode::INCONSISTENT_GROUP_PROTOCOL;

@@ -1,10 +1,9 @@
 //! Checks every decision of the group coordinators against a reference model, at the moment it is made.
 //!
-//! The input is each coordinator's trace. From the requests, the metadata and the node's clocks, the model predicts every response, and
-//! the members, epochs and offsets of each group after each turn. So it notices harm that clients recover from, such as a needless
-//! eviction or rebalance. Deadlines are exact: a node must neither act before one nor sleep past it. The model shares only message
-//! types with the node, and carries its own state across failovers. It does not cover limits in bytes, or the
-//! transactional commits of group members.
+//! The input is each coordinator's trace. From the requests, the metadata and the node's clocks, the model predicts every response, and the
+//! members, epochs and offsets of each group after each operation. So it detects harm that clients recover from, such as a needless eviction or
+//! rebalance. Deadlines are exact: a node must neither act before one nor sleep past it. The model shares only message types with the node, and
+//! carries its own state across failovers. It does not cover limits in bytes, or the transactional commits of group members.
 
 mod assignment;
 mod classic;
@@ -26,15 +25,15 @@ use std::collections::BTreeMap;
 
 use trialog_core::config::Config;
 use trialog_core::coordinator::{Cause, TraceEvent, Waiter};
-use trialog_core::group::{Asked, Groups, Request};
+use trialog_core::group::{Groups, Request, RequestContext};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, PartitionIndex};
 use trialog_core::metadata::{Image, OFFSETS_TOPIC};
 use trialog_core::node::Node;
 use trialog_core::time::{Instant, Now};
 use trialog_core::wire::{ApiKey, ErrorCode, Str};
 
-use super::{About, Checker, Invariant};
-use crate::client::group_in;
+use super::{Checker, Invariant, Subject};
+use crate::client::group_number;
 use crate::net::MachineId;
 use context::{Context, Decision};
 pub use difference::{assigned_partitions, short_id};
@@ -71,8 +70,8 @@ struct NodeModel {
     image: Image,
     shards: BTreeMap<PartitionIndex, Shard>,
     open: BTreeMap<Waiter, OpenRequest>,
-    /// The request that the next turn must handle.
-    arrived: Option<(Asked, Request)>,
+    /// The request that the next coordinator operation must handle.
+    arrived: Option<(RequestContext, Request)>,
     /// The leaderships that ended in this step.
     resigned: Vec<(LogId, LeaderEpoch)>,
     /// The earliest deadline of all shards, with its group.
@@ -119,7 +118,7 @@ impl Coordinators {
             .shards
             .values_mut()
             .flat_map(|shard| shard.expired.drain(..));
-        for group in expired.filter_map(|name| group_in(&name)) {
+        for group in expired.filter_map(|name| group_number(&name)) {
             checker.group_expired(group);
         }
         if let Err(Failure {
@@ -131,15 +130,15 @@ impl Coordinators {
             for topic in model.image.topics.iter() {
                 message = message.replace(&topic.id.to_string(), &topic.name);
             }
-            let about = group
+            let affected = group
                 .as_deref()
-                .and_then(group_in)
-                .map_or(About::Node, |group| About::Group(group, None));
+                .and_then(group_number)
+                .map_or(Subject::Node, |group| Subject::Group(group, None));
             let subject = group.map_or("group coordinator".to_owned(), |name| {
                 format!("coordinator of {name:?}")
             });
             checker.violate_of(
-                about,
+                affected,
                 invariant,
                 format!("node {}, {subject}: {message}", step.machine + 1),
             );
@@ -358,7 +357,7 @@ impl NodeModel {
         step: &Step,
         history: &History,
         (partition, high_watermark): (PartitionIndex, Offset),
-        from: Asked,
+        from: RequestContext,
         request: Request,
     ) -> Result<(), Failure> {
         if let (Some(group), Some(topic)) =
@@ -432,7 +431,7 @@ impl NodeModel {
                 cx.group = request.group_id().cloned().unwrap_or_default();
                 shard.handle(&mut cx, from, request);
             }
-            // A read is checked when its response leaves.
+            // A read is checked when its response is sent.
             None if cause == Cause::Request => return Ok(()),
             None => shard.advance(&mut cx, history, cause),
         }

@@ -1,4 +1,4 @@
-//! What the model predicts of a response: everything that a client acts on, without error messages and the order of topics.
+//! The parts of a response that the model predicts: everything that a client acts on, without error messages and the order of topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -211,7 +211,7 @@ impl Outcome {
         match self {
             Outcome::Code(code) => *code == error,
             Outcome::PartitionCodes(codes) => {
-                let has = |wanted| codes.values().any(|code| *code == wanted);
+                let has = |expected| codes.values().any(|code| *code == expected);
                 codes.is_empty() || (has(error) && !has(ErrorCode::NONE))
             }
             _ => false,

@@ -32,7 +32,7 @@ impl Regexes {
         self.resolved.retain(|regex, _| used.contains(regex));
     }
 
-    /// Takes over what the coordinator resolved in this turn. Returns whether any expression has other topics now.
+    /// Adopts the expressions that the coordinator resolved in this operation. Returns whether the topics of any expression changed.
     pub(super) fn adopt(&mut self, cx: &mut Context) -> bool {
         let mut changed = false;
         for (regex, topics) in cx.resolved_regexes() {

@@ -1,4 +1,4 @@
-//! The requests that a coordinator has not responded to yet: when each response may leave, when it must, and when it may fail.
+//! The requests that a coordinator has not responded to yet: when each response may be sent, when it must be, and when it may fail.
 
 use trialog_core::group::Request;
 use trialog_core::ids::{Offset, PartitionIndex};
@@ -19,11 +19,11 @@ pub(super) struct OpenRequest {
 pub(super) enum Stage {
     /// A JoinGroup or SyncGroup that waits for other members.
     Undecided,
-    /// A read, whose response must leave at once.
+    /// A read, whose response must be sent at once.
     Ready(Outcome),
-    /// The node cannot serve the request, and must say so at once.
+    /// The node cannot serve the request, and must reject it at once.
     Rejected(ErrorCode),
-    /// The response must leave when the high watermark reaches `end`, or fail at `deadline`.
+    /// The response must be sent when the high watermark reaches `end`, or fail at `deadline`.
     Held {
         outcome: Outcome,
         end: Offset,
@@ -42,7 +42,7 @@ impl OpenRequest {
         };
     }
 
-    /// Checks the response that leaves. `high_watermark` is `None` if the node no longer has the partition.
+    /// Checks a response as it is sent. `high_watermark` is `None` if the node no longer has the partition.
     pub(super) fn check_response(
         &self,
         actual: Outcome,

@@ -1,9 +1,10 @@
-//! The model of one offsets partition on its leader: applies each turn to the groups, and compares the result with the coordinator's.
+//! The model of one offsets partition on its leader: applies each coordinator operation to the groups, and compares the result with the
+//! coordinator's.
 
 use std::collections::BTreeSet;
 
 use trialog_core::coordinator::Cause;
-use trialog_core::group::{Asked, Request, Response};
+use trialog_core::group::{Request, RequestContext, Response};
 use trialog_core::ids::{LeaderEpoch, LogId, Offset, ProducerId};
 use trialog_core::metadata::OFFSETS_TOPIC;
 use trialog_core::time::Instant;
@@ -28,15 +29,15 @@ pub(super) struct Shard {
     pub log: LogId,
     pub epoch: LeaderEpoch,
     pub phase: Phase,
-    /// The log end offset, which the high watermark must reach before a response leaves.
+    /// The log end offset, which the high watermark must reach before a response is sent.
     pub end: Offset,
-    /// Deleted topics whose offsets the next turn must remove.
+    /// Deleted topics whose offsets the next operation must remove.
     pub deleted_topics: BTreeSet<Str>,
     /// Groups that expired in this step.
     pub expired: Vec<Str>,
     groups: Groups,
     version: Version,
-    /// Groups that the last turn may have changed.
+    /// Groups that the last operation may have changed.
     touched: Vec<Str>,
     next_expiry: Instant,
 }
@@ -130,7 +131,7 @@ impl Shard {
                     .div_ceil(partitions)
     }
 
-    pub(super) fn handle(&mut self, cx: &mut Context, from: &Asked, request: &Request) {
+    pub(super) fn handle(&mut self, cx: &mut Context, from: &RequestContext, request: &Request) {
         cx.is_at_limit = self.is_at_limit(cx);
         self.touched = vec![cx.group.clone()];
         let group = self.groups.entry(cx.group.clone()).or_default();
@@ -139,7 +140,7 @@ impl Shard {
         }
     }
 
-    /// A turn that no request caused.
+    /// Applies an operation that no request caused.
     pub(super) fn advance(&mut self, cx: &mut Context, history: &mut History, cause: Cause) {
         let deleted = std::mem::take(&mut self.deleted_topics);
         let next_expiry = cx.after(cx.config.int("offsets.retention.check.interval.ms"));
@@ -204,7 +205,7 @@ impl Shard {
         }
     }
 
-    /// Compares the members and offsets of the groups after a turn. On an error, `cx.group` is the group that differs.
+    /// Compares the members and offsets of the groups after an operation. On an error, `cx.group` is the group that differs.
     pub(super) fn compare(&self, cx: &mut Context) -> Result<(), String> {
         let state = cx.decision.state;
         if let Some(unknown) = state
@@ -266,7 +267,7 @@ impl Shard {
                     filter.is_empty()
                         || filter
                             .iter()
-                            .any(|wanted| wanted.eq_ignore_ascii_case(value))
+                            .any(|requested| requested.eq_ignore_ascii_case(value))
                 };
                 let rows = committed.keys().filter_map(|name| {
                     let group = describe(name)?;

@@ -1,4 +1,4 @@
-//! The quorum of three nodes, in messages and logs made by hand.
+//! Tests of the quorum checker, with constructed messages and logs of three nodes.
 
 use trialog_core::io::Name;
 use trialog_core::quorum::records::{encode_control, encode_records};
@@ -14,30 +14,30 @@ use super::*;
 const CONN: ConnId = ConnId(1);
 const FETCH: i16 = 17;
 
-/// Three disks without a log, what is known, and who judges.
-struct Stage {
+/// Three initially empty disks, the quorum model and the checker.
+struct Fixture {
     disks: [Disk; 3],
     quorum: Quorum,
     checker: Checker,
 }
 
-/// A batch of one record: its epoch, and the leader that it names or the time that tells it from others.
+/// A batch of one record: its epoch, and the leader that it names or a timestamp that makes it unique.
 #[derive(Clone, Copy)]
 enum Entry {
     Leader(i32, i32),
     Record(i32, i64),
 }
 
-impl Stage {
-    fn new() -> Stage {
-        Stage {
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture {
             disks: [1, 1, 1].map(Disk::new),
             quorum: Quorum::default(),
             checker: Checker::new(),
         }
     }
 
-    /// The metadata log of a machine is now this.
+    /// Replaces the metadata log of a machine.
     fn writes(&mut self, machine: MachineId, entries: &[Entry]) {
         let mut log = Vec::new();
         for (offset, entry) in (0_i64..).zip(entries) {
@@ -64,9 +64,9 @@ impl Stage {
         self.disks[machine].install(0, Some(&dir), &file, &log);
     }
 
-    /// A node fetches from the one of `leader`, which answers with its epoch and high watermark.
+    /// A node fetches from `leader`, which responds with its epoch and high watermark.
     fn fetches(&mut self, node: i32, from: i64, leader: MachineId, epoch: i32, end: i64) {
-        let asked = FetchRequest {
+        let request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: node,
                 ..ReplicaState::default()
@@ -81,10 +81,11 @@ impl Stage {
             }],
             ..FetchRequest::default()
         };
-        let frame = request_frame(FETCH, 1, None, &asked).expect("a request");
+        let frame = request_frame(FETCH, 1, None, &request).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
-        self.quorum.request_comes(CONN, &frame, &mut self.checker);
-        let told = FetchResponse {
+        self.quorum
+            .request_received(CONN, &frame, &mut self.checker);
+        let response = FetchResponse {
             responses: vec![FetchableTopicResponse {
                 topic_id: Uuid::METADATA_TOPIC,
                 partitions: vec![PartitionData {
@@ -100,12 +101,12 @@ impl Stage {
             }],
             ..FetchResponse::default()
         };
-        let parts = response_frame(ApiKey::Fetch, FETCH, 1, &told).expect("an answer");
+        let parts = response_frame(ApiKey::Fetch, FETCH, 1, &response).expect("a response");
         self.quorum
-            .answer_leaves(leader, CONN, &parts, &mut self.checker);
+            .response_sent(leader, CONN, &parts, &mut self.checker);
     }
 
-    /// A leader tells another node that its epoch has begun.
+    /// A leader sends BeginQuorumEpoch to another node.
     fn begins(&mut self, leader_id: i32, leader_epoch: i32) {
         use begin_quorum_epoch_request::{PartitionData, TopicData};
         let body = BeginQuorumEpochRequest {
@@ -122,10 +123,10 @@ impl Stage {
         let frame = request_frame(1, 2, None, &body).expect("a request");
         let frame = frame.to_bytes().slice(LENGTH..);
         self.quorum
-            .request_comes(ConnId(2), &frame, &mut self.checker);
+            .request_received(ConnId(2), &frame, &mut self.checker);
     }
 
-    fn broken(&mut self) -> Option<Invariant> {
+    fn violated(&mut self) -> Option<Invariant> {
         let disks: Vec<&Disk> = self.disks.iter().collect();
         self.quorum
             .audit(&disks, &|having| having.len() >= 2, &mut self.checker);
@@ -138,61 +139,61 @@ impl Stage {
 use Entry::{Leader, Record};
 
 #[test]
-fn an_epoch_has_one_leader_whoever_names_it() {
-    let twice: [fn(&mut Stage, i32, i32); 3] = [
-        |stage, epoch, leader| stage.begins(leader, epoch),
-        |stage, epoch, leader| stage.fetches(3, 0, leader as usize - 1, epoch, 0),
-        |stage, epoch, leader| stage.writes(2, &[Leader(epoch, leader)]),
+fn an_epoch_has_one_leader_in_all_messages_and_logs() {
+    let twice: [fn(&mut Fixture, i32, i32); 3] = [
+        |fixture, epoch, leader| fixture.begins(leader, epoch),
+        |fixture, epoch, leader| fixture.fetches(3, 0, leader as usize - 1, epoch, 0),
+        |fixture, epoch, leader| fixture.writes(2, &[Leader(epoch, leader)]),
     ];
     for again in twice {
-        let mut stage = Stage::new();
-        stage.begins(1, 1);
-        again(&mut stage, 1, 1);
-        again(&mut stage, 2, 2);
-        assert_eq!(stage.broken(), None);
-        again(&mut stage, 1, 2);
-        assert_eq!(stage.broken(), Some(Invariant::LeaderEpoch));
+        let mut fixture = Fixture::new();
+        fixture.begins(1, 1);
+        again(&mut fixture, 1, 1);
+        again(&mut fixture, 2, 2);
+        assert_eq!(fixture.violated(), None);
+        again(&mut fixture, 1, 2);
+        assert_eq!(fixture.violated(), Some(Invariant::LeaderEpoch));
     }
 }
 
 #[test]
 fn committed_metadata_is_the_same_everywhere() {
-    let mut stage = Stage::new();
-    stage.writes(0, &[Leader(1, 1), Record(1, 10), Record(1, 20)]);
-    stage.writes(1, &[Leader(1, 1), Record(1, 10), Record(1, 20)]);
-    // A leader that had lost its epoch wrote this, and nobody has committed it.
-    stage.writes(2, &[Leader(1, 1), Record(1, 10), Record(1, 99)]);
-    stage.fetches(2, 3, 0, 1, 3);
-    stage.fetches(3, 2, 0, 1, 3);
-    assert_eq!(stage.broken(), None);
-    stage.writes(2, &[Leader(1, 1), Record(1, 11), Record(1, 20)]);
-    assert_eq!(stage.broken(), Some(Invariant::InconsistentOffset));
+    let mut fixture = Fixture::new();
+    fixture.writes(0, &[Leader(1, 1), Record(1, 10), Record(1, 20)]);
+    fixture.writes(1, &[Leader(1, 1), Record(1, 10), Record(1, 20)]);
+    // A deposed leader wrote this record, and it was never committed.
+    fixture.writes(2, &[Leader(1, 1), Record(1, 10), Record(1, 99)]);
+    fixture.fetches(2, 3, 0, 1, 3);
+    fixture.fetches(3, 2, 0, 1, 3);
+    assert_eq!(fixture.violated(), None);
+    fixture.writes(2, &[Leader(1, 1), Record(1, 11), Record(1, 20)]);
+    assert_eq!(fixture.violated(), Some(Invariant::InconsistentOffset));
 }
 
 #[test]
 fn committed_metadata_stays_as_it_was() {
-    let mut stage = Stage::new();
+    let mut fixture = Fixture::new();
     for machine in 0..3 {
-        stage.writes(machine, &[Leader(1, 1), Record(1, 10)]);
-        stage.fetches(2, 2, 0, 1, 2);
+        fixture.writes(machine, &[Leader(1, 1), Record(1, 10)]);
+        fixture.fetches(2, 2, 0, 1, 2);
     }
-    assert_eq!(stage.broken(), None);
-    // All of them forget it, and agree on something else.
+    assert_eq!(fixture.violated(), None);
+    // All nodes lose the record, and agree on another.
     for machine in 0..3 {
-        stage.writes(machine, &[Leader(1, 1), Leader(2, 2)]);
+        fixture.writes(machine, &[Leader(1, 1), Leader(2, 2)]);
     }
-    assert_eq!(stage.broken(), Some(Invariant::InconsistentOffset));
+    assert_eq!(fixture.violated(), Some(Invariant::InconsistentOffset));
 }
 
 #[test]
 fn a_majority_has_what_is_committed() {
-    let whole = [Leader(1, 1), Record(1, 10), Record(1, 20)];
-    let mut stage = Stage::new();
-    stage.writes(0, &whole);
-    stage.writes(1, &whole);
-    stage.writes(2, &whole[..1]);
-    stage.fetches(2, 3, 0, 1, 3);
-    assert_eq!(stage.broken(), None);
-    stage.writes(1, &whole[..2]);
-    assert_eq!(stage.broken(), Some(Invariant::Lost));
+    let log = [Leader(1, 1), Record(1, 10), Record(1, 20)];
+    let mut fixture = Fixture::new();
+    fixture.writes(0, &log);
+    fixture.writes(1, &log);
+    fixture.writes(2, &log[..1]);
+    fixture.fetches(2, 3, 0, 1, 3);
+    assert_eq!(fixture.violated(), None);
+    fixture.writes(1, &log[..2]);
+    assert_eq!(fixture.violated(), Some(Invariant::Lost));
 }

@@ -2,8 +2,8 @@
 
 use trialog_core::wire::ApiKey;
 
-use super::{Ask, Checker, FORWARDED, Sight, Waiting};
-use crate::check::{About, Invariant};
+use super::{Checker, FORWARDED, InFlight, NodeView, RequestKind};
+use crate::check::{Invariant, Subject};
 use crate::client::{MILLISECOND, SECOND};
 
 /// A request waits this long for a new log or a checkpoint, which a full disk holds up.
@@ -15,7 +15,7 @@ const PRODUCER_IDS_TIMEOUT: u64 = 2 * SECOND;
 /// A write is verified at most this often: again whenever a marker overtakes the verification.
 const VERIFICATIONS: u64 = 4;
 
-/// What a request may wait for. Times are in nanoseconds.
+/// The event that a request may wait for. Times are in nanoseconds.
 enum Wait {
     /// Anything, but only this long.
     Timeout(u64),
@@ -29,31 +29,37 @@ pub(super) fn nanos(ms: impl TryInto<u64>) -> u64 {
     ms.try_into().unwrap_or(0).saturating_mul(MILLISECOND)
 }
 
-fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
-    let commit = || nanos(sight.property("offsets.commit.timeout.ms"));
+fn wait_of(request: &InFlight, is_cluster: bool, node_view: &NodeView<'_>) -> Wait {
+    let commit = || nanos(node_view.property("offsets.commit.timeout.ms"));
     // The transaction coordinator first waits for the markers of the previous transaction.
     let decision =
-        || nanos(sight.property("add.partitions.to.txn.retry.backoff.max.ms")) + commit();
+        || nanos(node_view.property("add.partitions.to.txn.retry.backoff.max.ms")) + commit();
     let verification = || VERIFICATIONS * (decision() + SECOND);
-    match (&request.ask, request.api) {
-        (Ask::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
+    match (&request.kind, request.api) {
+        (RequestKind::Fetch(fetch), _) => Wait::Timeout(fetch.max_wait()),
         (_, ApiKey::JoinGroup | ApiKey::SyncGroup) => Wait::Rebalance,
-        (Ask::Topics(_) | Ask::DeleteRecords(_), _) if !is_cluster => Wait::Timeout(DISK_TIMEOUT),
+        (RequestKind::Topics(_) | RequestKind::DeleteRecords(_), _) if !is_cluster => {
+            Wait::Timeout(DISK_TIMEOUT)
+        }
         _ if !is_cluster => Wait::Timeout(0),
-        (Ask::Produce(produce), _) if produce.is_transactional => {
+        (RequestKind::Produce(produce), _) if produce.is_transactional => {
             Wait::Timeout(produce.timeout.max(DISK_TIMEOUT + verification()))
         }
-        (Ask::InitTransactions, _) | (_, ApiKey::EndTxn) => {
+        (RequestKind::InitTransactions, _) | (_, ApiKey::EndTxn) => {
             Wait::Timeout(PRODUCER_IDS_TIMEOUT + decision())
         }
         (_, ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn) => Wait::Timeout(decision()),
         (_, ApiKey::TxnOffsetCommit) => Wait::Timeout(verification() + commit()),
-        (Ask::Produce(produce), _) if produce.awaits_commit => Wait::Timeout(produce.timeout),
-        (Ask::Produce(produce), _) => Wait::Timeout(DISK_TIMEOUT.min(produce.timeout / 2)),
-        (Ask::DeleteRecords(deletion), _) => {
+        (RequestKind::Produce(produce), _) if produce.awaits_commit => {
+            Wait::Timeout(produce.timeout)
+        }
+        (RequestKind::Produce(produce), _) => Wait::Timeout(DISK_TIMEOUT.min(produce.timeout / 2)),
+        (RequestKind::DeleteRecords(deletion), _) => {
             Wait::Timeout(DISK_TIMEOUT.max(nanos(deletion.timeout_ms)))
         }
-        (_, ApiKey::WriteTxnMarkers) => Wait::Timeout(nanos(sight.property("request.timeout.ms"))),
+        (_, ApiKey::WriteTxnMarkers) => {
+            Wait::Timeout(nanos(node_view.property("request.timeout.ms")))
+        }
         (
             _,
             ApiKey::Heartbeat
@@ -90,48 +96,58 @@ fn wait_of(request: &Waiting, is_cluster: bool, sight: &Sight<'_>) -> Wait {
 impl Checker {
     /// The network has dropped a connection between two nodes without notifying them.
     pub fn connection_dropped_silently(&mut self) {
-        self.door.silent_drop = Some(self.now);
+        self.responses.silent_drop = Some(self.now);
     }
 
     /// Checks the deadlines of the requests that wait at one node.
-    pub fn audit_waiting(&mut self, sight: &Sight<'_>) {
+    pub fn audit_waiting(&mut self, node_view: &NodeView<'_>) {
         let firsts = self
-            .door
+            .responses
             .waiting
             .values()
             .filter_map(|waiting| waiting.front());
-        let firsts = firsts.filter(|request| request.machine == sight.machine);
+        let firsts = firsts.filter(|request| request.machine == node_view.machine);
         for request in firsts.cloned().collect::<Vec<_>>() {
-            self.check_deadline(&request, &self.after_throttling(request.conn, sight));
+            self.check_deadline(&request, &self.after_throttling(request.conn, node_view));
         }
     }
 
     /// Since when the node has been able to work on `request` and to respond to it.
-    pub(super) fn unblocked_since(&self, request: &Waiting, sight: &Sight<'_>) -> u64 {
-        let previous_response = self.door.free.get(&request.conn).copied().unwrap_or(0);
+    pub(super) fn unblocked_since(&self, request: &InFlight, node_view: &NodeView<'_>) -> u64 {
+        let previous_response = self
+            .responses
+            .last_response_at
+            .get(&request.conn)
+            .copied()
+            .unwrap_or(0);
         previous_response
             .max(request.arrived)
-            .max(sight.local_calm_since)
+            .max(node_view.local_fault_free_since)
     }
 
-    pub(super) fn check_deadline(&mut self, request: &Waiting, sight: &Sight<'_>) {
-        let since = self.unblocked_since(request, sight);
+    pub(super) fn check_deadline(&mut self, request: &InFlight, node_view: &NodeView<'_>) {
+        let since = self.unblocked_since(request, node_view);
         let after = |timeout: u64| {
             since
                 .saturating_add(timeout)
-                .saturating_add(sight.local_slack())
+                .saturating_add(node_view.local_slack())
         };
-        let deadline = match wait_of(request, self.spread.is_some(), sight) {
+        let deadline = match wait_of(request, self.spread.is_some(), node_view) {
             Wait::Rebalance => return,
             Wait::Timeout(timeout) => after(timeout),
             Wait::Controller(timeout) => {
-                let calm = since.max(sight.calm_since);
+                let fault_free_since = since.max(node_view.fault_free_since);
                 let reachable = self
-                    .door
+                    .responses
                     .silent_drop
-                    .map_or(calm, |dropped| calm.max(dropped) + FORWARD_ATTEMPT);
-                let committed = reachable.saturating_add(sight.patience);
-                match sight.node().is_some_and(|node| node.quorum().is_leading()) {
+                    .map_or(fault_free_since, |dropped| {
+                        fault_free_since.max(dropped) + FORWARD_ATTEMPT
+                    });
+                let committed = reachable.saturating_add(node_view.response_timeout);
+                match node_view
+                    .node()
+                    .is_some_and(|node| node.quorum().is_leading())
+                {
                     true => committed,
                     false => committed.min(after(timeout)),
                 }
@@ -146,7 +162,7 @@ impl Checker {
             let message = format!(
                 "{api} on {conn:?} had no response for {waited} ms; it was due within {allowed} ms"
             );
-            self.violate_of(About::Conn(conn), Invariant::Late, message);
+            self.violate_of(Subject::Conn(conn), Invariant::Late, message);
         }
     }
 }

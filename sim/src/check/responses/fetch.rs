@@ -1,4 +1,4 @@
-//! The rules about the answer to a fetch: its size, what it leaves out, and when it comes.
+//! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,25 +6,25 @@ use trialog_core::ids::NodeId;
 use trialog_core::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 
 use super::followers::Fetched;
-use super::{Checker, Log, Named, Sight, Waiting};
+use super::{Checker, InFlight, Log, NodeView, TopicRef};
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
 
 /// No batch of a run is larger.
 const BATCH_MAX: i64 = 64 << 10;
 
-/// What a client wants of a partition.
+/// The fetch offset and size limit of one partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Want {
+pub(super) struct PartitionParams {
     offset: i64,
     max_bytes: i32,
     /// The last request named it; otherwise only its session has it.
     is_named: bool,
 }
 
-/// A request.
+/// The fields of a Fetch request that the checks use.
 #[derive(Clone, Debug)]
-pub(super) struct Ask {
+pub(super) struct FetchParams {
     /// The node id and broker epoch of a follower.
     follower: Option<(i32, i64)>,
     /// `read_committed`: an open transaction may hold back committed records.
@@ -35,35 +35,35 @@ pub(super) struct Ask {
     max_wait: i32,
     min_bytes: i32,
     max_bytes: i32,
-    wanted: Vec<(Named, i32, Want)>,
-    forgotten: Vec<(Named, i32)>,
+    partitions: Vec<(TopicRef, i32, PartitionParams)>,
+    forgotten: Vec<(TopicRef, i32)>,
 }
 
-/// What an answer brought.
+/// The totals of one response.
 #[derive(Debug, Default)]
-struct Answered<'a> {
+struct Totals<'a> {
     bytes: i64,
-    /// What was asked for where something was brought.
+    /// The sum of the size limits of the partitions that returned records, or of their sizes where those are greater.
     reserved: i64,
-    /// Some partition was answered by an error, or by records that nobody knows to be asked for.
+    /// Some partition returned an error, or records that match no known request.
     failed: bool,
     records: Vec<&'a Parts>,
 }
 
-/// What the node remembers of each session, by its id.
-pub(super) type Sessions = BTreeMap<i32, BTreeMap<Log, Want>>;
+/// The partitions of each fetch session on one node, by session id.
+pub(super) type Sessions = BTreeMap<i32, BTreeMap<Log, PartitionParams>>;
 
-impl Ask {
-    pub(super) fn of(body: &FetchRequest) -> Ask {
-        let wanted = body.topics.iter().flat_map(|topic| {
+impl FetchParams {
+    pub(super) fn of(body: &FetchRequest) -> FetchParams {
+        let requested = body.topics.iter().flat_map(|topic| {
             let named = (topic.topic.clone(), topic.topic_id);
-            topic.partitions.iter().map(move |asked| {
-                let want = Want {
-                    offset: asked.fetch_offset,
-                    max_bytes: asked.partition_max_bytes,
+            topic.partitions.iter().map(move |fetch| {
+                let partition = PartitionParams {
+                    offset: fetch.fetch_offset,
+                    max_bytes: fetch.partition_max_bytes,
                     is_named: true,
                 };
-                (named.clone(), asked.partition, want)
+                (named.clone(), fetch.partition, partition)
             })
         });
         let forgotten = body.forgotten_topics_data.iter().flat_map(|topic| {
@@ -72,7 +72,7 @@ impl Ask {
             partitions.map(move |index| (named.clone(), *index))
         });
         let node = body.replica_id.max(body.replica_state.replica_id);
-        Ask {
+        FetchParams {
             follower: (node >= 0).then_some((node, body.replica_state.replica_epoch)),
             is_isolated: body.isolation_level == 1,
             rack: body.rack_id.clone(),
@@ -81,7 +81,7 @@ impl Ask {
             max_wait: body.max_wait_ms,
             min_bytes: body.min_bytes,
             max_bytes: body.max_bytes,
-            wanted: wanted.collect(),
+            partitions: requested.collect(),
             forgotten: forgotten.collect(),
         }
     }
@@ -91,22 +91,25 @@ impl Ask {
         u64::try_from(self.max_wait).unwrap_or(0) * MILLISECOND
     }
 
-    /// Everything that is asked for, with what the session has from before.
+    /// All requested partitions, including those that only the session has.
     fn all(
         &self,
         sessions: &mut Sessions,
-        log: impl Fn(&Named, i32) -> Option<Log>,
-    ) -> BTreeMap<Log, Want> {
+        log: impl Fn(&TopicRef, i32) -> Option<Log>,
+    ) -> BTreeMap<Log, PartitionParams> {
         let mut all = match self.epoch > 0 {
             true => sessions.remove(&self.session).unwrap_or_default(),
             false => BTreeMap::new(),
         };
-        for want in all.values_mut() {
-            want.is_named = false;
+        for partition in all.values_mut() {
+            partition.is_named = false;
         }
-        let wanted = self.wanted.iter();
-        all.extend(wanted.filter_map(|(named, index, want)| Some((log(named, *index)?, *want))));
-        // Who asks for a partition and forgets it in one request has forgotten it, as with Kafka.
+        let requested = self.partitions.iter();
+        all.extend(
+            requested
+                .filter_map(|(named, index, partition)| Some((log(named, *index)?, *partition))),
+        );
+        // As in Kafka, a partition that one request both lists and forgets is forgotten.
         for (named, index) in &self.forgotten {
             if let Some(log) = log(named, *index) {
                 all.remove(&log);
@@ -116,7 +119,7 @@ impl Ask {
     }
 }
 
-/// Bytes of the first batch, which is told whatever its size. KIP-74.
+/// The size of the first batch, which is returned even if it exceeds the limits. KIP-74.
 fn first_batch(records: &Parts) -> i64 {
     let first = batch::batches(&records.to_bytes()).next();
     first
@@ -125,148 +128,170 @@ fn first_batch(records: &Parts) -> i64 {
 }
 
 impl Checker {
-    pub(super) fn fetch_leaves(
+    pub(super) fn check_fetch(
         &mut self,
-        asked: &Waiting,
-        ask: &Ask,
-        answer: &FetchResponse,
-        sight: &Sight<'_>,
+        request: &InFlight,
+        params: &FetchParams,
+        response: &FetchResponse,
+        node_view: &NodeView<'_>,
     ) {
-        if answer.error_code != ErrorCode::NONE {
+        if response.error_code != ErrorCode::NONE {
             return;
         }
         let mut sessions = self
-            .door
+            .responses
             .sessions
-            .remove(&sight.machine)
+            .remove(&node_view.machine)
             .unwrap_or_default();
-        let log = |named: &Named, index| self.log(asked.arrived, named, index, sight);
-        let all = ask.all(&mut sessions, log);
-        let mut told_of = BTreeSet::new();
+        let log = |named: &TopicRef, index| self.log(request.arrived, named, index, node_view);
+        let all = params.all(&mut sessions, log);
+        let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
-        let mut answered = Answered::default();
-        for topic in &answer.responses {
+        let mut totals = Totals::default();
+        for topic in &response.responses {
             let named = (topic.topic.clone(), topic.topic_id);
-            for told in &topic.partitions {
-                let log = self.log(asked.arrived, &named, told.partition_index, sight);
-                let preferred = NodeId(told.preferred_read_replica);
+            for data in &topic.partitions {
+                let log = self.log(request.arrived, &named, data.partition_index, node_view);
+                let preferred = NodeId(data.preferred_read_replica);
                 if let Some(log) = log.filter(|_| preferred.0 >= 0) {
-                    self.check_redirect(asked, log, (&ask.rack, preferred), sight);
+                    self.check_redirect(request, log, (&params.rack, preferred), node_view);
                 }
-                let has_failed = told.error_code != ErrorCode::NONE
-                    || told.diverging_epoch.epoch >= 0
+                let has_failed = data.error_code != ErrorCode::NONE
+                    || data.diverging_epoch.epoch >= 0
                     || preferred.0 >= 0;
                 match log {
                     Some(log) if has_failed => {
                         rejected.insert(log);
                     }
                     Some(log) => {
-                        self.check_high_watermark(asked, log, told.high_watermark, sight);
-                        if ask.follower.is_none() {
-                            self.is_committed(
+                        self.check_high_watermark(request, log, data.high_watermark, node_view);
+                        if params.follower.is_none() {
+                            self.check_committed(
                                 "a high watermark",
                                 Some(log),
-                                told.high_watermark,
-                                sight,
+                                data.high_watermark,
+                                node_view,
                             );
-                            let known = self.door.logs.entry(log).or_default();
-                            known.stable.advance(self.now, told.last_stable_offset);
+                            let known = self.responses.logs.entry(log).or_default();
+                            known.stable.advance(self.now, data.last_stable_offset);
                         }
                     }
                     None => {}
                 }
-                let records = told.records.as_ref().filter(|records| !records.is_empty());
+                let records = data.records.as_ref().filter(|records| !records.is_empty());
                 let is_served = has_failed || records.is_some();
-                answered.failed |= told.error_code != ErrorCode::NONE;
+                totals.failed |= data.error_code != ErrorCode::NONE;
                 let served = log.filter(|_| is_served);
-                let asked_for = served.and_then(|log| Some((log, *all.get(&log)?)));
-                let Some((log, want)) = asked_for.filter(|(log, _)| told_of.insert(*log)) else {
-                    // Its topic was made anew meanwhile: what it was asked for is not known.
-                    answered.failed |= is_served;
+                let requested = served.and_then(|log| Some((log, *all.get(&log)?)));
+                let Some((log, partition)) = requested.filter(|(log, _)| served_logs.insert(*log))
+                else {
+                    // Its topic was recreated meanwhile, so the requested offset and limit are unknown.
+                    totals.failed |= is_served;
                     continue;
                 };
                 if let Some(records) = records {
-                    self.is_due(asked, ask, log, want, sight);
-                    self.check_no_redirect(asked, log, (&ask.rack, want.offset), sight);
-                    let (bytes, most) = (records.len() as i64, i64::from(want.max_bytes));
-                    if bytes > most && bytes > first_batch(records) {
-                        self.is_too_much("one partition", bytes, most);
+                    self.check_wakeup(request, params, log, partition, node_view);
+                    self.check_no_redirect(
+                        request,
+                        log,
+                        (&params.rack, partition.offset),
+                        node_view,
+                    );
+                    let (bytes, max_bytes) = (records.len() as i64, i64::from(partition.max_bytes));
+                    if bytes > max_bytes && bytes > first_batch(records) {
+                        self.report_oversized("one partition", bytes, max_bytes);
                     }
-                    answered.bytes += bytes;
-                    answered.reserved += bytes.max(most);
-                    answered.records.push(records);
+                    totals.bytes += bytes;
+                    totals.reserved += bytes.max(max_bytes);
+                    totals.records.push(records);
                 }
             }
         }
-        let most = i64::from(ask.max_bytes).min(sight.fetch_max_bytes);
-        if answered.bytes > most {
-            let first = answered.records.iter().map(|records| first_batch(records));
-            if answered.bytes - first.max().unwrap_or(0) > most {
-                self.is_too_much("a fetch", answered.bytes, most);
+        let max_bytes = i64::from(params.max_bytes).min(node_view.fetch_max_bytes);
+        if totals.bytes > max_bytes {
+            let first = totals.records.iter().map(|records| first_batch(records));
+            if totals.bytes - first.max().unwrap_or(0) > max_bytes {
+                self.report_oversized("a fetch", totals.bytes, max_bytes);
             }
         }
-        // Who reads from disk reserves what was asked for, and may bring less, or nothing if that fails.
-        let has_quota = ask.follower.is_none() && self.door.quotas.may_limit(asked);
-        let is_throttled = has_quota && answer.throttle_time_ms > 0 && answer.responses.is_empty();
-        answered.failed |= is_throttled;
-        let room = match answered.failed || has_quota {
+        // A disk read reserves the partition's size limit, and may return less, or nothing if it fails.
+        let has_quota = params.follower.is_none() && self.responses.quotas.may_limit(request);
+        let is_throttled =
+            has_quota && response.throttle_time_ms > 0 && response.responses.is_empty();
+        totals.failed |= is_throttled;
+        let bytes_left = match totals.failed || has_quota {
             true => 0,
-            false => most - answered.reserved,
+            false => max_bytes - totals.reserved,
         };
-        let has_room = |want: &Want| {
-            (answered.bytes == 0 && !answered.failed)
-                || room.min(i64::from(want.max_bytes)) >= BATCH_MAX
+        let fits = |partition: &PartitionParams| {
+            (totals.bytes == 0 && !totals.failed)
+                || bytes_left.min(i64::from(partition.max_bytes)) >= BATCH_MAX
         };
-        for (log, want) in &all {
-            let is_there = || sight.image.topics.by_id(log.topic).is_some();
-            if has_room(want) && !told_of.contains(log) && is_there() {
-                self.is_due(asked, ask, *log, *want, sight);
-                self.is_left_out(asked, ask, *log, *want, sight);
+        for (log, partition) in &all {
+            let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
+            if fits(partition) && !served_logs.contains(log) && topic_exists() {
+                self.check_wakeup(request, params, *log, *partition, node_view);
+                self.check_omission(request, params, *log, *partition, node_view);
             }
-            if ask.follower.is_some() {
-                let waits = has_room(want) && !want.is_named && !told_of.contains(log);
-                self.check_throttle_resumes(asked, *log, waits.then_some(want.offset), sight);
+            if params.follower.is_some() {
+                let waits = fits(partition) && !partition.is_named && !served_logs.contains(log);
+                self.check_throttle_resumes(
+                    request,
+                    *log,
+                    waits.then_some(partition.offset),
+                    node_view,
+                );
             }
-            if let Some((node, broker_epoch)) = ask.follower.filter(|_| !rejected.contains(log)) {
+            if let Some((node, broker_epoch)) = params.follower.filter(|_| !rejected.contains(log))
+            {
                 let fetched = Fetched {
                     node,
                     broker_epoch,
-                    offset: want.offset,
-                    is_named: want.is_named,
+                    offset: partition.offset,
+                    is_named: partition.is_named,
                 };
-                if ask.epoch > 0 && answered.bytes == 0 && sight.selects_by_rack() {
-                    self.check_high_watermark_is_prompt(asked, *log, node, sight);
+                if params.epoch > 0 && totals.bytes == 0 && node_view.selects_by_rack() {
+                    self.check_high_watermark_is_prompt(request, *log, node, node_view);
                 }
-                self.follower_fetched(asked, *log, fetched, sight);
+                self.follower_fetched(request, *log, fetched, node_view);
             }
         }
-        if answer.session_id != 0 {
-            sessions.insert(answer.session_id, all);
+        if response.session_id != 0 {
+            sessions.insert(response.session_id, all);
         }
-        self.door.sessions.insert(sight.machine, sessions);
+        self.responses.sessions.insert(node_view.machine, sessions);
     }
 
-    fn is_too_much(&mut self, what: &str, bytes: i64, most: i64) {
+    fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64) {
         self.violate(
             Invariant::Oversized,
-            format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {most}"),
+            format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {max_bytes}"),
         );
     }
 
-    /// A fetch that one record satisfies is answered as soon as there is one.
-    fn is_due(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
+    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available.
+    fn check_wakeup(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+    ) {
         let Some(since) = self
-            .readable_since(asked, ask, log, want, sight)
-            .filter(|_| ask.min_bytes <= 1)
+            .readable_since(request, params, log, partition, node_view)
+            .filter(|_| params.min_bytes <= 1)
         else {
             return;
         };
-        // What was there before may have to come from the disk.
-        let waited = self.now.saturating_sub(since.max(sight.local_calm_since));
-        if since > asked.arrived && waited > sight.local_prompt() {
-            let (name, from) = (sight.name(log), want.offset);
+        // Records that were available before the request may have to be read from disk.
+        let waited = self
+            .now
+            .saturating_sub(since.max(node_view.local_fault_free_since));
+        if since > request.arrived && waited > node_view.local_latency_max() {
+            let (name, from) = (node_view.name(log), partition.offset);
             self.violate_of(
-                self.about_dir(&name, Some(from)),
+                self.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!(
                     "a fetch of {name} from {from} waited another {} ms after a record became available",
@@ -276,46 +301,53 @@ impl Checker {
         }
     }
 
-    /// Nothing was told of a partition, and there was room.
-    fn is_left_out(&mut self, asked: &Waiting, ask: &Ask, log: Log, want: Want, sight: &Sight<'_>) {
-        let since = self.readable_since(asked, ask, log, want, sight);
-        if since.is_some_and(|since| since < asked.arrived) {
-            let (name, from) = (sight.name(log), want.offset);
+    /// Checks a partition for which the response has no records, although they would have fit.
+    fn check_omission(
+        &mut self,
+        request: &InFlight,
+        params: &FetchParams,
+        log: Log,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
+    ) {
+        let since = self.readable_since(request, params, log, partition, node_view);
+        if since.is_some_and(|since| since < request.arrived) {
+            let (name, from) = (node_view.name(log), partition.offset);
             self.violate_of(
-                self.about_dir(&name, Some(from)),
+                self.subject_of_dir(&name, Some(from)),
                 Invariant::Late,
                 format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
             );
         }
     }
 
-    /// Since when a record is known to be there that was asked for.
+    /// Since when a record at the fetch offset is known to be readable.
     fn readable_since(
         &self,
-        request: &Waiting,
-        ask: &Ask,
+        request: &InFlight,
+        params: &FetchParams,
         log: Log,
-        want: Want,
-        sight: &Sight<'_>,
+        partition: PartitionParams,
+        node_view: &NodeView<'_>,
     ) -> Option<u64> {
-        if let Some(term) = self.term(request, log, sight) {
-            return match ask.follower {
-                Some(_) if self.may_be_held(request, log, want.offset, sight) => None,
-                Some(_) => term.written.passed(want.offset),
-                None if ask.is_isolated => term.stable.passed(want.offset),
-                None => term.committed.passed(want.offset),
+        if let Some(term) = self.term(request, log, node_view) {
+            return match params.follower {
+                Some(_) if self.may_be_held(request, log, partition.offset, node_view) => None,
+                Some(_) => term.written.passed(partition.offset),
+                None if params.is_isolated => term.stable.passed(partition.offset),
+                None => term.committed.passed(partition.offset),
             };
         }
         // A new leader starts from the high watermark that it had as a follower (Kafka's `Partition.makeLeader`).
-        if self.door.replicated.contains(&log.topic) {
+        if self.responses.replicated.contains(&log.topic) {
             return None;
         }
-        let known = self.door.logs.get(&log)?;
-        let committed = known.ends.passed(want.offset)?;
-        let topic = sight.image.topics.by_id(log.topic);
+        let known = self.responses.logs.get(&log)?;
+        let committed = known.ends.passed(partition.offset)?;
+        let topic = node_view.image.topics.by_id(log.topic);
         let has_transactions = topic.is_some_and(|topic| topic.name.starts_with("pipeline-"));
-        match ask.is_isolated && has_transactions {
-            true => Some(committed.max(known.stable.passed(want.offset)?)),
+        match params.is_isolated && has_transactions {
+            true => Some(committed.max(known.stable.passed(partition.offset)?)),
             false => Some(committed),
         }
     }

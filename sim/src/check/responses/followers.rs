@@ -1,7 +1,7 @@
 //! A model of how far a leader's high watermark may and must move, built from the fetches of its followers.
 //!
-//! It follows Kafka's `Partition.maybeIncrementLeaderHW`: the high watermark waits for the maximal ISR and for eligible followers that are caught up,
-//! and for nobody else. The model learns of a fetch when the leader responds to it without an error.
+//! It follows Kafka's `Partition.maybeIncrementLeaderHW`: the high watermark waits only for the maximal ISR and for eligible followers that are
+//! caught up. The model learns of a fetch when the leader responds to it without an error.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use trialog_core::ids::{ConnId, NodeId, Uuid};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
-use super::{Checker, Log, Sight, Waiting};
+use super::{Checker, InFlight, Log, NodeView};
 use crate::check::Invariant;
 use crate::client::{MILLISECOND, SECOND};
 use crate::net::MachineId;
@@ -60,7 +60,7 @@ struct Fetcher {
 /// The broker epoch of an eligible broker, and since when an image has shown it as eligible.
 type Eligible = BTreeMap<i32, (i64, u64)>;
 
-/// What each broker knows about the others.
+/// Each broker's view of the other brokers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peers {
     fetchers: BTreeMap<(MachineId, i32), Fetcher>,
@@ -76,7 +76,7 @@ impl Peers {
         arrived: u64,
     ) {
         let last = self.fetchers.get(&(machine, from));
-        // A gap tells the model that it may have missed a fetch on the previous connection.
+        // A gap in the serials means that the model may have missed a fetch on the previous connection.
         let serial = last.map_or(0, |last| last.serial + 1 + u64::from(last.conn != conn));
         self.fetchers.insert(
             (machine, from),
@@ -115,8 +115,8 @@ impl Peers {
 }
 
 /// `replica.lag.time.max.ms` in nanoseconds.
-fn lag_max(sight: &Sight<'_>) -> u64 {
-    sight
+fn lag_max(node_view: &NodeView<'_>) -> u64 {
+    node_view
         .property("replica.lag.time.max.ms")
         .unsigned_abs()
         .saturating_mul(MILLISECOND)
@@ -126,17 +126,19 @@ impl Checker {
     /// The leader of `log` has accepted a follower's fetch.
     pub(super) fn follower_fetched(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         fetch: Fetched,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        let peers = &self.door.peers;
-        let fetcher = peers.fetchers.get(&(sight.machine, fetch.node));
+        let peers = &self.responses.peers;
+        let fetcher = peers.fetchers.get(&(node_view.machine, fetch.node));
         let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
-        let (Some(fetcher), Some(term), Some(leader)) =
-            (fetcher, self.term(request, log, sight), sight.replica(log))
-        else {
+        let (Some(fetcher), Some(term), Some(leader)) = (
+            fetcher,
+            self.term(request, log, node_view),
+            node_view.replica(log),
+        ) else {
             return;
         };
         let assignment = leader.assignment();
@@ -161,18 +163,21 @@ impl Checker {
         };
         if let Some(last) = last
             && !assignment.isr.contains(&NodeId(fetch.node))
-            && peers.was_eligible(sight.machine, fetch, request.arrived)
-            && let Some(state) = sight.image.topics.partition(log.topic, log.index)
+            && peers.was_eligible(node_view.machine, fetch, request.arrived)
+            && let Some(state) = node_view.image.topics.partition(log.topic, log.index)
             && state.partition_epoch == assignment.partition_epoch
             && state.directory(NodeId(fetch.node)) != Some(Uuid::LOST)
         {
-            let awaited_until = match peers.was_eligible(sight.machine, fetch, last.responded_at) {
-                true => last.awaited_until,
-                false => 0,
-            };
+            let awaited_until =
+                match peers.was_eligible(node_view.machine, fetch, last.responded_at) {
+                    true => last.awaited_until,
+                    false => 0,
+                };
             follower.awaited_until = match fetch.is_named && fetch.offset >= last.leader_end {
                 // Clocks drift by less than a thousandth.
-                true => last.named_at.saturating_add(lag_max(sight) / 1000 * 999),
+                true => last
+                    .named_at
+                    .saturating_add(lag_max(node_view) / 1000 * 999),
                 false => awaited_until,
             };
             let limit = last.high_watermark.max(last.offset).max(fetch.offset);
@@ -181,68 +186,72 @@ impl Checker {
                     "the high watermark moved to {} without waiting for node {}, which is caught up at {} and eligible to join the ISR",
                     follower.high_watermark, fetch.node, fetch.offset
                 );
-                self.violate_at(log, limit, Invariant::Progress, &message, sight);
+                self.violate_at(log, limit, Invariant::Progress, &message, node_view);
             }
         }
-        if let Some(term) = self.door.terms.get_mut(&(sight.machine, log)) {
+        if let Some(term) = self.responses.terms.get_mut(&(node_view.machine, log)) {
             term.followers.insert(fetch.node, follower);
         }
-        self.check_commit_is_not_overdue(request, log, sight);
+        self.check_commit_is_not_overdue(request, log, node_view);
     }
 
     /// A follower that serves consumers gets a response as soon as the high watermark passes the one in its previous response.
     pub(super) fn check_high_watermark_is_prompt(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         node: i32,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        let fetcher = self.door.peers.fetchers.get(&(sight.machine, node));
+        let fetcher = self
+            .responses
+            .peers
+            .fetchers
+            .get(&(node_view.machine, node));
         let fetcher = fetcher.filter(|fetcher| fetcher.conn == request.conn);
-        if let Some((fetcher, term)) = fetcher.zip(self.term(request, log, sight))
+        if let Some((fetcher, term)) = fetcher.zip(self.term(request, log, node_view))
             && let Some(last) = term.followers.get(&node)
             && last.serial + 1 == fetcher.serial
             && let Some(moved) = term.committed.passed(last.high_watermark)
-            && let since = moved.max(self.unblocked_since(request, sight))
-            && self.now.saturating_sub(since) > sight.local_prompt()
+            && let since = moved.max(self.unblocked_since(request, node_view))
+            && self.now.saturating_sub(since) > node_view.local_latency_max()
         {
             let (from, waited) = (last.high_watermark, (self.now - since) / MILLISECOND);
             let message = format!(
                 "node {node} serves consumers, but learned only after {waited} ms that the high watermark has passed {from}"
             );
-            self.violate_at(log, from, Invariant::Late, &message, sight);
+            self.violate_at(log, from, Invariant::Late, &message, node_view);
         }
     }
 
     /// Checks that the leader has committed what all replicas that count have synced.
     pub(super) fn check_commit_is_not_overdue(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        if let Some(leader) = sight.replica(log)
+        if let Some(leader) = node_view.replica(log)
             && leader.high_watermark() < leader.written()
-            && let Some(due) = self.committable(request, log, leader, sight)
+            && let Some(due) = self.committable(request, log, leader, node_view)
             && leader.high_watermark().0 < due
         {
             let end = leader.high_watermark().0;
             let message = format!(
                 "the high watermark stays at {end}, although every replica that counts has synced up to {due}"
             );
-            self.violate_at(log, end, Invariant::Late, &message, sight);
+            self.violate_at(log, end, Invariant::Late, &message, node_view);
         }
     }
 
     fn committable(
         &self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         leader: &Partition,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) -> Option<i64> {
-        let term = self.term(request, log, sight)?;
+        let term = self.term(request, log, node_view)?;
         let (assignment, proposed) = (leader.assignment(), leader.proposed().unwrap_or_default());
         if !leader.is_open() || !leader.has_enough_replicas() {
             return None;
@@ -253,7 +262,11 @@ impl Checker {
             .iter()
             .filter(|node| **node != assignment.leader)
         {
-            let fetcher = self.door.peers.fetchers.get(&(sight.machine, node.0));
+            let fetcher = self
+                .responses
+                .peers
+                .fetchers
+                .get(&(node_view.machine, node.0));
             let is_member =
                 assignment.isr.contains(node) || proposed.iter().any(|(id, _)| id == node);
             let known = term.followers.get(&node.0);
@@ -263,10 +276,10 @@ impl Checker {
                 let since = fetcher
                     .map_or(0, |fetcher| fetcher.arrived)
                     .max(lacks_since)
-                    .max(sight.local_calm_since);
+                    .max(node_view.local_fault_free_since);
                 // The leader reviews its followers twice a second.
                 if self.now.saturating_sub(since)
-                    > lag_max(sight).saturating_add(SECOND + sight.local_prompt())
+                    > lag_max(node_view).saturating_add(SECOND + node_view.local_latency_max())
                 {
                     continue;
                 }

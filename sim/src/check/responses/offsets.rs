@@ -5,7 +5,7 @@ use trialog_core::wire::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use super::{Checker, Log, Sight, Waiting};
+use super::{Checker, InFlight, Log, NodeView};
 use crate::check::{Invariant, medium};
 use crate::machine::machine_of;
 
@@ -18,10 +18,10 @@ const CONSUMER: i32 = -1;
 impl Checker {
     pub(super) fn check_list_offsets(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         body: &ListOffsetsRequest,
         response: &ListOffsetsResponse,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         for topic in response
             .topics
@@ -37,26 +37,26 @@ impl Checker {
                 let topics = body
                     .topics
                     .iter()
-                    .filter(|wanted| wanted.name == topic.name);
-                let wanted = topics
+                    .filter(|requested| requested.name == topic.name);
+                let requested = topics
                     .flat_map(|topic| &topic.partitions)
-                    .find(|wanted| wanted.partition_index == result.partition_index);
-                let log = self.log(request.arrived, &named, result.partition_index, sight);
-                let (Some(wanted), Some(log)) = (wanted, log) else {
+                    .find(|requested| requested.partition_index == result.partition_index);
+                let log = self.log(request.arrived, &named, result.partition_index, node_view);
+                let (Some(requested), Some(log)) = (requested, log) else {
                     continue;
                 };
                 let is_record =
-                    matches!(wanted.timestamp, MAX_TIMESTAMP | 0..) && result.offset >= 0;
-                self.is_committed(
+                    matches!(requested.timestamp, MAX_TIMESTAMP | 0..) && result.offset >= 0;
+                self.check_committed(
                     "a lookup",
                     Some(log),
                     result.offset + i64::from(is_record),
-                    sight,
+                    node_view,
                 );
                 // `read_committed` stops at an open transaction.
-                if wanted.timestamp == LATEST && body.isolation_level == 0 {
-                    self.check_high_watermark(request, log, result.offset, sight);
-                    self.check_end_is_fresh(request, log, result.offset, sight);
+                if requested.timestamp == LATEST && body.isolation_level == 0 {
+                    self.check_high_watermark(request, log, result.offset, node_view);
+                    self.check_end_is_fresh(request, log, result.offset, node_view);
                 }
             }
         }
@@ -64,10 +64,10 @@ impl Checker {
 
     pub(super) fn check_delete_records(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         body: &DeleteRecordsRequest,
         response: &DeleteRecordsResponse,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         for topic in &response.topics {
             let named = (topic.name.clone(), Uuid::ZERO);
@@ -75,24 +75,28 @@ impl Checker {
                 let topics = body
                     .topics
                     .iter()
-                    .filter(|wanted| wanted.name == topic.name);
-                let wanted = topics
+                    .filter(|requested| requested.name == topic.name);
+                let requested = topics
                     .flat_map(|topic| &topic.partitions)
-                    .rfind(|wanted| wanted.partition_index == result.partition_index);
-                let Some(log) = self.log(request.arrived, &named, result.partition_index, sight)
+                    .rfind(|requested| requested.partition_index == result.partition_index);
+                let Some(log) =
+                    self.log(request.arrived, &named, result.partition_index, node_view)
                 else {
                     continue;
                 };
-                match (result.error_code, wanted.map(|wanted| wanted.offset)) {
+                match (
+                    result.error_code,
+                    requested.map(|requested| requested.offset),
+                ) {
                     (ErrorCode::NONE, offset) => {
-                        self.check_start_is_durable(log, result.low_watermark, sight);
-                        self.check_followers_deleted(request, log, result.low_watermark, sight);
+                        self.check_start_is_durable(log, result.low_watermark, node_view);
+                        self.check_followers_deleted(request, log, result.low_watermark, node_view);
                         if offset == Some(LATEST) {
-                            self.check_end_is_fresh(request, log, result.low_watermark, sight);
+                            self.check_end_is_fresh(request, log, result.low_watermark, node_view);
                         }
                     }
                     (ErrorCode::OFFSET_OUT_OF_RANGE, Some(offset @ 0..)) => {
-                        self.check_end_is_fresh(request, log, offset - 1, sight);
+                        self.check_end_is_fresh(request, log, offset - 1, node_view);
                     }
                     _ => {}
                 }
@@ -102,79 +106,85 @@ impl Checker {
 
     /// A response implies that the log ends at `end` or earlier. Kafka's sole replica commits in `Partition.appendRecordsToLeader`, before it
     /// acknowledges a write.
-    fn check_end_is_fresh(&mut self, request: &Waiting, log: Log, end: i64, sight: &Sight<'_>) {
-        let acknowledged = self.door.acks.sole_end(request, log, sight);
+    fn check_end_is_fresh(
+        &mut self,
+        request: &InFlight,
+        log: Log,
+        end: i64,
+        node_view: &NodeView<'_>,
+    ) {
+        let acknowledged = self.responses.acks.sole_end(request, log, node_view);
         if end < acknowledged {
             let api = request.api.name();
             let message = format!(
                 "{api} used a stale end offset of at most {end}: the sole replica had acknowledged offsets below {acknowledged}"
             );
-            self.violate_at(log, end, Invariant::Late, &message, sight);
+            self.violate_at(log, end, Invariant::Late, &message, node_view);
         }
     }
 
-    fn check_start_is_durable(&mut self, log: Log, start: i64, sight: &Sight<'_>) {
-        let Some((root, dir)) = sight.place(log) else {
+    fn check_start_is_durable(&mut self, log: Log, start: i64, node_view: &NodeView<'_>) {
+        let Some((root, dir)) = node_view.location(log) else {
             return;
         };
-        let durable = medium::start(sight.disk, (root, &dir));
-        if durable < start && !self.is_worn(&dir) {
+        let durable = medium::start(node_view.disk, (root, &dir));
+        if durable < start && !self.is_dir_corrupt(&dir) {
             let message = format!(
                 "DeleteRecords confirmed the log start offset {start}, but it is {durable} on disk"
             );
-            self.violate_at(log, start - 1, Invariant::Unsynced, &message, sight);
+            self.violate_at(log, start - 1, Invariant::Unsynced, &message, node_view);
         }
     }
 
     /// Kafka's `Partition.lowWatermarkIfLeader` waits for every replica that is not fenced, in the ISR or not.
     fn check_followers_deleted(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         start: i64,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         let mut confirmed = Vec::new();
         let (Some(leader), Some(state)) = (
-            sight.replica(log),
-            sight.image.topics.partition(log.topic, log.index),
+            node_view.replica(log),
+            node_view.image.topics.partition(log.topic, log.index),
         ) else {
             return;
         };
         for &NodeId(node) in &leader.assignment().replicas {
-            let is_live = sight
+            let is_live = node_view
                 .image
                 .brokers
                 .get(&node)
                 .is_some_and(|broker| !broker.fenced)
                 && state.directory(NodeId(node)) != Some(Uuid::LOST);
             let Some(machine) =
-                machine_of(node).filter(|machine| is_live || *machine == sight.machine)
+                machine_of(node).filter(|machine| is_live || *machine == node_view.machine)
             else {
                 continue;
             };
             confirmed.push(node);
             let reported = self
-                .door
+                .responses
                 .follower_starts
                 .get(&(log, node))
                 .copied()
                 .unwrap_or(0);
-            if machine != sight.machine
+            if machine != node_view.machine
                 && reported < start
-                && self.term(request, log, sight).is_some()
+                && self.term(request, log, node_view).is_some()
             {
                 let message = format!(
                     "DeleteRecords confirmed the log start offset {start}, but the live replica on node {node} starts at {reported}"
                 );
-                self.violate_at(log, start - 1, Invariant::Undeleted, &message, sight);
+                self.violate_at(log, start - 1, Invariant::Undeleted, &message, node_view);
             }
         }
-        let node = i32::try_from(sight.machine + 1).ok();
+        let node = i32::try_from(node_view.machine + 1).ok();
         if let Some(tp) = self
             .leaders
             .partition(log.topic, log.index)
-            .filter(|tp| self.is_copied(*tp) && self.leads(*tp, node))
+            .filter(|tp| self.is_replicated(*tp) && self.leads(*tp, node))
         {
             self.deletion_confirmed(tp, start, &confirmed, &state.elr);
         }

@@ -8,8 +8,8 @@ use trialog_core::wire::{ErrorCode, ProduceRequest, ProduceResponse};
 
 use super::deadlines::nanos;
 use super::timeline::Timeline;
-use super::{Checker, Log, Named, Sight, Waiting};
-use crate::check::{Invariant, Polled, RecordId, Tp};
+use super::{Checker, InFlight, Log, NodeView, TopicRef};
+use crate::check::{Invariant, Polled, RecordId, TopicPartition};
 use crate::client::{MILLISECOND, records};
 use crate::net::MachineId;
 
@@ -22,16 +22,16 @@ pub(super) struct Produce {
     pub(super) is_transactional: bool,
     /// In nanoseconds.
     pub(super) timeout: u64,
-    batches: BTreeMap<(Named, i32), Bytes>,
+    batches: BTreeMap<(TopicRef, i32), Bytes>,
 }
 
-/// What leaders have acknowledged with `acks=1`.
+/// The writes that leaders have acknowledged with `acks=1`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaderAcks {
     /// The acknowledged end offset of each sole replica, by partition epoch.
     sole: BTreeMap<(MachineId, Log, i32), Timeline>,
     /// The records of replicated topics, by leader epoch and offset.
-    records: BTreeMap<(Tp, i32, i64), RecordId>,
+    records: BTreeMap<(TopicPartition, i32, i64), RecordId>,
 }
 
 impl Produce {
@@ -56,10 +56,10 @@ impl LeaderAcks {
     }
 
     /// The end offset that the responding broker had acknowledged as the sole replica of `log` when `request` arrived.
-    pub(super) fn sole_end(&self, request: &Waiting, log: Log, sight: &Sight<'_>) -> i64 {
-        let acks = sight.replica(log).and_then(|replica| {
+    pub(super) fn sole_end(&self, request: &InFlight, log: Log, node_view: &NodeView<'_>) -> i64 {
+        let acks = node_view.replica(log).and_then(|replica| {
             self.sole
-                .get(&(sight.machine, log, replica.assignment().partition_epoch))
+                .get(&(node_view.machine, log, replica.assignment().partition_epoch))
         });
         acks.map_or(0, |acks| acks.before(request.arrived))
     }
@@ -68,18 +68,18 @@ impl LeaderAcks {
 impl Checker {
     pub(super) fn check_produce(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         produce: &Produce,
         response: &ProduceResponse,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         // When all batches were written or committed, if that is known.
-        let mut ready = Some(self.unblocked_since(request, sight));
+        let mut ready = Some(self.unblocked_since(request, node_view));
         let mut last = None;
         for topic in &response.responses {
             let named = (topic.name.clone(), topic.topic_id);
             for result in &topic.partition_responses {
-                let log = self.log(request.arrived, &named, result.index, sight);
+                let log = self.log(request.arrived, &named, result.index, node_view);
                 let batch = produce.batches.get(&(named.clone(), result.index));
                 let header = batch.and_then(|batch| BatchHeader::decode(batch).ok());
                 let (Some(log), Some(batch), Some(header)) = (log, batch, header) else {
@@ -90,7 +90,7 @@ impl Checker {
                     result.base_offset,
                     result.base_offset + i64::from(header.count),
                 );
-                let term = self.term(request, log, sight).filter(|_| base >= 0);
+                let term = self.term(request, log, node_view).filter(|_| base >= 0);
                 let reached = term.and_then(|term| match produce.awaits_commit {
                     true => term.committed.passed(end - 1),
                     false => term.written.passed(end - 1),
@@ -102,10 +102,10 @@ impl Checker {
                 match result.error_code {
                     ErrorCode::NONE if base < 0 => {}
                     ErrorCode::NONE if produce.awaits_commit => {
-                        self.is_committed("an acknowledgement", Some(log), end, sight)
+                        self.check_committed("an acknowledgement", Some(log), end, node_view)
                     }
                     ErrorCode::NONE => {
-                        self.leader_acknowledged(request, log, batch, (base, end), sight)
+                        self.leader_acknowledged(request, log, batch, (base, end), node_view)
                     }
                     // Clocks drift by less than a thousandth.
                     ErrorCode::REQUEST_TIMED_OUT
@@ -116,48 +116,48 @@ impl Checker {
                             base,
                             Invariant::Protocol,
                             "a Produce timed out before its timeout",
-                            sight,
+                            node_view,
                         );
                     }
-                    _ => self.record_log_start(log, sight),
+                    _ => self.record_log_start(log, node_view),
                 }
-                self.check_commit_is_not_overdue(request, log, sight);
+                self.check_commit_is_not_overdue(request, log, node_view);
             }
         }
         if let Some((ready, (log, base))) = ready.zip(last)
-            && self.now > ready.saturating_add(sight.local_slack())
+            && self.now > ready.saturating_add(node_view.local_slack())
         {
             let late = (self.now - ready) / MILLISECOND;
             let message = format!(
                 "the response to the Produce at offset {base} came {late} ms after its acks were satisfied"
             );
-            self.violate_at(log, base, Invariant::Late, &message, sight);
+            self.violate_at(log, base, Invariant::Late, &message, node_view);
         }
     }
 
     fn leader_acknowledged(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         batch: &Bytes,
         (base, end): (i64, i64),
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        if let Some(assignment) = sight.replica(log).map(|replica| replica.assignment())
+        if let Some(assignment) = node_view.replica(log).map(|replica| replica.assignment())
             && assignment.replicas.len() == 1
         {
-            let key = (sight.machine, log, assignment.partition_epoch);
-            self.door
+            let key = (node_view.machine, log, assignment.partition_epoch);
+            self.responses
                 .acks
                 .sole
                 .entry(key)
                 .or_default()
                 .advance(self.now, end);
         }
-        let Some(epoch) = self.term(request, log, sight).map(|term| term.epoch.0) else {
+        let Some(epoch) = self.term(request, log, node_view).map(|term| term.epoch.0) else {
             return;
         };
-        if let Some(view) = sight
+        if let Some(view) = node_view
             .view(log)
             .filter(|view| view.online && view.written.0 < end)
         {
@@ -165,25 +165,30 @@ impl Checker {
                 "acks=1 acknowledged offsets below {end}, but the leader has written only up to {}",
                 view.written
             );
-            self.violate_at(log, base, Invariant::Lost, &message, sight);
+            self.violate_at(log, base, Invariant::Lost, &message, node_view);
         }
         if let Some(tp) = self
             .leaders
             .partition(log.topic, log.index)
-            .filter(|tp| self.is_copied(*tp))
+            .filter(|tp| self.is_replicated(*tp))
         {
             let sent = (base..).zip(records::read(batch, 0).unwrap_or_default());
             let acknowledged =
                 sent.filter_map(|(offset, record)| Some(((tp, epoch, offset), record.id?)));
-            self.door.acks.records.extend(acknowledged);
+            self.responses.acks.records.extend(acknowledged);
         }
     }
 
-    /// Checks that only a record of another leader epoch takes the offset of an `acks=1` write.
-    pub(in crate::check) fn check_leader_ack(&mut self, tp: Tp, record: &Polled, read: RecordId) {
+    /// Checks that only a record of another leader epoch reuses the offset of an `acks=1` write.
+    pub(in crate::check) fn check_leader_ack(
+        &mut self,
+        tp: TopicPartition,
+        record: &Polled,
+        read: RecordId,
+    ) {
         let (epoch, offset) = (record.leader_epoch, record.offset);
         if let Some(id) = self
-            .door
+            .responses
             .acks
             .records
             .remove(&(tp, epoch, offset))
@@ -198,10 +203,10 @@ impl Checker {
     }
 
     /// Records the log start offset of a leader that rejects a batch: it may not know the producers of deleted batches.
-    fn record_log_start(&mut self, log: Log, sight: &Sight<'_>) {
+    fn record_log_start(&mut self, log: Log, node_view: &NodeView<'_>) {
         if let Some(tp) = self.leaders.partition(log.topic, log.index)
             && let Some(partition) = self.partitions.get_mut(&tp)
-            && let Some(view) = sight.view(log)
+            && let Some(view) = node_view.view(log)
         {
             partition.start_at_rejection = partition.start_at_rejection.max(view.start.0);
         }
@@ -212,22 +217,22 @@ impl Checker {
     /// A replica that fell behind the leader's log start offset forgets all producers (Kafka's `UnifiedLog.truncateFullyAndStartAt`) and learns
     /// only of the remaining batches.
     #[must_use]
-    pub fn was_attempt_deleted(&self, tp: Tp, id: RecordId) -> bool {
-        let Some(partition) = self.partitions.get(&tp).filter(|_| self.is_copied(tp)) else {
+    pub fn was_attempt_deleted(&self, tp: TopicPartition, id: RecordId) -> bool {
+        let Some(partition) = self.partitions.get(&tp).filter(|_| self.is_replicated(tp)) else {
             return false;
         };
         let start = partition.start_at_rejection;
         let sends = &self.producers[id.producer as usize].sends;
-        if let Some(offset) = sends[id.nth as usize].place {
+        if let Some(offset) = sends[id.nth as usize].first_offset {
             return offset < start;
         }
-        // Nobody has read it, so it can only be at an unread offset after its predecessor.
+        // No consumer has read it, so it can only be at an unread offset after its predecessor.
         let earlier = sends[..id.nth as usize]
             .iter()
             .rev()
             .filter(|send| send.to == tp);
         let first = earlier
-            .filter_map(|send| send.place)
+            .filter_map(|send| send.first_offset)
             .next()
             .map_or(0, |offset| offset + 1);
         let known = partition

@@ -1,4 +1,4 @@
-//! What quotas change about the deadline and the size of a response.
+//! The effect of quotas on the deadline and the size of a response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use trialog_core::ids::ConnId;
 use trialog_core::metadata::Image;
 use trialog_core::wire::Str;
 
-use super::{Checker, Sight, Waiting};
+use super::{Checker, InFlight, NodeView};
 use crate::check::Invariant;
 use crate::client::quota_admin::FETCH;
 use crate::net::MachineId;
@@ -37,7 +37,7 @@ impl Quotas {
     }
 
     /// Can a quota have limited this fetch? The simulated quota admin always names a client id.
-    pub fn may_limit(&self, fetch: &Waiting) -> bool {
+    pub fn may_limit(&self, fetch: &InFlight) -> bool {
         let limits = self.fetch_limits.get(&fetch.machine);
         let until = limits.and_then(|limits| limits.get(fetch.client_id.as_ref()?));
         until.is_some_and(|until| *until >= fetch.arrived)
@@ -47,26 +47,36 @@ impl Quotas {
 impl Checker {
     /// The run has a client that sets quotas.
     pub fn expect_quotas(&mut self) {
-        self.door.quotas.are_used = true;
+        self.responses.quotas.are_used = true;
     }
 
     /// A node pauses a connection for `delay` on its own clock, which may be slow.
     pub fn connection_throttled(&mut self, conn: ConnId, delay: Duration) {
-        if !self.door.quotas.are_used {
+        if !self.responses.quotas.are_used {
             let message = format!("{conn:?} is throttled, although no quota was ever set");
             self.violate(Invariant::Late, message);
         }
         let end = self.now + (delay + delay / 10).as_nanos() as u64;
-        let pause = self.door.quotas.pauses.entry(conn).or_default();
+        let pause = self.responses.quotas.pauses.entry(conn).or_default();
         *pause = end.max(*pause);
     }
 
     /// No request of a connection is late before its pause ends.
-    pub(super) fn after_throttling<'a>(&self, conn: ConnId, sight: &Sight<'a>) -> Sight<'a> {
-        let end = self.door.quotas.pauses.get(&conn).copied().unwrap_or(0);
-        Sight {
-            local_calm_since: sight.local_calm_since.max(end),
-            ..*sight
+    pub(super) fn after_throttling<'a>(
+        &self,
+        conn: ConnId,
+        node_view: &NodeView<'a>,
+    ) -> NodeView<'a> {
+        let end = self
+            .responses
+            .quotas
+            .pauses
+            .get(&conn)
+            .copied()
+            .unwrap_or(0);
+        NodeView {
+            local_fault_free_since: node_view.local_fault_free_since.max(end),
+            ..*node_view
         }
     }
 }

@@ -6,13 +6,13 @@ use trialog_core::ids::{ConnId, NodeId};
 use trialog_core::metadata::Image;
 use trialog_core::partition::Partition;
 
-use super::{Checker, Log, Sight, Waiting};
+use super::{Checker, InFlight, Log, NodeView};
 use crate::check::Invariant;
 use crate::check::moves::{LEADER, ThrottleConfig};
 use crate::client::MILLISECOND;
 use crate::net::MachineId;
 
-/// What the image of each broker has said.
+/// The throttle and metadata history of each broker.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selection {
     /// Until when the leader's throttle applied to a partition; `u64::MAX` while it does.
@@ -40,7 +40,7 @@ impl Selection {
     }
 }
 
-impl Sight<'_> {
+impl NodeView<'_> {
     pub(super) fn selects_by_rack(&self) -> bool {
         let machine = self.machines.get(self.machine);
         machine.is_some_and(|machine| machine.properties().contains_key("replica.selector.class"))
@@ -55,7 +55,7 @@ impl Sight<'_> {
 impl Checker {
     /// The leader's throttle on `machine` has had credit to spare since this time; `None` if it has no rate.
     pub(in crate::check) fn set_leader_credit(&mut self, machine: MachineId, since: Option<u64>) {
-        let known = &mut self.door.selection.credit_since;
+        let known = &mut self.responses.selection.credit_since;
         match since {
             Some(since) => known.insert(machine, since),
             None => known.remove(&machine),
@@ -66,35 +66,37 @@ impl Checker {
     /// the request did not name, and that got no records although they would have fit.
     pub(super) fn check_throttle_resumes(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         waits_at: Option<i64>,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         let is_held = |offset: &i64| {
-            self.may_be_held(request, log, *offset, sight)
-                && self.term(request, log, sight).is_some()
+            self.may_be_held(request, log, *offset, node_view)
+                && self.term(request, log, node_view).is_some()
         };
         let credit_since = self
-            .door
+            .responses
             .selection
             .credit_since
-            .get(&sight.machine)
+            .get(&node_view.machine)
             .copied();
         let held = credit_since.and_then(|since| Some((since, waits_at.filter(is_held)?)));
-        let omitted = &mut self.door.selection.omitted_since;
+        let omitted = &mut self.responses.selection.omitted_since;
         let Some((credit_since, offset)) = held else {
             omitted.remove(&(request.conn, log));
             return;
         };
         let omitted_since = *omitted.entry((request.conn, log)).or_insert(self.now);
-        let since = omitted_since.max(credit_since).max(sight.local_calm_since);
-        if self.now.saturating_sub(since) > sight.local_slack() {
+        let since = omitted_since
+            .max(credit_since)
+            .max(node_view.local_fault_free_since);
+        if self.now.saturating_sub(since) > node_view.local_slack() {
             let waited = (self.now - since) / MILLISECOND;
             let message = format!(
                 "a follower has waited at {offset} for {waited} ms, although the throttle has credit"
             );
-            self.violate_at(log, offset, Invariant::Late, &message, sight);
+            self.violate_at(log, offset, Invariant::Late, &message, node_view);
         }
     }
 
@@ -102,21 +104,25 @@ impl Checker {
     /// every member of the ISR does, is never held back (Kafka's `ReplicaManager.shouldLeaderThrottle`).
     pub(super) fn may_be_held(
         &self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         offset: i64,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) -> bool {
-        let throttled = self.door.selection.throttled_until.get(&sight.machine);
+        let throttled = self
+            .responses
+            .selection
+            .throttled_until
+            .get(&node_view.machine);
         let until = throttled.and_then(|throttled| throttled.get(&log));
-        // The leader wakes what it has held in the step after the change.
+        // The leader wakes the fetches that it has throttled in the step after the change.
         let released = |until: &u64| {
             until
-                .max(&sight.local_calm_since)
-                .saturating_add(sight.local_prompt())
+                .max(&node_view.local_fault_free_since)
+                .saturating_add(node_view.local_latency_max())
         };
         until.is_some_and(|until| released(until) >= request.arrived)
-            && sight
+            && node_view
                 .replica(log)
                 .is_none_or(|leader| offset < leader.high_watermark().0)
     }
@@ -124,59 +130,66 @@ impl Checker {
     /// The leader of `log`, if nothing in its metadata has changed while it had `request`.
     fn steady_leader<'a>(
         &self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
-        sight: &Sight<'a>,
+        node_view: &NodeView<'a>,
     ) -> Option<&'a Partition> {
-        let changed_at = *self.door.selection.changed_at.get(&sight.machine)?;
-        let leader = sight.replica(log).filter(|replica| replica.leads())?;
-        let is_steady =
-            changed_at.max(sight.local_calm_since) + sight.local_prompt() < request.arrived;
-        (is_steady && !sight.node()?.is_applying_metadata()).then_some(leader)
+        let changed_at = *self
+            .responses
+            .selection
+            .changed_at
+            .get(&node_view.machine)?;
+        let leader = node_view.replica(log).filter(|replica| replica.leads())?;
+        let is_steady = changed_at.max(node_view.local_fault_free_since)
+            + node_view.local_latency_max()
+            < request.arrived;
+        (is_steady && !node_view.node()?.is_applying_metadata()).then_some(leader)
     }
 
     /// A response sends a consumer in `rack` to the replica on `node`.
     pub(super) fn check_redirect(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         (rack, node): (&str, NodeId),
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
         let problem = match self
-            .steady_leader(request, log, sight)
+            .steady_leader(request, log, node_view)
             .map(Partition::assignment)
         {
-            _ if !sight.selects_by_rack() => "no replica selector is set",
-            Some(state) if sight.is_in_rack(state.leader, rack) => "the leader is in that rack",
+            _ if !node_view.selects_by_rack() => "no replica selector is set",
+            Some(state) if node_view.is_in_rack(state.leader, rack) => "the leader is in that rack",
             Some(state) if !state.isr.contains(&node) => "that replica is not in the ISR",
-            Some(_) if !sight.is_in_rack(node, rack) => "that broker is fenced or in another rack",
+            Some(_) if !node_view.is_in_rack(node, rack) => {
+                "that broker is fenced or in another rack"
+            }
             Some(_) | None => return,
         };
         let message = format!("a consumer in {rack:?} is sent to broker {node}, but {problem}");
-        self.violate_at(log, 0, Invariant::Protocol, &message, sight);
+        self.violate_at(log, 0, Invariant::Protocol, &message, node_view);
     }
 
     /// A response has records from `offset` for a consumer in `rack`.
     pub(super) fn check_no_redirect(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         (rack, offset): (&str, i64),
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        if rack.is_empty() || !sight.selects_by_rack() {
+        if rack.is_empty() || !node_view.selects_by_rack() {
             return;
         }
         let (Some(leader), Some(term)) = (
-            self.steady_leader(request, log, sight),
-            self.term(request, log, sight),
+            self.steady_leader(request, log, node_view),
+            self.term(request, log, node_view),
         ) else {
             return;
         };
         let state = leader.assignment();
         let has_offset = |node: &NodeId| {
-            let start = self.door.follower_starts.get(&(log, node.0));
+            let start = self.responses.follower_starts.get(&(log, node.0));
             let follower = term.followers.get(&node.0);
             start.is_some_and(|start| *start <= offset)
                 && follower.is_some_and(|follower| {
@@ -186,14 +199,14 @@ impl Checker {
         let mut near = state
             .isr
             .iter()
-            .filter(|node| sight.is_in_rack(**node, rack));
-        if !sight.is_in_rack(state.leader, rack)
+            .filter(|node| node_view.is_in_rack(**node, rack));
+        if !node_view.is_in_rack(state.leader, rack)
             && let Some(node) = near.find(|node| has_offset(node))
         {
             let message = format!(
                 "the leader serves a consumer in {rack:?}, although the in-sync replica on broker {node} is in that rack"
             );
-            self.violate_at(log, offset, Invariant::Protocol, &message, sight);
+            self.violate_at(log, offset, Invariant::Protocol, &message, node_view);
         }
     }
 }

@@ -10,7 +10,7 @@ use trialog_core::node::Node;
 use trialog_core::partition::Partition;
 
 use super::followers::Follower;
-use super::{Checker, Log, Sight, Waiting};
+use super::{Checker, InFlight, Log, NodeView};
 use crate::check::Invariant;
 use crate::net::MachineId;
 
@@ -73,7 +73,7 @@ impl Checker {
         {
             self.replica_is_empty(machine, tp);
         }
-        let terms = &mut self.door.terms;
+        let terms = &mut self.responses.terms;
         if !replica.leads() {
             terms.remove(&(machine, log));
             return;
@@ -106,7 +106,7 @@ impl Checker {
         if written < before {
             let name = format!("{}-{}", replica.topic, replica.index);
             self.violate_of(
-                self.about_dir(&name, Some(written)),
+                self.subject_of_dir(&name, Some(written)),
                 Invariant::Lost,
                 format!("{name}: the leader's log shrank from {before} to {written} within epoch {epoch}"),
             );
@@ -114,35 +114,40 @@ impl Checker {
     }
 
     /// The term of the responding broker, if it has led `log` in one epoch since before `request` arrived.
-    pub(super) fn term(&self, request: &Waiting, log: Log, sight: &Sight<'_>) -> Option<&Term> {
-        let term = self.door.terms.get(&(sight.machine, log))?;
-        let state = sight.image.topics.partition(log.topic, log.index)?;
+    pub(super) fn term(
+        &self,
+        request: &InFlight,
+        log: Log,
+        node_view: &NodeView<'_>,
+    ) -> Option<&Term> {
+        let term = self.responses.terms.get(&(node_view.machine, log))?;
+        let state = node_view.image.topics.partition(log.topic, log.index)?;
         (term.since < request.arrived && state.leader_epoch == term.epoch).then_some(term)
     }
 
     /// Checks that a response does not report a lower high watermark than the leader had when the request arrived.
     pub(super) fn check_high_watermark(
         &mut self,
-        request: &Waiting,
+        request: &InFlight,
         log: Log,
         reported: i64,
-        sight: &Sight<'_>,
+        node_view: &NodeView<'_>,
     ) {
-        let Some(term) = self.term(request, log, sight) else {
+        let Some(term) = self.term(request, log, node_view) else {
             return;
         };
-        let (least, epoch) = (term.committed.before(request.arrived), term.epoch);
-        if reported < least {
+        let (min, epoch) = (term.committed.before(request.arrived), term.epoch);
+        if reported < min {
             let api = request.api.name();
             let message = format!(
-                "{api} reports the high watermark {reported}, which was {least} earlier in leader epoch {epoch}"
+                "{api} reports the high watermark {reported}, which was {min} earlier in leader epoch {epoch}"
             );
             self.violate_at(
                 log,
                 reported,
                 Invariant::HighWatermarkRegressed,
                 &message,
-                sight,
+                node_view,
             );
         }
     }

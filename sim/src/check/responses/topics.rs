@@ -1,7 +1,7 @@
-//! A second opinion on the metadata: topics by what admins were told, and by nothing else.
+//! An independent check of the metadata: a model of the topics, built only from admin requests and responses.
 //!
-//! Whatever replays the metadata log with the node's own code agrees with a mistake in it. This model is small: a topic has an id for ever,
-//! so many partitions, and the properties that were set. A request with an unknown outcome excuses only the change that it asked for, and only
+//! A replay of the metadata log with the node's own code would repeat any bug in that code. This model is small: a topic has a permanent id, a
+//! partition count, and the properties that were set. A request with an unknown outcome excuses only the change that it requested, and only
 //! until it can no longer take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use trialog_core::wire::{
     ErrorCode, IncrementalAlterConfigsRequest, Parts, Reader, Str,
 };
 
-use super::{FORWARDED, Sight, answer, body};
+use super::{FORWARDED, NodeView, body, response_body};
 use crate::client::SECOND;
 
 /// A broker does not forward a request again once its client is gone. The last attempt ends within this many nanoseconds.
@@ -23,7 +23,7 @@ const LAST_ATTEMPT: u64 = 10 * SECOND;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// What an admin wants of one topic.
+/// A change of one topic that an admin requests.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
     Create(String, i32, BTreeMap<String, String>),
@@ -31,7 +31,7 @@ pub(super) enum Change {
     Grow(String, i32),
     /// Properties and their new values; `None`: the default.
     Configure(String, Vec<(String, Option<String>)>),
-    /// Something else that may change it.
+    /// A request whose effect on the topic is not modelled.
     Unclear(String),
 }
 
@@ -47,7 +47,7 @@ impl Change {
     }
 }
 
-/// The changes that a request asks for, in its order; `None` if it is about something else.
+/// The topic changes in a request, in order; `None` for any other kind of request.
 pub(super) fn changes(
     api: ApiKey,
     reader: &mut Reader,
@@ -71,7 +71,7 @@ pub(super) fn changes(
             let named = body.topics.into_iter().filter_map(|topic| {
                 topic
                     .name
-                    .or_else(|| Some(known.living.get(&topic.topic_id)?.name.clone().into()))
+                    .or_else(|| Some(known.existing.get(&topic.topic_id)?.name.clone().into()))
             });
             let names = named.chain(body.topic_names);
             names.map(|name| Change::Delete(name.to_string())).collect()
@@ -131,13 +131,13 @@ pub(super) fn results(
 ) -> Option<BTreeMap<String, ErrorCode>> {
     let results: Vec<(Str, ErrorCode)> = match api {
         ApiKey::CreateTopics => {
-            let topics = answer::<CreateTopicsRequest>(parts, version)?
+            let topics = response_body::<CreateTopicsRequest>(parts, version)?
                 .topics
                 .into_iter();
             topics.map(|topic| (topic.name, topic.error_code)).collect()
         }
         ApiKey::DeleteTopics => {
-            let topics = answer::<DeleteTopicsRequest>(parts, version)?
+            let topics = response_body::<DeleteTopicsRequest>(parts, version)?
                 .responses
                 .into_iter();
             topics
@@ -145,13 +145,13 @@ pub(super) fn results(
                 .collect()
         }
         ApiKey::CreatePartitions => {
-            let topics = answer::<CreatePartitionsRequest>(parts, version)?
+            let topics = response_body::<CreatePartitionsRequest>(parts, version)?
                 .results
                 .into_iter();
             topics.map(|topic| (topic.name, topic.error_code)).collect()
         }
         ApiKey::IncrementalAlterConfigs => {
-            let topics = answer::<IncrementalAlterConfigsRequest>(parts, version)?
+            let topics = response_body::<IncrementalAlterConfigsRequest>(parts, version)?
                 .responses
                 .into_iter();
             topics
@@ -159,7 +159,7 @@ pub(super) fn results(
                 .collect()
         }
         ApiKey::AlterConfigs => {
-            let topics = answer::<AlterConfigsRequest>(parts, version)?
+            let topics = response_body::<AlterConfigsRequest>(parts, version)?
                 .responses
                 .into_iter();
             topics
@@ -200,7 +200,7 @@ struct Unresolved {
 /// The topics according to the responses that admins got.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topics {
-    living: BTreeMap<Uuid, Topic>,
+    existing: BTreeMap<Uuid, Topic>,
     deleted: BTreeMap<Uuid, String>,
     unresolved: Vec<Unresolved>,
 }
@@ -249,12 +249,12 @@ fn state_in(image: &Image, id: Uuid) -> Option<(i32, &Properties)> {
 impl Topics {
     /// Those properties of a topic whose values are certain.
     pub(super) fn properties(&self, id: Uuid) -> Option<&Properties> {
-        self.living.get(&id).map(|topic| &topic.certain)
+        self.existing.get(&id).map(|topic| &topic.certain)
     }
 
     /// How often the properties of a topic may have changed.
     pub(super) fn altered(&self, id: Uuid) -> u64 {
-        self.living.get(&id).map_or(0, |topic| topic.altered)
+        self.existing.get(&id).map_or(0, |topic| topic.altered)
     }
 
     pub(super) fn may_be_created(&self, name: &str) -> bool {
@@ -285,7 +285,7 @@ impl Topics {
             .filter(move |change| change.topic() == name)
     }
 
-    /// Nobody will learn whether, or in which order, `change` takes effect.
+    /// No response will show whether, or in which order, `change` takes effect.
     pub(super) fn abandon(&mut self, change: &Change, now: u64) {
         self.add_unresolved(change, Some(now));
     }
@@ -299,7 +299,7 @@ impl Topics {
     }
 
     fn update_certain(&mut self) {
-        for topic in self.living.values_mut() {
+        for topic in self.existing.values_mut() {
             let mut certain = topic.properties.clone();
             certain.retain(|key, value| {
                 !changes_of(&self.unresolved, &topic.name)
@@ -344,7 +344,10 @@ impl Topics {
         let name = change.topic();
         let may_be_replaced =
             changes_of(&self.unresolved, name).any(|change| matches!(change, Change::Delete(_)));
-        let known = self.living.iter_mut().find(|(_, topic)| topic.name == name);
+        let known = self
+            .existing
+            .iter_mut()
+            .find(|(_, topic)| topic.name == name);
         match (change, known) {
             (Change::Create(_, partitions @ 1.., properties), _) if !may_be_replaced => {
                 // The image lags behind if the controller has just crashed.
@@ -353,12 +356,12 @@ impl Topics {
                     .id(name)
                     .filter(|id| !self.deleted.contains_key(id))
                 {
-                    self.living
+                    self.existing
                         .insert(id, Topic::new(name, *partitions, properties));
                 }
             }
             (Change::Delete(_), Some((&id, _))) => {
-                self.living.remove(&id);
+                self.existing.remove(&id);
                 self.deleted.insert(id, name.to_owned());
             }
             (Change::Grow(_, partitions), Some((_, topic))) => topic.partitions = *partitions,
@@ -388,7 +391,7 @@ impl Topics {
             ));
         }
         let mut settled = self
-            .living
+            .existing
             .iter()
             .filter(|(_, topic)| !changing.contains(topic.name.as_str()));
         settled.find_map(|(id, topic)| {
@@ -407,13 +410,13 @@ let is_explained = found == expected || unresolved().any(|change| change.may_set
     }
 
     /// Takes the outcome of unresolved changes from the newest image, which has no [`Topics::difference`]. Drops those that can no longer take effect.
-    pub(super) fn settle(&mut self, sight: &Sight<'_>, changing: &BTreeSet<&str>, now: u64) {
-        let image = sight.image;
+    pub(super) fn settle(&mut self, node_view: &NodeView<'_>, changing: &BTreeSet<&str>, now: u64) {
+        let image = node_view.image;
         let names = self.unresolved.iter().map(|entry| entry.change.topic());
         for name in names.filter(|name| !changing.contains(name)) {
             let current = image.topics.id(name);
             let gone = self
-                .living
+                .existing
                 .extract_if(.., |id, topic| topic.name == name && Some(*id) != current);
             self.deleted
                 .extend(gone.map(|(id, topic)| (id, topic.name)));
@@ -421,7 +424,7 @@ let is_explained = found == expected || unresolved().any(|change| change.may_set
                 && let Some((partitions, properties)) = state_in(image, id)
             {
                 let topic = self
-                    .living
+                    .existing
                     .entry(id)
                     .or_insert_with(|| Topic::new(name, partitions, properties));
                 topic.partitions = partitions;
@@ -431,8 +434,8 @@ let is_explained = found == expected || unresolved().any(|change| change.may_set
         // Without faults the last attempt arrives, and its records are then committed or truncated.
         let expiry = |abandoned: u64| {
             (abandoned + LAST_ATTEMPT)
-                .max(sight.calm_since)
-                .saturating_add(sight.patience)
+                .max(node_view.fault_free_since)
+                .saturating_add(node_view.response_timeout)
                 .min(abandoned + FORWARDED)
         };
         self.unresolved.retain(|entry| {

@@ -1,4 +1,4 @@
-//! The rules about requests and their answers, where they pass the node's door.
+//! Tests of the checks that run when a node sends a response.
 
 use bytes::Bytes;
 use trialog_core::ids::{ConnId, Uuid};
@@ -50,7 +50,7 @@ fn record(offset: i64) -> Bytes {
     bytes.into()
 }
 
-/// A node with one log of two batches, and who judges it.
+/// A node with one log of two batches, and its checker.
 struct Node {
     disk: Disk,
     image: Image,
@@ -100,23 +100,23 @@ impl Node {
         }
     }
 
-    fn asked<R: Request>(&mut self, at: u64, body: &R) {
+    fn receives<R: Request>(&mut self, at: u64, body: &R) {
         let version = R::API.latest_stable_version();
-        let frame = request_frame(version, 5, None, body).expect("it can be said");
+        let frame = request_frame(version, 5, None, body).expect("the request encodes");
         self.checker.at(at);
         self.checker
-            .request_comes(0, CONN, &frame.to_bytes().slice(4..), &self.image);
+            .request_received(0, CONN, &frame.to_bytes().slice(4..), &self.image);
     }
 
-    fn answers<R: Request>(&mut self, at: u64, body: &R::Response) {
+    fn responds<R: Request>(&mut self, at: u64, body: &R::Response) {
         let version = R::API.latest_stable_version();
-        let parts = response_frame(R::API, version, 5, body).expect("it can be said");
+        let parts = response_frame(R::API, version, 5, body).expect("the response encodes");
         self.checker.at(at);
-        let sight = sight(&self.disk, &self.image);
-        self.checker.answer_leaves(CONN, &parts, &sight);
+        let node_view = view_of(&self.disk, &self.image);
+        self.checker.response_sent(CONN, &parts, &node_view);
     }
 
-    /// An acks=all append of one record is answered with an offset.
+    /// Produces one record with acks=all, and acknowledges it at `base_offset`.
     fn appends(&mut self, at: u64, base_offset: i64) {
         let data = PartitionProduceData {
             records: Some(record(0)),
@@ -132,21 +132,21 @@ impl Node {
             topic_data: vec![topic],
             ..Default::default()
         };
-        self.asked(at, &body);
-        let told = PartitionProduceResponse {
+        self.receives(at, &body);
+        let result = PartitionProduceResponse {
             base_offset,
             ..Default::default()
         };
         let topic = TopicProduceResponse {
             topic_id: id(),
-            partition_responses: vec![told],
+            partition_responses: vec![result],
             ..Default::default()
         };
-        let answer = ProduceResponse {
+        let response = ProduceResponse {
             responses: vec![topic],
             ..Default::default()
         };
-        self.answers::<ProduceRequest>(at, &answer);
+        self.responds::<ProduceRequest>(at, &response);
     }
 
     fn fetches(&mut self, at: u64, fetch_offset: i64, max_bytes: i32) {
@@ -168,133 +168,143 @@ impl Node {
             topics: vec![topic],
             ..Default::default()
         };
-        self.asked(at, &body);
+        self.receives(at, &body);
     }
 
     fn fetched(&mut self, at: u64, high_watermark: i64, records: &[Bytes]) {
-        let told = PartitionData {
+        let result = PartitionData {
             high_watermark,
             records: Some(Bytes::from(records.concat()).into()),
             ..Default::default()
         };
         let topic = FetchableTopicResponse {
             topic_id: id(),
-            partitions: vec![told],
+            partitions: vec![result],
             ..Default::default()
         };
-        let answer = FetchResponse {
+        let response = FetchResponse {
             responses: vec![topic],
             ..Default::default()
         };
-        self.answers::<FetchRequest>(at, &answer);
+        self.responds::<FetchRequest>(at, &response);
     }
 }
 
-fn sight<'a>(disk: &'a Disk, image: &'a Image) -> Sight<'a> {
-    Sight {
+fn view_of<'a>(disk: &'a Disk, image: &'a Image) -> NodeView<'a> {
+    NodeView {
         disk,
         image,
         newest: image,
         machine: 0,
         machines: &[],
-        local_calm_since: 0,
-        calm_since: 0,
-        prompt: 30 * MILLISECOND,
-        patience: 2 * SECOND,
+        local_fault_free_since: 0,
+        fault_free_since: 0,
+        latency_max: 30 * MILLISECOND,
+        response_timeout: 2 * SECOND,
         fetch_max_bytes: i64::MAX,
     }
 }
 
 #[test]
-fn what_is_acknowledged_is_on_the_medium() {
+fn acknowledged_records_are_synced() {
     let mut node = Node::new();
     node.appends(0, 1);
     assert_eq!(node.checker.violation(), None);
     node.appends(0, 2);
-    assert_eq!(broken(&node.checker), Some(Invariant::Unsynced));
+    assert_eq!(violated(&node.checker), Some(Invariant::Unsynced));
 }
 
 #[test]
-fn a_high_watermark_is_on_the_medium() {
+fn a_reported_high_watermark_is_synced() {
     let mut node = Node::new();
     node.fetches(0, 2, 1000);
     node.fetched(0, 2, &[]);
     assert_eq!(node.checker.violation(), None);
     node.fetches(0, 2, 1000);
     node.fetched(0, 3, &[]);
-    assert_eq!(broken(&node.checker), Some(Invariant::Unsynced));
+    assert_eq!(violated(&node.checker), Some(Invariant::Unsynced));
 }
 
 #[test]
-fn what_is_said_to_be_deleted_does_not_come_back() {
+fn a_confirmed_deletion_is_synced() {
     for (checkpoint, good) in [("0\n1\ntopic-0 0 1\n", true), ("0\n0\n", false)] {
         let mut node = Node::new();
         let name = Name::new("log-start-offset-checkpoint").expect("a name");
         node.disk.install(0, None, &name, checkpoint.as_bytes());
-        node.asked(0, &DeleteRecordsRequest::default());
-        let told = DeleteRecordsPartitionResult {
+        node.receives(0, &DeleteRecordsRequest::default());
+        let result = DeleteRecordsPartitionResult {
             low_watermark: 1,
             ..Default::default()
         };
         let topic = DeleteRecordsTopicResult {
             name: TOPIC.into(),
-            partitions: vec![told],
+            partitions: vec![result],
             ..Default::default()
         };
-        let answer = DeleteRecordsResponse {
+        let response = DeleteRecordsResponse {
             topics: vec![topic],
             ..Default::default()
         };
-        node.answers::<DeleteRecordsRequest>(0, &answer);
-        let wanted = (!good).then_some(Invariant::Unsynced);
-        assert_eq!(broken(&node.checker), wanted, "{checkpoint:?}");
+        node.responds::<DeleteRecordsRequest>(0, &response);
+        let expected = (!good).then_some(Invariant::Unsynced);
+        assert_eq!(violated(&node.checker), expected, "{checkpoint:?}");
     }
 }
 
 #[test]
-fn an_answer_is_no_larger_than_was_asked_for_but_for_one_batch() {
+fn only_the_first_batch_may_exceed_max_bytes() {
     let mut node = Node::new();
     node.fetches(0, 0, 10);
     node.fetched(0, 2, &[record(0)]);
     assert_eq!(node.checker.violation(), None);
     node.fetches(0, 0, 10);
     node.fetched(0, 2, &[record(0), record(1)]);
-    assert_eq!(broken(&node.checker), Some(Invariant::Oversized));
+    assert_eq!(violated(&node.checker), Some(Invariant::Oversized));
 }
 
 #[test]
-fn a_fetch_is_woken_by_a_record_and_brings_it() {
+fn a_delayed_fetch_returns_a_new_record_at_once() {
     for (late, good) in [(10, true), (100, false)] {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
-        // Another reader was told of the record meanwhile.
-        let waiting = node.checker.door.waiting.remove(&CONN).expect("it waits");
+        // Meanwhile, a response to another client shows that the record is committed.
+        let waiting = node
+            .checker
+            .responses
+            .waiting
+            .remove(&CONN)
+            .expect("it waits");
         node.appends(200 * MILLISECOND, 1);
-        node.checker.door.waiting.insert(CONN, waiting);
+        node.checker.responses.waiting.insert(CONN, waiting);
         node.fetched((200 + late) * MILLISECOND, 2, &[record(1)]);
-        let wanted = (!good).then_some(Invariant::Late);
-        assert_eq!(broken(&node.checker), wanted, "{late} ms");
+        let expected = (!good).then_some(Invariant::Late);
+        assert_eq!(violated(&node.checker), expected, "{late} ms");
     }
     let mut node = Node::new();
     node.appends(0, 1);
     node.fetches(SECOND, 1, 1000);
     node.fetched(SECOND, 2, &[]);
-    assert_eq!(broken(&node.checker), Some(Invariant::Late), "it was there");
+    assert_eq!(
+        violated(&node.checker),
+        Some(Invariant::Late),
+        "it was there"
+    );
 }
 
 #[test]
-fn nobody_is_forgotten() {
+fn every_request_gets_a_response_in_time() {
     let mut node = Node::new();
-    node.asked(0, &HeartbeatRequest::default());
-    node.answers::<HeartbeatRequest>(SECOND, &HeartbeatResponse::default());
+    node.receives(0, &HeartbeatRequest::default());
+    node.responds::<HeartbeatRequest>(SECOND, &HeartbeatResponse::default());
     assert_eq!(node.checker.violation(), None);
-    node.asked(SECOND, &HeartbeatRequest::default());
+    node.receives(SECOND, &HeartbeatRequest::default());
     node.checker.at(4 * SECOND);
-    node.checker.audit_waiting(&sight(&node.disk, &node.image));
-    assert_eq!(broken(&node.checker), Some(Invariant::Late));
+    node.checker
+        .audit_waiting(&view_of(&node.disk, &node.image));
+    assert_eq!(violated(&node.checker), Some(Invariant::Late));
 }
 
-/// A node whose admin was told that its topic has this property, which the image has, too.
+/// A node whose topic was created with this property, according to both the response and the image.
 fn configured(name: &'static str, value: &'static str) -> Node {
     let mut node = Node::new();
     let config = CreatableTopicConfig {
@@ -312,17 +322,17 @@ fn configured(name: &'static str, value: &'static str) -> Node {
         topics: vec![topic],
         ..Default::default()
     };
-    node.asked(0, &body);
-    let told = CreatableTopicResult {
+    node.receives(0, &body);
+    let result = CreatableTopicResult {
         name: TOPIC.into(),
         topic_id: id(),
         ..Default::default()
     };
-    let answer = CreateTopicsResponse {
-        topics: vec![told],
+    let response = CreateTopicsResponse {
+        topics: vec![result],
         ..Default::default()
     };
-    node.answers::<CreateTopicsRequest>(0, &answer);
+    node.responds::<CreateTopicsRequest>(0, &response);
     let properties = BTreeMap::from([(name.to_owned(), value.to_owned())]);
     let resource = Resource::topic(TOPIC.into());
     node.image.configs.insert(resource, properties);
@@ -330,20 +340,20 @@ fn configured(name: &'static str, value: &'static str) -> Node {
 }
 
 #[test]
-fn the_image_is_what_admins_were_told() {
+fn the_image_matches_the_admin_responses() {
     let mut node = configured("retention.ms", "1000");
-    node.checker.audit_topics(&sight(&node.disk, &node.image));
+    node.checker.audit_topics(&view_of(&node.disk, &node.image));
     assert_eq!(node.checker.violation(), None);
     let mut other = node.checker.clone();
-    other.audit_topics(&sight(&node.disk, &Image::default()));
-    assert_eq!(broken(&other), Some(Invariant::Replay), "it has no topic");
+    other.audit_topics(&view_of(&node.disk, &Image::default()));
+    assert_eq!(violated(&other), Some(Invariant::Replay), "it has no topic");
     node.image.configs.clear();
-    node.checker.audit_topics(&sight(&node.disk, &node.image));
-    assert_eq!(broken(&node.checker), Some(Invariant::Replay));
+    node.checker.audit_topics(&view_of(&node.disk, &node.image));
+    assert_eq!(violated(&node.checker), Some(Invariant::Replay));
 }
 
 #[test]
-fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
+fn an_abandoned_request_excuses_only_its_change_and_only_for_a_while() {
     for (seconds, value, is_excused) in [(5, "2000", true), (5, "3000", false), (20, "2000", false)]
     {
         let mut node = configured("retention.ms", "1000");
@@ -358,7 +368,7 @@ fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
             configs: vec![config],
             ..Default::default()
         };
-        node.asked(
+        node.receives(
             0,
             &IncrementalAlterConfigsRequest {
                 resources: vec![resource],
@@ -367,15 +377,15 @@ fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
         );
         node.checker.connection_ends(CONN);
         node.checker.at(seconds * SECOND);
-        node.checker.audit_topics(&sight(&node.disk, &node.image));
+        node.checker.audit_topics(&view_of(&node.disk, &node.image));
         assert_eq!(node.checker.violation(), None);
         let properties = BTreeMap::from([("retention.ms".to_owned(), value.to_owned())]);
         node.image
             .configs
             .insert(Resource::topic(TOPIC.into()), properties);
-        node.checker.audit_topics(&sight(&node.disk, &node.image));
+        node.checker.audit_topics(&view_of(&node.disk, &node.image));
         assert_eq!(
-            broken(&node.checker),
+            violated(&node.checker),
             (!is_excused).then_some(Invariant::Replay),
             "{value} after {seconds} s"
         );
@@ -383,7 +393,7 @@ fn an_abandoned_request_excuses_only_its_own_change_and_only_for_a_while() {
 }
 
 #[test]
-fn what_is_past_its_retention_goes() {
+fn expired_segments_are_deleted() {
     for (retention, good) in [("1000", false), ("999999", true)] {
         let mut node = configured("retention.ms", retention);
         let name = |name: &str| Name::new(name).expect("a name");
@@ -397,16 +407,16 @@ fn what_is_past_its_retention_goes() {
         for seconds in [0, 5, 10] {
             node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
-            let sight = sight(&node.disk, &node.image);
-            node.checker.audit_retention(&dirs, checks, &sight);
+            let node_view = view_of(&node.disk, &node.image);
+            node.checker.audit_retention(&dirs, checks, &node_view);
         }
-        let wanted = (!good).then_some(Invariant::Retained);
-        assert_eq!(broken(&node.checker), wanted, "{retention} ms");
+        let expected = (!good).then_some(Invariant::Retained);
+        assert_eq!(violated(&node.checker), expected, "{retention} ms");
     }
 }
 
 #[test]
-fn a_segment_has_no_more_than_its_topic_says() {
+fn a_segment_respects_the_size_limit_of_its_topic() {
     for (limit, good) in [("100", false), ("999999", true)] {
         let mut node = configured("internal.segment.bytes", limit);
         let name = |name: &str| Name::new(name).expect("a name");
@@ -415,17 +425,17 @@ fn a_segment_has_no_more_than_its_topic_says() {
             let file = name("00000000000000000000.log");
             node.disk.install(0, Some(&name("topic-0-0")), &file, &log);
             assert_eq!(
-                broken(&node.checker),
+                violated(&node.checker),
                 None,
                 "what was there before may stay"
             );
             node.checker.at(seconds * SECOND);
             let dirs = [(0, "topic-0-0".to_owned())];
-            let sight = sight(&node.disk, &node.image);
-            node.checker.audit_segments(&dirs, &sight);
+            let node_view = view_of(&node.disk, &node.image);
+            node.checker.audit_segments(&dirs, &node_view);
         }
-        let wanted = (!good).then_some(Invariant::Configured);
-        assert_eq!(broken(&node.checker), wanted, "{limit} bytes");
+        let expected = (!good).then_some(Invariant::Configured);
+        assert_eq!(violated(&node.checker), expected, "{limit} bytes");
     }
 }
 

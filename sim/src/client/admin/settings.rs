@@ -1,10 +1,10 @@
-//! What a plan says about its topics and its admin client.
+//! The plan's settings for its topics and its admin client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::{TopicNo, Tp};
+use crate::check::{TopicNo, TopicPartition};
 use crate::client::Profile;
 
 /// A topic to create.
@@ -24,15 +24,15 @@ pub struct NewTopic {
 
 impl NewTopic {
     /// Its initial partitions.
-    pub fn all_partitions(&self) -> impl Iterator<Item = Tp> {
-        (0..self.partitions).map(|index| Tp {
+    pub fn all_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        (0..self.partitions).map(|index| TopicPartition {
             topic: self.id,
             index,
         })
     }
 }
 
-/// What the admin may do after it has created the plan's topics.
+/// The kinds of task that the admin may run after it has created the plan's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskKind {

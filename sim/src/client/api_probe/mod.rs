@@ -37,7 +37,7 @@ const TIMEOUT_MS: i32 = 10_000;
 type Builder = fn(&mut Target<'_>) -> Option<Probe>;
 type Check<T> = Box<dyn Fn(&T) -> Result<(), String>>;
 
-/// A request, and what must come of it.
+/// A request and its expected outcome.
 pub struct Probe {
     /// The request without its length prefix.
     pub frame: Bytes,

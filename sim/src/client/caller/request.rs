@@ -1,4 +1,4 @@
-//! The calls of a story as requests.
+//! Builds the requests for a scenario's calls.
 
 use bytes::Bytes;
 use trialog_core::ids::{ProducerId, Uuid};
@@ -39,13 +39,13 @@ use trialog_core::wire::{
     UpdateFeaturesRequest,
 };
 
-use super::{Call, Caller, Copies};
+use super::{Call, Caller, Placement};
 use crate::client::Cx;
 
-/// `config_operation`: the property gets a value, or its default.
+/// `config_operation`: set a value, or restore the default.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
-/// `upgrade_type`: the level rises, or falls where nothing is lost.
+/// `upgrade_type`: an upgrade, or a downgrade that loses no metadata.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 
@@ -59,7 +59,7 @@ impl Caller {
             Call::Create {
                 topic,
                 partitions,
-                copies,
+                placement,
                 configs,
             } => {
                 let configs = configs
@@ -70,10 +70,10 @@ impl Caller {
                         ..Default::default()
                     })
                     .collect();
-                // Who says where replicas go leaves their number out.
-                let (partitions, factor, assignments) = match copies {
-                    Copies::Factor(factor) => (partitions, factor, Vec::new()),
-                    Copies::On(nodes) => (-1, -1, assignments(nodes)),
+                // With manual assignments, the partition count and replication factor must be -1.
+                let (partitions, factor, assignments) = match placement {
+                    Placement::ReplicationFactor(factor) => (partitions, factor, Vec::new()),
+                    Placement::Manual(nodes) => (-1, -1, assignments(nodes)),
                 };
                 let body = CreateTopicsRequest {
                     topics: vec![CreatableTopic {
@@ -158,8 +158,8 @@ impl Caller {
                     ..Default::default()
                 };
                 if acks == 0 {
-                    self.session.request_without_answer(cx, &body);
-                    self.answer = Some("sent".to_owned());
+                    self.session.request_without_response(cx, &body);
+                    self.output = Some("sent".to_owned());
                 } else {
                     self.session.request(cx, &body, call);
                 }

@@ -1,7 +1,7 @@
-//! What the leader of a classic group does: who reads which partition. And how members tell each other what they read and have.
+//! The client-side assignors of a classic group, and the encoding of subscriptions and assignments.
 //!
-//! The strategies are those of Kafka's clients: range, round robin, and a cooperative one, which leaves every partition where it is if
-//! it can, and gives out a partition that is to move only when its owner has given it up. KIP-429.
+//! The strategies are those of Kafka's clients: range, round robin, and a cooperative one, which moves as few partitions as it can, and
+//! reassigns a partition only after its owner has revoked it. KIP-429.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +12,17 @@ use trialog_core::wire::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, Reader, Str, Writer,
 };
 
-use crate::check::{TopicNo, Tp};
-use crate::client::{number_in, topic_name};
+use crate::check::{TopicNo, TopicPartition};
+use crate::client::{topic_name, topic_number};
 
-/// How a leader shares partitions out.
+/// The group leader's assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Strategy {
-    /// Of each topic everybody gets neighbours.
+    /// Each member gets a contiguous range of each topic.
     Range,
-    /// One after the other.
+    /// The members get the partitions in rotation.
     RoundRobin,
-    /// As little as can be changes hands.
+    /// As few partitions as possible change owners.
     Cooperative,
 }
 
@@ -41,17 +41,17 @@ impl Strategy {
     #[must_use]
     pub fn named(name: &str) -> Option<Strategy> {
         let all = [Strategy::Range, Strategy::RoundRobin, Strategy::Cooperative];
-        all.into_iter().find(|own| own.name() == name)
+        all.into_iter().find(|strategy| strategy.name() == name)
     }
 }
 
-/// What a member reads and has.
+/// A member's subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// Topics that it reads.
+    /// The subscribed topics.
     pub topics: Vec<TopicNo>,
-    /// Partitions that it has not given up.
-    pub owned: Vec<Tp>,
+    /// The partitions that it has not revoked.
+    pub owned: Vec<TopicPartition>,
 }
 
 const VERSION: i16 = 3;
@@ -61,7 +61,7 @@ fn message(body: &impl Message) -> Bytes {
     writer.int16(VERSION);
     match body.encode(&mut writer, VERSION) {
         Ok(()) => writer.into_bytes(),
-        Err(error) => panic!("a member wrote what it cannot say: {error}"),
+        Err(error) => panic!("a member built a message that cannot be encoded: {error}"),
     }
 }
 
@@ -71,7 +71,7 @@ fn read<M: Message>(bytes: &Bytes) -> Option<M> {
     M::decode(&mut reader, version.min(M::MAX_VERSION)).ok()
 }
 
-fn by_topic(partitions: &[Tp]) -> BTreeMap<TopicNo, Vec<i32>> {
+fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<TopicNo, Vec<i32>> {
     let mut topics: BTreeMap<TopicNo, Vec<i32>> = BTreeMap::new();
     for tp in partitions {
         topics.entry(tp.topic).or_default().push(tp.index);
@@ -80,7 +80,7 @@ fn by_topic(partitions: &[Tp]) -> BTreeMap<TopicNo, Vec<i32>> {
 }
 
 impl Subscription {
-    /// As JoinGroup carries it.
+    /// Encodes the subscription for JoinGroup.
     #[must_use]
     pub fn encoded(&self, generation: i32) -> Bytes {
         let owned = by_topic(&self.owned).into_iter();
@@ -102,33 +102,37 @@ impl Subscription {
         })
     }
 
-    /// Reads what another member has said.
+    /// Decodes a member's JoinGroup metadata.
     #[must_use]
     pub fn decoded(metadata: &Bytes) -> Option<Subscription> {
-        let told: ConsumerProtocolSubscription = read(metadata)?;
-        let owned = told.owned_partitions.iter();
+        let subscription: ConsumerProtocolSubscription = read(metadata)?;
+        let owned = subscription.owned_partitions.iter();
         Some(Subscription {
-            topics: told.topics.iter().filter_map(|t| number_in(t)).collect(),
+            topics: subscription
+                .topics
+                .iter()
+                .filter_map(|t| topic_number(t))
+                .collect(),
             owned: owned
-                .flat_map(|own| partitions(&own.topic, &own.partitions))
+                .flat_map(|entry| partitions(&entry.topic, &entry.partitions))
                 .collect(),
         })
     }
 }
 
-fn partitions<'a>(topic: &str, indexes: &'a [i32]) -> impl Iterator<Item = Tp> + 'a {
-    let topic = number_in(topic);
+fn partitions<'a>(topic: &str, indexes: &'a [i32]) -> impl Iterator<Item = TopicPartition> + 'a {
+    let topic = topic_number(topic);
     let indexes = indexes.iter();
     indexes.filter_map(move |index| {
         let (topic, index) = (topic?, *index);
-        Some(Tp { topic, index })
+        Some(TopicPartition { topic, index })
     })
 }
 
-/// A member's share as SyncGroup carries it.
+/// Encodes a member's assignment for SyncGroup.
 #[must_use]
-pub fn encoded(share: &[Tp]) -> Bytes {
-    let topics = by_topic(share).into_iter();
+pub fn encoded(assignment: &[TopicPartition]) -> Bytes {
+    let topics = by_topic(assignment).into_iter();
     message(&ConsumerProtocolAssignment {
         assigned_partitions: topics
             .map(|(topic, partitions)| Assigned {
@@ -141,40 +145,40 @@ pub fn encoded(share: &[Tp]) -> Bytes {
     })
 }
 
-/// Reads a share; `None` if it cannot be read. Who was given nothing has no bytes.
+/// Decodes an assignment; `None` if it is malformed. Empty bytes are an empty assignment.
 #[must_use]
-pub fn decoded(share: &Bytes) -> Option<BTreeSet<Tp>> {
-    if share.is_empty() {
+pub fn decoded(assignment: &Bytes) -> Option<BTreeSet<TopicPartition>> {
+    if assignment.is_empty() {
         return Some(BTreeSet::new());
     }
-    let told: ConsumerProtocolAssignment = read(share)?;
-    let topics = told.assigned_partitions.iter();
+    let parsed: ConsumerProtocolAssignment = read(assignment)?;
+    let topics = parsed.assigned_partitions.iter();
     Some(
         topics
-            .flat_map(|own| partitions(&own.topic, &own.partitions))
+            .flat_map(|entry| partitions(&entry.topic, &entry.partitions))
             .collect(),
     )
 }
 
-/// Shares the partitions of topics with so many out among the members.
+/// Assigns partitions to the members. `counts` has the partition count of each topic.
 #[must_use]
 pub fn assign(
     strategy: Strategy,
     members: &BTreeMap<Str, Subscription>,
     counts: &BTreeMap<TopicNo, i32>,
-) -> BTreeMap<Str, Vec<Tp>> {
-    let mut shares: BTreeMap<Str, Vec<Tp>> = BTreeMap::new();
-    let mut turn = 0;
+) -> BTreeMap<Str, Vec<TopicPartition>> {
+    let mut assignments: BTreeMap<Str, Vec<TopicPartition>> = BTreeMap::new();
+    let mut rotation = 0;
     for (topic, count) in counts {
         let readers = members.iter();
-        let readers = readers.filter(|(_, own)| own.topics.contains(topic));
+        let readers = readers.filter(|(_, subscription)| subscription.topics.contains(topic));
         let readers: Vec<&Str> = readers.map(|(id, _)| id).collect();
         if readers.is_empty() {
             continue;
         }
         for index in 0..*count {
             let nth = usize::try_from(index).unwrap_or(0);
-            let tp = Tp {
+            let tp = TopicPartition {
                 topic: *topic,
                 index,
             };
@@ -184,37 +188,42 @@ pub fn assign(
                     readers[nth * readers.len() / all]
                 }
                 Strategy::RoundRobin => {
-                    turn += 1;
-                    readers[turn % readers.len()]
+                    rotation += 1;
+                    readers[rotation % readers.len()]
                 }
-                Strategy::Cooperative => match cooperative(tp, &readers, members, &shares) {
+                Strategy::Cooperative => match cooperative(tp, &readers, members, &assignments) {
                     Some(reader) => reader,
                     None => continue,
                 },
             };
-            shares.entry(reader.clone()).or_default().push(tp);
+            assignments.entry(reader.clone()).or_default().push(tp);
         }
     }
-    shares
+    assignments
 }
 
-/// Who gets a partition: its owner, unless he has two more than another one; then nobody does yet.
+/// The member that gets a partition. Its owner keeps it, unless the owner has two more than another member: then it stays unassigned until it
+/// is revoked.
 fn cooperative<'a>(
-    tp: Tp,
+    tp: TopicPartition,
     readers: &[&'a Str],
     members: &BTreeMap<Str, Subscription>,
-    shares: &BTreeMap<Str, Vec<Tp>>,
+    assignments: &BTreeMap<Str, Vec<TopicPartition>>,
 ) -> Option<&'a Str> {
-    let load = |id: &Str| shares.get(id).map_or(0, Vec::len);
-    let least = readers.iter().min_by_key(|id| load(id)).copied()?;
-    let has = |id: &Str| members.get(id).is_some_and(|own| own.owned.contains(&tp));
-    let owner = readers.iter().find(|id| has(id)).copied();
+    let load = |id: &Str| assignments.get(id).map_or(0, Vec::len);
+    let lightest = readers.iter().min_by_key(|id| load(id)).copied()?;
+    let owns = |id: &Str| {
+        members
+            .get(id)
+            .is_some_and(|subscription| subscription.owned.contains(&tp))
+    };
+    let owner = readers.iter().find(|id| owns(id)).copied();
     match owner {
-        Some(owner) if load(owner) <= load(least) + 1 => Some(owner),
+        Some(owner) if load(owner) <= load(lightest) + 1 => Some(owner),
         Some(_) => None,
-        // Somebody has it who no longer reads the topic.
-        None if members.keys().any(has) => None,
-        None => Some(least),
+        // Its owner no longer subscribes to the topic, and must revoke it first.
+        None if members.keys().any(owns) => None,
+        None => Some(lightest),
     }
 }
 
@@ -222,11 +231,11 @@ fn cooperative<'a>(
 mod tests {
     use super::*;
 
-    fn tp(topic: TopicNo, index: i32) -> Tp {
-        Tp { topic, index }
+    fn tp(topic: TopicNo, index: i32) -> TopicPartition {
+        TopicPartition { topic, index }
     }
 
-    fn members(owned: [&[Tp]; 3]) -> BTreeMap<Str, Subscription> {
+    fn members(owned: [&[TopicPartition]; 3]) -> BTreeMap<Str, Subscription> {
         let names = ["a", "b", "c"].into_iter();
         let members = names.zip(owned).map(|(name, owned)| {
             let subscription = Subscription {
@@ -242,8 +251,8 @@ mod tests {
     fn every_partition_has_one_reader() {
         let counts = BTreeMap::from([(0, 4), (1, 3)]);
         for strategy in [Strategy::Range, Strategy::RoundRobin, Strategy::Cooperative] {
-            let shares = assign(strategy, &members([&[], &[], &[]]), &counts);
-            let mut all: Vec<Tp> = shares.into_values().flatten().collect();
+            let assignments = assign(strategy, &members([&[], &[], &[]]), &counts);
+            let mut all: Vec<TopicPartition> = assignments.into_values().flatten().collect();
             all.sort_unstable();
             assert_eq!(all.len(), 7, "{strategy:?}");
             all.dedup();
@@ -252,8 +261,8 @@ mod tests {
     }
 
     #[test]
-    fn what_moves_is_first_given_up() {
-        let all: Vec<Tp> = (0..4).map(|index| tp(0, index)).collect();
+    fn a_partition_is_revoked_before_it_moves() {
+        let all: Vec<TopicPartition> = (0..4).map(|index| tp(0, index)).collect();
         let counts = BTreeMap::from([(0, 4)]);
         let first = assign(Strategy::Cooperative, &members([&all, &[], &[]]), &counts);
         let kept = first[&Str::from_static("a")].clone();
@@ -264,13 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn shares_and_subscriptions_can_be_read_again() {
-        let share = vec![tp(0, 1), tp(2, 0), tp(2, 1)];
-        let read = decoded(&encoded(&share)).expect("it can be read");
-        assert_eq!(read.into_iter().collect::<Vec<_>>(), share);
+    fn assignments_and_subscriptions_round_trip() {
+        let assignment = vec![tp(0, 1), tp(2, 0), tp(2, 1)];
+        let read = decoded(&encoded(&assignment)).expect("it can be read");
+        assert_eq!(read.into_iter().collect::<Vec<_>>(), assignment);
         let subscription = Subscription {
             topics: vec![0, 2],
-            owned: share,
+            owned: assignment,
         };
         let read = Subscription::decoded(&subscription.encoded(4));
         assert_eq!(read, Some(subscription));

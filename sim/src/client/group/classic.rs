@@ -12,18 +12,20 @@ use trialog_core::wire::{
 };
 
 use super::assignor::{self, Strategy, Subscription};
-use super::{Asked, Cx, GroupConsumer, Invariant, MILLISECOND, Phase, Protocol, Session, What};
+use super::{
+    Cx, GroupConsumer, Invariant, MILLISECOND, Phase, Protocol, RequestKind, SentRequest, Session,
+};
 
 const CONSUMER: &str = "consumer";
 
 impl GroupConsumer {
-    /// Joins, asks for its share, or says that it is there.
-    pub(super) fn ask_classic(&mut self, cx: &mut Cx<'_>) -> bool {
+    /// Sends JoinGroup, SyncGroup or Heartbeat, if one is due.
+    pub(super) fn send_classic(&mut self, cx: &mut Cx<'_>) -> bool {
         match &self.phase {
             Phase::Outside => self.join(cx),
-            Phase::Joined(shares) => {
-                let shares = shares.clone();
-                self.sync(cx, &shares)
+            Phase::Joined(assignments) => {
+                let assignments = assignments.clone();
+                self.sync(cx, &assignments)
             }
             Phase::Stable if self.next_heartbeat <= cx.now => {
                 let body = HeartbeatRequest {
@@ -34,7 +36,7 @@ impl GroupConsumer {
                     ..Default::default()
                 };
                 self.next_heartbeat = cx.now + self.settings.heartbeat_interval;
-                self.request(cx, &body, What::Heartbeat)
+                self.request(cx, &body, RequestKind::Heartbeat)
             }
             Phase::Stable => false,
         }
@@ -43,7 +45,7 @@ impl GroupConsumer {
     fn strategies(&self) -> Vec<Strategy> {
         match self.protocol() {
             Protocol::Classic(strategies) => strategies.clone(),
-            Protocol::Modern => Vec::new(),
+            Protocol::Consumer => Vec::new(),
         }
     }
 
@@ -53,7 +55,7 @@ impl GroupConsumer {
 
     fn join(&mut self, cx: &mut Cx<'_>) -> bool {
         let strategies = self.strategies();
-        // Who is eager gives up everything before it joins.
+        // An eager member revokes all its partitions before it joins.
         if strategies.first() != Some(&Strategy::Cooperative) {
             self.lose_all(cx);
         }
@@ -79,53 +81,61 @@ impl GroupConsumer {
                 .collect(),
             ..Default::default()
         };
-        let longer = u64::try_from(self.settings.rebalance_timeout_ms).unwrap_or(0) * MILLISECOND;
-        let what = What::Join;
-        let asked = Asked { at: cx.now, what };
+        let extra_timeout =
+            u64::try_from(self.settings.rebalance_timeout_ms).unwrap_or(0) * MILLISECOND;
+        let kind = RequestKind::Join;
+        let sent = SentRequest { at: cx.now, kind };
         self.joining = self.member_id.is_empty();
-        self.join_asked.get_or_insert(cx.now);
-        self.session
-            .request_patiently(cx, &body, asked, 2 * longer + 5000 * MILLISECOND)
+        self.first_join_at.get_or_insert(cx.now);
+        self.session.request_with_extra_timeout(
+            cx,
+            &body,
+            sent,
+            2 * extra_timeout + 5000 * MILLISECOND,
+        )
     }
 
-    pub(super) fn joined(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
+    pub(super) fn on_join(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
         self.joining = false;
-        // Who has asked before, and missed the answer, may hear it once more: that it asks again does not count as a sign of life.
-        self.joined_from = self.join_asked.take().unwrap_or(0);
-        let answer = Session::<Asked>::decode::<JoinGroupRequest>(cx, version, frame);
-        let Some(answer) = answer else { return };
-        match answer.error_code {
+        // A member that missed the first response may get the same one for its retry, and the retry does not renew its session.
+        self.joined_from = self.first_join_at.take().unwrap_or(0);
+        let response = Session::<SentRequest>::decode::<JoinGroupRequest>(cx, version, frame);
+        let Some(response) = response else { return };
+        match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::MEMBER_ID_REQUIRED => {
-                self.member_id = answer.member_id;
+                self.member_id = response.member_id;
                 return;
             }
-            error => return self.refused(cx, error),
+            error => return self.on_error(cx, error),
         }
-        let name = answer.protocol_name.as_deref().unwrap_or_default();
+        let name = response.protocol_name.as_deref().unwrap_or_default();
         self.strategy = Strategy::named(name);
         if self.strategy.is_none() {
             let message = format!("{} was given the unknown assignor {name:?}", self.name());
             return cx.checker.violate(Invariant::Protocol, message);
         }
-        // The checker takes no JoinGroup for proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
+        // The checker does not take JoinGroup as proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
         // admits a member that it had removed.
         self.has_loaded = true;
-        self.member_id = answer.member_id.detached();
-        self.epoch = answer.generation_id;
-        self.is_leader = answer.leader == answer.member_id;
-        // A static leader that comes back has nothing to share out, and does not know what it had shared out. KIP-814.
-        self.shared_out.clear();
-        let mut shares = BTreeMap::new();
-        if self.is_leader && !answer.skip_assignment {
-            self.shared_out.clone_from(&self.topics);
-            shares = self.assign(&answer);
+        self.member_id = response.member_id.detached();
+        self.epoch = response.generation_id;
+        self.is_leader = response.leader == response.member_id;
+        // A returning static leader skips the assignment, and does not know which metadata its last assignment used. KIP-814.
+        self.assigned_topics.clear();
+        let mut assignments = BTreeMap::new();
+        if self.is_leader && !response.skip_assignment {
+            self.assigned_topics.clone_from(&self.topics);
+            assignments = self.assign(&response);
         }
-        self.phase = Phase::Joined(shares);
+        self.phase = Phase::Joined(assignments);
     }
 
-    fn assign(&self, answer: &JoinGroupResponse) -> BTreeMap<super::Str, Vec<super::Tp>> {
-        let members = answer.members.iter().map(|member| {
+    fn assign(
+        &self,
+        response: &JoinGroupResponse,
+    ) -> BTreeMap<super::Str, Vec<super::TopicPartition>> {
+        let members = response.members.iter().map(|member| {
             let subscription = Subscription::decoded(&member.metadata);
             (
                 member.member_id.detached(),
@@ -139,7 +149,11 @@ impl GroupConsumer {
         assignor::assign(strategy, &members, &counts)
     }
 
-    fn sync(&mut self, cx: &mut Cx<'_>, shares: &BTreeMap<super::Str, Vec<super::Tp>>) -> bool {
+    fn sync(
+        &mut self,
+        cx: &mut Cx<'_>,
+        assignments: &BTreeMap<super::Str, Vec<super::TopicPartition>>,
+    ) -> bool {
         let body = SyncGroupRequest {
             group_id: self.group_id(),
             generation_id: self.epoch,
@@ -147,35 +161,37 @@ impl GroupConsumer {
             group_instance_id: self.instance(),
             protocol_type: Some(CONSUMER.into()),
             protocol_name: self.strategy.map(|strategy| strategy.name().into()),
-            assignments: shares
+            assignments: assignments
                 .iter()
-                .map(|(member, share)| SyncGroupRequestAssignment {
+                .map(|(member, assignment)| SyncGroupRequestAssignment {
                     member_id: member.clone(),
-                    assignment: assignor::encoded(share),
+                    assignment: assignor::encoded(assignment),
                     ..Default::default()
                 })
                 .collect(),
             ..Default::default()
         };
-        let longer = u64::try_from(self.settings.rebalance_timeout_ms).unwrap_or(0) * MILLISECOND;
-        let what = What::Sync;
-        let asked = Asked { at: cx.now, what };
-        self.session.request_patiently(cx, &body, asked, longer)
+        let extra_timeout =
+            u64::try_from(self.settings.rebalance_timeout_ms).unwrap_or(0) * MILLISECOND;
+        let kind = RequestKind::Sync;
+        let sent = SentRequest { at: cx.now, kind };
+        self.session
+            .request_with_extra_timeout(cx, &body, sent, extra_timeout)
     }
 
-    pub(super) fn synced(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
-        let answer = Session::<Asked>::decode::<SyncGroupRequest>(cx, version, frame);
-        let Some(answer) = answer else { return };
-        if answer.error_code != ErrorCode::NONE {
-            return self.refused(cx, answer.error_code);
+    pub(super) fn on_sync(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
+        let response = Session::<SentRequest>::decode::<SyncGroupRequest>(cx, version, frame);
+        let Some(response) = response else { return };
+        if response.error_code != ErrorCode::NONE {
+            return self.on_error(cx, response.error_code);
         }
-        let Some(share) = assignor::decoded(&answer.assignment) else {
+        let Some(assignment) = assignor::decoded(&response.assignment) else {
             let message = format!("{} cannot decode its assignment", self.name());
             return cx.checker.violate(Invariant::Protocol, message);
         };
-        // Who only hears its share once more, after the coordinator has loaded its state, has not said that it lives. Neither has who asks when
-        // the leader has brought the shares already: from the beginning of the generation on it is waited for.
-        let asked = match self.has_loaded {
+        // A SyncGroup that only repeats the assignment after the coordinator has loaded does not renew the session. Neither does one that
+        // arrives after the leader's: the session timeout runs from the start of the generation.
+        let sent_at = match self.has_loaded {
             true => self.joined_from,
             false => 0,
         };
@@ -183,43 +199,43 @@ impl GroupConsumer {
         self.phase = Phase::Stable;
         self.next_heartbeat = cx.now + self.settings.heartbeat_interval;
         let lost: BTreeSet<_> = self.owned.keys().copied().collect();
-        let lost: Vec<_> = lost.difference(&share).copied().collect();
+        let lost: Vec<_> = lost.difference(&assignment).copied().collect();
         for tp in &lost {
             self.owned.remove(tp);
         }
-        let gives_up = !lost.is_empty() && self.is_cooperative();
-        cx.checker.gives_up(self.member(cx), lost);
-        self.owns(cx, asked, share);
-        if gives_up {
-            // Now somebody else can have them.
+        let has_revoked = !lost.is_empty() && self.is_cooperative();
+        cx.checker.revoked(self.member(cx), lost);
+        self.on_assignment(cx, sent_at, assignment);
+        if has_revoked {
+            // Rejoin, so that the revoked partitions can be assigned to other members.
             self.rejoin();
         }
     }
 
-    pub(super) fn heartbeat_told(
+    pub(super) fn on_heartbeat(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: u64,
+        sent_at: u64,
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Asked>::decode::<HeartbeatRequest>(cx, version, frame);
-        match answer.map(|answer| answer.error_code) {
+        let response = Session::<SentRequest>::decode::<HeartbeatRequest>(cx, version, frame);
+        match response.map(|response| response.error_code) {
             Some(ErrorCode::NONE) if self.has_loaded => {
-                let (member, until) = (self.member(cx), self.lives_until(cx, asked));
-                cx.checker.member_lives(member, asked, until);
+                let (member, until) = (self.member(cx), self.member_until(cx, sent_at));
+                cx.checker.session_renewed(member, sent_at, until);
             }
             Some(ErrorCode::NONE) => {}
-            Some(error) => self.refused(cx, error),
+            Some(error) => self.on_error(cx, error),
             None => {}
         }
     }
 
-    /// Leaves the group, and will join as somebody new.
+    /// Leaves the group. The next join is as a new member.
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) -> bool {
         self.lose_all(cx);
-        if *self.protocol() == Protocol::Modern {
-            return self.leave_modern(cx);
+        if *self.protocol() == Protocol::Consumer {
+            return self.leave_consumer_group(cx);
         }
         let version = self.session.version(ApiKey::LeaveGroup);
         let mut body = LeaveGroupRequest {
@@ -235,6 +251,6 @@ impl GroupConsumer {
             false => body.member_id = self.member_id.clone(),
         }
         self.forget_member();
-        self.request(cx, &body, What::Leave)
+        self.request(cx, &body, RequestKind::Leave)
     }
 }

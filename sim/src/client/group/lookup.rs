@@ -1,4 +1,4 @@
-//! Which partitions its topics have, and whether its group has a coordinator.
+//! A member's Metadata and FindCoordinator requests.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 use trialog_core::wire::metadata_request::MetadataRequestTopic;
 use trialog_core::wire::{ApiKey, ErrorCode, FindCoordinatorRequest, MetadataRequest};
 
-use super::{Asked, Cx, GroupConsumer, MILLISECOND, Phase, Session, What};
-use crate::client::{number_in, topic_name};
+use super::{Cx, GroupConsumer, MILLISECOND, Phase, RequestKind, SentRequest, Session};
+use crate::client::{topic_name, topic_number};
 
 impl GroupConsumer {
-    pub(super) fn ask_metadata(&mut self, cx: &mut Cx<'_>) -> bool {
+    pub(super) fn request_metadata(&mut self, cx: &mut Cx<'_>) -> bool {
         let topics = self.settings.topics.iter();
         let topics = topics.map(|topic| MetadataRequestTopic {
             name: Some(topic_name(*topic).into()),
@@ -22,15 +22,15 @@ impl GroupConsumer {
             allow_auto_topic_creation: version.is_some_and(|version| version < 4),
             ..Default::default()
         };
-        self.ask_metadata_at = cx.now + self.settings.metadata_age;
-        self.request(cx, &body, What::Metadata)
+        self.next_metadata_at = cx.now + self.settings.metadata_age;
+        self.request(cx, &body, RequestKind::Metadata)
     }
 
-    pub(super) fn metadata_told(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
-        let answer = Session::<Asked>::decode::<MetadataRequest>(cx, version, frame);
+    pub(super) fn on_metadata(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
+        let response = Session::<SentRequest>::decode::<MetadataRequest>(cx, version, frame);
         let mut topics = BTreeMap::new();
-        for topic in answer.map(|answer| answer.topics).unwrap_or_default() {
-            let number = topic.name.as_deref().and_then(number_in);
+        for topic in response.map(|response| response.topics).unwrap_or_default() {
+            let number = topic.name.as_deref().and_then(topic_number);
             let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             if let Some(number) = number.filter(|_| topic.error_code == ErrorCode::NONE) {
                 self.leaders.learn(number, &topic);
@@ -38,11 +38,11 @@ impl GroupConsumer {
             }
         }
         if topics.len() < self.settings.topics.len() {
-            self.ask_metadata_at = cx.now + 500 * MILLISECOND;
+            self.next_metadata_at = cx.now + 500 * MILLISECOND;
         }
         self.topics = topics;
-        // Only the leader shares partitions out: it calls the others when there are new ones.
-        let changed = self.topics != self.shared_out;
+        // Only the leader assigns partitions, so it starts a rebalance when the metadata changes.
+        let changed = self.topics != self.assigned_topics;
         if changed && self.is_leader && self.phase == Phase::Stable {
             self.rejoin();
         }
@@ -55,21 +55,21 @@ impl GroupConsumer {
             true => body.coordinator_keys.push(self.group_id()),
             false => body.key = self.group_id(),
         }
-        self.request(cx, &body, What::Coordinator)
+        self.request(cx, &body, RequestKind::Coordinator)
     }
 
-    pub(super) fn coordinator_told(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
-        let answer = Session::<Asked>::decode::<FindCoordinatorRequest>(cx, version, frame);
-        let Some(answer) = answer else { return };
-        let (error, node) = match answer.coordinators.first() {
+    pub(super) fn on_coordinator(&mut self, cx: &mut Cx<'_>, version: i16, frame: Bytes) {
+        let response = Session::<SentRequest>::decode::<FindCoordinatorRequest>(cx, version, frame);
+        let Some(response) = response else { return };
+        let (error, node) = match response.coordinators.first() {
             Some(first) if version >= 4 => (first.error_code, first.node_id),
-            Some(_) | None => (answer.error_code, answer.node_id),
+            Some(_) | None => (response.error_code, response.node_id),
         };
         self.coordinator = node;
-        self.found = error == ErrorCode::NONE;
+        self.has_coordinator = error == ErrorCode::NONE;
         self.has_loaded = false;
-        if !self.found {
-            self.refused(cx, error);
+        if !self.has_coordinator {
+            self.on_error(cx, error);
         }
     }
 }

@@ -1,15 +1,14 @@
-//! A consumer that subscribes: it finds its group's coordinator, is given partitions, reads them, and commits how far it is.
+//! A group consumer: it finds its coordinator, gets an assignment, reads the partitions and commits offsets.
 //!
-//! Owns the member: which request comes next, and what it has. It is as careful as real ones: it reads a partition only while it is
-//! its own, and goes on where the group has committed to be. How it is given partitions stands in [`classic`] (JoinGroup) and
-//! [`modern`] (KIP-848), what it does with them in [`work`].
+//! Owns the member's state and decides its next request. Like a real consumer, it reads a partition only while it owns it, and resumes at the
+//! group's committed offset. [`classic`] (JoinGroup) and [`consumer_protocol`] (KIP-848) get the assignment; [`consume`] fetches and commits.
 
 pub mod assignor;
 mod classic;
+mod consume;
+mod consumer_protocol;
 pub mod fuzzer;
 mod lookup;
-mod modern;
-mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,37 +17,39 @@ use trialog_core::ids::Uuid;
 use trialog_core::wire::{ErrorCode, Str};
 
 use super::leaders::Leaders;
-use super::session::{Happened, Profile, Session};
+use super::session::{Profile, Session, SessionEvent};
 use super::{Cx, Line, MILLISECOND, SECOND, group_name};
-use crate::check::{Bounds, Checker, CommitNo, GroupNo, Invariant, Member, TopicNo, Tp};
+use crate::check::{
+    Bounds, Checker, CommitNo, GroupNo, Invariant, Member, TopicNo, TopicPartition,
+};
 use crate::net::ToClient;
 
 use assignor::Strategy;
-use work::Position;
+use consume::Position;
 
-/// How a member is given partitions.
+/// A member's rebalance protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// JoinGroup and SyncGroup, with these strategies, the best first.
+    /// JoinGroup and SyncGroup, with these strategies in order of preference.
     Classic(Vec<Strategy>),
     /// ConsumerGroupHeartbeat. KIP-848.
-    Modern,
+    Consumer,
 }
 
-/// What kind of member.
+/// The behaviour of a member.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Its group.
     pub group: GroupNo,
-    /// What it reads.
+    /// The subscribed topics.
     pub topics: Vec<TopicNo>,
-    /// What it speaks; a process that starts anew speaks the next one.
+    /// The protocols that it uses; each restart switches to the next one.
     pub protocols: Vec<Protocol>,
-    /// `group.instance.id`: it comes back as who it was. KIP-345.
+    /// `group.instance.id`, for static membership. KIP-345.
     pub instance: Option<String>,
-    /// `session.timeout.ms`; what the broker has, if it decides.
+    /// `session.timeout.ms`, or the broker's value where the broker sets it.
     pub session_timeout_ms: i32,
-    /// `max.poll.interval.ms`: it has so long to give up partitions.
+    /// `max.poll.interval.ms`: the time that it has to revoke partitions.
     pub rebalance_timeout_ms: i32,
     /// `heartbeat.interval.ms`, in nanoseconds.
     pub heartbeat_interval: u64,
@@ -56,48 +57,48 @@ pub struct Settings {
     pub poll_interval: u64,
     /// `auto.commit.interval.ms`, in nanoseconds.
     pub commit_interval: u64,
-    /// It commits what it has read before it gives partitions up.
+    /// Whether it commits its positions before it revokes partitions.
     pub commits_last: bool,
     /// `metadata.max.age.ms`, in nanoseconds.
     pub metadata_age: u64,
-    /// Typical nanoseconds before it leaves the group or its process ends, to come back later; 0: it stays.
+    /// Typical nanoseconds before it leaves the group or crashes, to return later; 0 for never.
     pub stay: u64,
 }
 
-/// What was sent on a connection that is gone may still arrive for so many nanoseconds.
-const STRAYS: u64 = 60 * SECOND;
+/// A request sent on a closed connection may still arrive for this many nanoseconds.
+const LATE_ARRIVAL_MAX: u64 = 60 * SECOND;
 
-/// A request that waits for its answer, and when it left.
+/// A request in flight, and the time at which it was sent.
 #[derive(Clone, Debug)]
-struct Asked {
+struct SentRequest {
     at: u64,
-    what: What,
+    kind: RequestKind,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum RequestKind {
     Metadata,
     Coordinator,
     Join,
     Sync,
     Heartbeat,
     /// KIP-848.
-    Modern,
+    ConsumerHeartbeat,
     Leave,
     Committed,
-    Earliest(Vec<(Tp, Bounds)>),
-    Commit(Vec<(Tp, i64, CommitNo)>),
-    Fetch(Vec<(Tp, i64, Bounds)>),
+    Earliest(Vec<(TopicPartition, Bounds)>),
+    Commit(Vec<(TopicPartition, i64, CommitNo)>),
+    Fetch(Vec<(TopicPartition, i64, Bounds)>),
 }
 
-/// Where it stands between two generations.
+/// The member's progress through a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     /// It must join.
     Outside,
-    /// It must ask for its share, and brings what it decided as the leader.
-    Joined(BTreeMap<Str, Vec<Tp>>),
-    /// It has its share.
+    /// It must send SyncGroup, with these assignments if it is the leader.
+    Joined(BTreeMap<Str, Vec<TopicPartition>>),
+    /// It has its assignment.
     Stable,
 }
 
@@ -107,24 +108,24 @@ pub struct GroupConsumer {
     settings: Settings,
     number: u32,
     /// How many times its process has started.
-    life: usize,
+    incarnation: usize,
     /// How many times it has become a new member.
     membership: u32,
-    /// To its coordinator.
-    session: Session<Asked>,
-    /// To the nodes that lead its partitions, in turn.
-    reader: Session<Asked>,
-    /// The id and the partitions of its topics, as it knows them.
+    /// The connection to its coordinator.
+    session: Session<SentRequest>,
+    /// The connection for fetching, which rotates among the leaders of its partitions.
+    reader: Session<SentRequest>,
+    /// The id and partition count of each subscribed topic, from the last Metadata response.
     topics: BTreeMap<TopicNo, (Uuid, i32)>,
     leaders: Leaders,
-    /// It knows where its coordinator is.
-    found: bool,
-    /// The node of its coordinator, and how many of its processes had ended when the member was there last.
+    /// Whether `coordinator` is current.
+    has_coordinator: bool,
+    /// The coordinator's node id, and how many of that node's processes had ended when the member last connected to it.
     coordinator: i32,
     coordinator_ended: u64,
-    /// The reader has gone to a node to read there.
-    reads_here: bool,
-    /// That coordinator has answered more than a heartbeat: while it loads its state, it says yes to every heartbeat, as Apache Kafka does.
+    /// Whether `reader` has just moved to a node, and must read there before it moves again.
+    has_moved_reader: bool,
+    /// Whether the coordinator has accepted a request other than a heartbeat. While it loads it accepts every heartbeat, as in Apache Kafka.
     has_loaded: bool,
     member_id: Str,
     /// The generation or the member epoch.
@@ -132,44 +133,44 @@ pub struct GroupConsumer {
     phase: Phase,
     strategy: Option<Strategy>,
     is_leader: bool,
-    /// The topics and partitions that it shared out last, as the leader.
-    shared_out: BTreeMap<TopicNo, (Uuid, i32)>,
-    /// What it commits first, before it gives partitions up.
+    /// The topic metadata of the last assignment that it computed as the leader.
+    assigned_topics: BTreeMap<TopicNo, (Uuid, i32)>,
+    /// Whether it must commit before it revokes partitions.
     commit_first: bool,
-    owned: BTreeMap<Tp, Position>,
-    /// KIP-848: what it is to give up.
-    revoking: Vec<Tp>,
-    /// KIP-848: when it asked for the last answer that it heard, and for the one before: since then it may have been called to give something
-    /// up, in an answer that never arrived.
-    heard_at: u64,
-    called_from: u64,
-    /// KIP-848: it has other partitions than the coordinator knows.
+    owned: BTreeMap<TopicPartition, Position>,
+    /// KIP-848: the partitions that it must revoke.
+    revoking: Vec<TopicPartition>,
+    /// KIP-848: the send times of the last successful heartbeat and of the one before it. Since the earlier one, a lost response may have
+    /// started a revocation.
+    last_acked_heartbeat_at: u64,
+    revocation_from: u64,
+    /// KIP-848: whether its owned partitions have changed since it last reported them.
     changed: bool,
-    /// KIP-848: the next heartbeat says everything.
-    tells_all: bool,
+    /// KIP-848: whether the next heartbeat must have all fields.
+    needs_full_heartbeat: bool,
     busy: bool,
-    /// The reader waits for an answer.
+    /// Whether `reader` has a request in flight.
     reading: bool,
     not_before: u64,
-    ask_metadata_at: u64,
+    next_metadata_at: u64,
     next_heartbeat: u64,
     next_poll: u64,
-    /// Fetches since the last one that brought records.
+    /// Consecutive fetches without records.
     empty_polls: u64,
-    /// When it asks next where partitions begin: one that is out of service must not keep it from reading the others.
+    /// The earliest time of the next offset reset, so that an offline partition does not keep it from reading the others.
     next_reset: u64,
     next_commit: u64,
     leaves_at: u64,
     /// Its process does not run until then.
     away_until: u64,
-    /// A JoinGroup that makes it a new member was sent, and not answered.
+    /// Whether a request to join as a new member is in flight.
     joining: bool,
-    /// When it sent the first JoinGroup that was not answered.
-    join_asked: Option<u64>,
-    /// Its generation has begun after this time.
+    /// The send time of the first JoinGroup that has had no response.
+    first_join_at: Option<u64>,
+    /// Its generation began after this time.
     joined_from: u64,
-    /// One that was never answered may still arrive until then.
-    strays_until: u64,
+    /// Until this time, an abandoned join may still arrive.
+    late_join_until: u64,
     stopped: bool,
     error: Option<ErrorCode>,
 }
@@ -180,34 +181,34 @@ impl GroupConsumer {
     pub fn new(settings: Settings, profile: Profile, number: u32) -> GroupConsumer {
         GroupConsumer {
             number,
-            life: 0,
+            incarnation: 0,
             membership: 0,
             session: Session::new(profile),
             reader: Session::on(Line::Second, profile),
             topics: BTreeMap::new(),
             leaders: Leaders::default(),
-            found: false,
+            has_coordinator: false,
             coordinator: -1,
             coordinator_ended: 0,
-            reads_here: false,
+            has_moved_reader: false,
             has_loaded: false,
             member_id: Str::EMPTY,
             epoch: -1,
             phase: Phase::Outside,
             strategy: None,
             is_leader: false,
-            shared_out: BTreeMap::new(),
+            assigned_topics: BTreeMap::new(),
             commit_first: false,
             owned: BTreeMap::new(),
             revoking: Vec::new(),
-            heard_at: 0,
-            called_from: u64::MAX,
+            last_acked_heartbeat_at: 0,
+            revocation_from: u64::MAX,
             changed: false,
-            tells_all: true,
+            needs_full_heartbeat: true,
             busy: false,
             reading: false,
             not_before: 0,
-            ask_metadata_at: 0,
+            next_metadata_at: 0,
             next_heartbeat: 0,
             next_poll: 0,
             empty_polls: 0,
@@ -219,9 +220,9 @@ impl GroupConsumer {
             },
             away_until: 0,
             joining: false,
-            join_asked: None,
+            first_join_at: None,
             joined_from: 0,
-            strays_until: 0,
+            late_join_until: 0,
             settings,
             stopped: false,
             error: None,
@@ -232,7 +233,7 @@ impl GroupConsumer {
         format!("member m{} of group {}", self.number, self.settings.group)
     }
 
-    pub(super) fn waits_for(&self) -> String {
+    pub(super) fn describe_wait(&self) -> String {
         format!(
             "connected: {}, {:?} in generation {}, last error: {:?}, has {:?}",
             self.session.is_up(),
@@ -246,8 +247,8 @@ impl GroupConsumer {
     fn member(&self, cx: &Cx<'_>) -> Member {
         Member {
             group: self.settings.group,
-            who: cx.me,
-            life: self.membership,
+            client: cx.me,
+            incarnation: self.membership,
         }
     }
 
@@ -260,43 +261,44 @@ impl GroupConsumer {
     }
 
     fn protocol(&self) -> &Protocol {
-        &self.settings.protocols[self.life % self.settings.protocols.len()]
+        &self.settings.protocols[self.incarnation % self.settings.protocols.len()]
     }
 
-    /// The coordinator has answered what was asked at `asked`: it will wait for this member until then, whatever its clock.
-    fn lives_until(&self, cx: &Cx<'_>, asked: u64) -> u64 {
+    /// The time until which the coordinator must keep this member, given that it accepted a request sent at `sent_at`. Allows for clock drift.
+    fn member_until(&self, cx: &Cx<'_>, sent_at: u64) -> u64 {
         if !cx
             .checker
             .coordinates(self.settings.group, self.session.node())
         {
             return 0;
         }
-        let sure = |ms: i32| u64::try_from(ms).unwrap_or(0) * MILLISECOND / 100 * 99;
-        let session = asked + sure(self.settings.session_timeout_ms);
-        let called_from = match self.protocol() {
-            Protocol::Classic(_) => asked,
-            Protocol::Modern => self.called_from.min(asked),
+        let with_margin = |ms: i32| u64::try_from(ms).unwrap_or(0) * MILLISECOND / 100 * 99;
+        let session = sent_at + with_margin(self.settings.session_timeout_ms);
+        let rebalance_from = match self.protocol() {
+            Protocol::Classic(_) => sent_at,
+            Protocol::Consumer => self.revocation_from.min(sent_at),
         };
-        session.min(called_from + sure(self.settings.rebalance_timeout_ms))
+        session.min(rebalance_from + with_margin(self.settings.rebalance_timeout_ms))
     }
 
     pub(super) fn wind_down(&mut self, now: u64) {
         self.stopped = true;
         self.leaves_at = u64::MAX;
         self.away_until = self.away_until.min(now);
-        self.ask_metadata_at = now;
+        self.next_metadata_at = now;
         self.settings.metadata_age = 10 * SECOND;
-        // It reads on while there is more.
+        // Poll fast enough to catch up.
         self.settings.poll_interval = self.settings.poll_interval.min(20 * MILLISECOND);
         for position in self.owned.values_mut() {
-            position.heard = false;
+            position.has_response = false;
         }
     }
 
-    /// It has its share, has read and committed all that was promised of it, and its group has left nothing out.
-    pub(super) fn rests(&self, checker: &Checker) -> bool {
-        let settled = |(tp, own): (&Tp, &Position)| {
-            checker.is_rotten(*tp) || (own.heard && own.is_committed_to(checker.promised_end(*tp)))
+    /// Whether it is stable, has read and committed all committed records of its partitions, and its group has assigned every partition.
+    pub(super) fn is_done(&self, checker: &Checker) -> bool {
+        let settled = |(tp, position): (&TopicPartition, &Position)| {
+            checker.is_corrupt(*tp)
+                || (position.has_response && position.is_committed_to(checker.committed_end(*tp)))
         };
         if self.away_until == u64::MAX {
             return true;
@@ -304,21 +306,21 @@ impl GroupConsumer {
         self.stopped
             && self.phase == Phase::Stable
             && self.owned.iter().all(settled)
-            && checker.group_is_whole(self.settings.group, &self.settings.topics)
+            && checker.is_fully_assigned(self.settings.group, &self.settings.topics)
     }
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
         self.disconnect(cx);
-        self.stray(cx.now);
+        self.abandon_join(cx.now);
         self.lose_all(cx);
         self.forget_member();
         self.member_id = Str::EMPTY;
-        self.life += 1;
+        self.incarnation += 1;
         self.topics.clear();
-        self.ask_metadata_at = 0;
+        self.next_metadata_at = 0;
     }
 
-    /// Its process ends without a word, and never starts again.
+    /// Crashes the member's process permanently.
     pub(crate) fn die(&mut self, cx: &mut Cx<'_>) {
         self.restart(cx);
         self.away_until = u64::MAX;
@@ -328,30 +330,31 @@ impl GroupConsumer {
         self.session.restart(cx);
         self.reader.restart(cx);
         (self.busy, self.reading) = (false, false);
-        self.found = false;
+        self.has_coordinator = false;
     }
 
-    /// Nobody will read the answer to what is on its way.
-    fn stray(&mut self, now: u64) {
+    /// The response to a join in flight will never be read, but the request may still arrive.
+    fn abandon_join(&mut self, now: u64) {
         if std::mem::take(&mut self.joining) {
-            self.strays_until = now + STRAYS;
+            self.late_join_until = now + LATE_ARRIVAL_MAX;
         }
     }
 
-    /// Leaves the group, or ends without a word and comes back at once or when nobody waits for it any more, or is halted for longer than
-    /// anybody waits. Static members never say that they leave, but to the coordinator of KIP-848.
+    /// Leaves the group, or crashes and restarts (at once, or possibly after its session has expired), or pauses for longer than its session
+    /// timeout. A static member sends a leave request only in the consumer protocol (KIP-848).
     fn depart(&mut self, cx: &mut Cx<'_>) -> bool {
         let stay = self.settings.stay;
         self.leaves_at = cx.now + stay / 2 + cx.below(stay, 1);
         let session = u64::try_from(self.settings.session_timeout_ms).unwrap_or(0) * MILLISECOND;
         let how = cx.below(6, 2);
-        let says = self.settings.instance.is_none() || *self.protocol() == Protocol::Modern;
+        let sends_leave =
+            self.settings.instance.is_none() || *self.protocol() == Protocol::Consumer;
         match how {
-            0 | 1 if says => return self.leave(cx),
+            0 | 1 if sends_leave => return self.leave(cx),
             4 | 5 => {
                 self.disconnect(cx);
                 self.away_until = cx.now + session + cx.below(2 * session, 3);
-                // It goes on as if nothing had happened: first it commits where it was.
+                // It resumes unaware of the pause, and first commits its old positions.
                 self.commit_first = true;
                 for position in self.owned.values_mut() {
                     position.forget_committed();
@@ -366,29 +369,34 @@ impl GroupConsumer {
         false
     }
 
-    /// It is nobody in the group any more. Who made its own id keeps that for as long as its process lives.
+    /// Ends the membership. In the consumer protocol the client generates its member id, and keeps it until its process ends.
     fn forget_member(&mut self) {
-        if *self.protocol() != Protocol::Modern {
+        if *self.protocol() != Protocol::Consumer {
             self.member_id = Str::EMPTY;
         }
         self.membership += 1;
-        self.join_asked = None;
+        self.first_join_at = None;
         self.epoch = -1;
         self.phase = Phase::Outside;
         self.is_leader = false;
         self.commit_first = false;
-        self.tells_all = true;
+        self.needs_full_heartbeat = true;
     }
 
     fn lose_all(&mut self, cx: &mut Cx<'_>) {
         let all = std::mem::take(&mut self.owned);
         self.revoking.clear();
-        cx.checker.gives_up(self.member(cx), all.into_keys());
+        cx.checker.revoked(self.member(cx), all.into_keys());
     }
 
-    /// It is told which partitions it has: what is new to it waits to be placed.
-    fn owns(&mut self, cx: &mut Cx<'_>, asked: u64, partitions: BTreeSet<Tp>) {
-        let (member, until) = (self.member(cx), self.lives_until(cx, asked));
+    /// Takes a new assignment. Added partitions have no position until their committed offsets are fetched.
+    fn on_assignment(
+        &mut self,
+        cx: &mut Cx<'_>,
+        sent_at: u64,
+        partitions: BTreeSet<TopicPartition>,
+    ) {
+        let (member, until) = (self.member(cx), self.member_until(cx, sent_at));
         cx.checker.assigned(member, self.epoch, &partitions, until);
         for tp in partitions {
             self.owned.entry(tp).or_default();
@@ -400,11 +408,11 @@ impl GroupConsumer {
         let mut due = u64::MAX;
         if self.session.is_up() && !self.busy {
             due = match self.phase {
-                Phase::Stable if self.found => self.ask_metadata_at.min(self.leaves_at),
+                Phase::Stable if self.has_coordinator => self.next_metadata_at.min(self.leaves_at),
                 Phase::Stable | Phase::Outside | Phase::Joined(_) => 0,
             };
             due = due.min(self.next_heartbeat).min(self.next_commit_due());
-            if self.is_unplaced() {
+            if self.needs_committed_offsets() {
                 due = due.min(self.next_poll);
             }
         }
@@ -414,53 +422,53 @@ impl GroupConsumer {
         wake.min(due.max(self.not_before)).max(self.away_until)
     }
 
-    /// May it ask for records now?
+    /// Whether it may fetch now.
     fn can_read(&self) -> bool {
         let is_free = self.reader.is_up() && !self.reading;
-        let has_places = !self.owned.is_empty() && !self.is_unplaced();
-        is_free && has_places && self.phase == Phase::Stable && !self.commit_first
+        let has_offsets = !self.owned.is_empty() && !self.needs_committed_offsets();
+        is_free && has_offsets && self.phase == Phase::Stable && !self.commit_first
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         if self.away_until > cx.now {
             return;
         }
-        for happened in self.reader.happens(cx, event.clone()) {
-            match happened {
-                Happened::Up => {}
-                Happened::Answer {
+        for session_event in self.reader.on_event(cx, event.clone()) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
                 } => {
                     self.reading = false;
-                    self.answered(cx, tag, version, frame);
+                    self.on_response(cx, tag, version, frame);
                 }
-                Happened::Lost(_) => (self.reading, self.reads_here) = (false, false),
+                SessionEvent::Lost(_) => (self.reading, self.has_moved_reader) = (false, false),
             }
         }
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                // At the node that it went to it goes on with what it wanted there.
-                Happened::Up if self.session.node().is_some() => self.arrives(cx),
-                Happened::Up => self.found = false,
-                Happened::Answer {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                // It chose this node deliberately, so the coordinator need not be looked up again.
+                SessionEvent::Up if self.session.node().is_some() => self.on_connected(cx),
+                SessionEvent::Up => self.has_coordinator = false,
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
                 } => {
                     self.busy = false;
-                    self.answered(cx, tag, version, frame);
+                    self.on_response(cx, tag, version, frame);
                 }
-                Happened::Lost(_) => {
+                SessionEvent::Lost(_) => {
                     self.busy = false;
-                    self.tells_all = true;
-                    self.stray(cx.now);
+                    self.needs_full_heartbeat = true;
+                    self.abandon_join(cx.now);
                 }
             }
         }
         if self.session.is_up() && !self.busy && self.not_before <= cx.now {
-            self.busy = self.ask(cx);
+            self.busy = self.send_next(cx);
         }
         if self.can_read() && self.next_poll <= cx.now && self.not_before <= cx.now {
             self.reading = self.read(cx);
@@ -468,14 +476,14 @@ impl GroupConsumer {
     }
 
     /// Sends the next request, if one is due.
-    fn ask(&mut self, cx: &mut Cx<'_>) -> bool {
-        if self.ask_metadata_at <= cx.now {
-            return self.ask_metadata(cx);
+    fn send_next(&mut self, cx: &mut Cx<'_>) -> bool {
+        if self.next_metadata_at <= cx.now {
+            return self.request_metadata(cx);
         }
-        if !self.found {
+        if !self.has_coordinator {
             return self.find_coordinator(cx);
         }
-        if cx.nodes > 1 && self.session.go_to(cx, self.coordinator) {
+        if cx.nodes > 1 && self.session.connect_to(cx, self.coordinator) {
             return false;
         }
         if self.commit_first {
@@ -487,15 +495,15 @@ impl GroupConsumer {
         if self.leaves_at <= cx.now && self.phase == Phase::Stable {
             return self.depart(cx);
         }
-        let asked = match self.protocol() {
-            Protocol::Classic(_) => self.ask_classic(cx),
-            Protocol::Modern => self.ask_modern(cx),
+        let has_sent = match self.protocol() {
+            Protocol::Classic(_) => self.send_classic(cx),
+            Protocol::Consumer => self.send_consumer_heartbeat(cx),
         };
-        asked || (self.phase == Phase::Stable && self.go_on(cx))
+        has_sent || (self.phase == Phase::Stable && self.commit_or_fetch_offsets(cx))
     }
 
-    /// It has gone to a node. Its coordinator may have started anew meanwhile.
-    fn arrives(&mut self, cx: &Cx<'_>) {
+    /// Has connected to a chosen node. If that is the coordinator, it may have restarted meanwhile.
+    fn on_connected(&mut self, cx: &Cx<'_>) {
         if self.session.node() == Some(self.coordinator) {
             let ended = cx.checker.ended(self.coordinator);
             self.has_loaded &= ended == self.coordinator_ended;
@@ -507,52 +515,54 @@ impl GroupConsumer {
         &mut self,
         cx: &mut Cx<'_>,
         body: &R,
-        what: What,
+        kind: RequestKind,
     ) -> bool {
-        let asked = Asked { at: cx.now, what };
-        self.session.request(cx, body, asked)
+        let sent = SentRequest { at: cx.now, kind };
+        self.session.request(cx, body, sent)
     }
 
     fn request_to_read<R: trialog_core::wire::Request>(
         &mut self,
         cx: &mut Cx<'_>,
         body: &R,
-        what: What,
+        kind: RequestKind,
     ) -> bool {
-        let asked = Asked { at: cx.now, what };
-        self.reader.request(cx, body, asked)
+        let sent = SentRequest { at: cx.now, kind };
+        self.reader.request(cx, body, sent)
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, asked: Asked, version: i16, frame: Bytes) {
-        match asked.what {
-            What::Metadata => self.metadata_told(cx, version, frame),
-            What::Coordinator => self.coordinator_told(cx, version, frame),
-            What::Join => self.joined(cx, version, frame),
-            What::Sync => self.synced(cx, version, frame),
-            What::Heartbeat => self.heartbeat_told(cx, asked.at, version, frame),
-            What::Modern => self.modern_told(cx, asked.at, version, frame),
-            What::Leave => {}
-            What::Committed => self.committed_told(cx, asked.at, version, frame),
-            What::Earliest(partitions) => self.earliest_told(cx, &partitions, version, frame),
-            What::Commit(commits) => self.commit_told(cx, &commits, version, frame),
-            What::Fetch(partitions) => self.fetched(cx, &partitions, version, frame),
+    fn on_response(&mut self, cx: &mut Cx<'_>, sent: SentRequest, version: i16, frame: Bytes) {
+        match sent.kind {
+            RequestKind::Metadata => self.on_metadata(cx, version, frame),
+            RequestKind::Coordinator => self.on_coordinator(cx, version, frame),
+            RequestKind::Join => self.on_join(cx, version, frame),
+            RequestKind::Sync => self.on_sync(cx, version, frame),
+            RequestKind::Heartbeat => self.on_heartbeat(cx, sent.at, version, frame),
+            RequestKind::ConsumerHeartbeat => {
+                self.on_consumer_heartbeat(cx, sent.at, version, frame)
+            }
+            RequestKind::Leave => {}
+            RequestKind::Committed => self.on_committed(cx, sent.at, version, frame),
+            RequestKind::Earliest(partitions) => self.on_earliest(cx, &partitions, version, frame),
+            RequestKind::Commit(commits) => self.on_commit(cx, &commits, version, frame),
+            RequestKind::Fetch(partitions) => self.on_fetch(cx, &partitions, version, frame),
         }
     }
 
-    /// Is called in a group to join anew, and keeps its id.
+    /// Rejoins the group with the same member id.
     fn rejoin(&mut self) {
         self.phase = Phase::Outside;
         self.commit_first = self.settings.commits_last;
     }
 
-    /// The coordinator said no: what a real client makes of each error.
-    fn refused(&mut self, cx: &mut Cx<'_>, error: ErrorCode) {
+    /// Handles an error code as a real client does.
+    fn on_error(&mut self, cx: &mut Cx<'_>, error: ErrorCode) {
         self.error = Some(error);
         match error {
             ErrorCode::REBALANCE_IN_PROGRESS => self.rejoin(),
-            // Who has not finished joining is known to nobody after a failure of the coordinator. A deposed one knows only former ids.
+            // After a coordinator failure, a member that had not finished joining is unknown. A deposed coordinator knows only old member ids.
             ErrorCode::FENCED_INSTANCE_ID
-                if self.strays_until < cx.now
+                if self.late_join_until < cx.now
                     && self.phase == Phase::Stable
                     && cx
                         .checker
@@ -575,7 +585,7 @@ impl GroupConsumer {
                 self.lose_all(cx);
                 self.phase = Phase::Outside;
             }
-            // It hears of its new epoch with the next heartbeat.
+            // The next heartbeat returns the new epoch.
             ErrorCode::STALE_MEMBER_EPOCH => self.next_heartbeat = cx.now,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::UNRELEASED_INSTANCE_ID
@@ -583,11 +593,11 @@ impl GroupConsumer {
                 self.not_before = cx.now + 200 * MILLISECOND;
             }
             ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::NOT_COORDINATOR => {
-                self.found = false;
+                self.has_coordinator = false;
                 self.not_before = cx.now + 100 * MILLISECOND;
             }
             error if error.is_retriable() => {
-                self.ask_metadata_at = cx.now + 100 * MILLISECOND;
+                self.next_metadata_at = cx.now + 100 * MILLISECOND;
                 self.not_before = cx.now + 100 * MILLISECOND;
             }
             error => {

@@ -11,7 +11,7 @@ use trialog_core::wire::{
 
 use super::Pipeline;
 use crate::check::Stream;
-use crate::client::session::{Happened, Profile, Session};
+use crate::client::session::{Profile, Session, SessionEvent};
 use crate::client::{Cx, MILLISECOND};
 use crate::net::ToClient;
 
@@ -25,7 +25,7 @@ pub(super) enum Target {
     Coordinator(i8, String),
 }
 
-/// What became of a request of the link's owner.
+/// The outcome of a request of the link's owner.
 pub(super) enum Outcome {
     Response(i16, Bytes),
     Lost,
@@ -107,7 +107,7 @@ impl Link {
         self.resume_at = self.resume_at.max(now + nanos);
     }
 
-    /// Backs off, and asks another broker for the way: this one may be isolated. Requests in flight are dropped.
+    /// Backs off, and repeats the lookups at another broker, because this one may be isolated. Requests in flight are dropped.
     pub fn retry(&mut self, cx: &mut Cx<'_>) {
         self.brokers.clear();
         self.pause(cx.now, RETRY_BACKOFF);
@@ -134,7 +134,7 @@ impl Link {
     pub fn reach(&mut self, cx: &mut Cx<'_>, pipeline: &Pipeline, target: Target) -> bool {
         let known = self.brokers.get(&target).copied();
         match (known.filter(|_| self.topic_ids.len() == 2), target) {
-            (Some(broker), _) => return !self.session.go_to(cx, broker),
+            (Some(broker), _) => return !self.session.connect_to(cx, broker),
             _ if !self.missing.is_empty() => self.create_topics(cx, pipeline),
             (None, Target::Coordinator(key_type, key)) if self.topic_ids.len() == 2 => {
                 let request = message!(FindCoordinatorRequest {
@@ -210,22 +210,22 @@ impl Link {
     }
 
     /// Handles an event, and returns the results of the owner's requests in order.
-    pub fn happens(
+    pub fn on_event(
         &mut self,
         cx: &mut Cx<'_>,
         pipeline: &Pipeline,
         event: Option<ToClient>,
     ) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => {}
-                Happened::Lost(tags) => {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Lost(tags) => {
                     self.brokers.clear();
                     let is_owners = tags.iter().any(|tag| matches!(tag, Tag::Owner));
                     outcomes.extend(is_owners.then_some(Outcome::Lost));
                 }
-                Happened::Answer {
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,

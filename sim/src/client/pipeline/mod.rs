@@ -32,7 +32,7 @@ pub struct Pipeline {
     pub members: Vec<Member>,
 }
 
-/// What a client of a pipeline does.
+/// The role of a pipeline's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -50,7 +50,7 @@ pub enum Role {
 pub struct Member {
     /// Its client id in the plan.
     pub id: ClientId,
-    /// What it does.
+    /// Its role.
     pub role: Role,
     /// 2 for the protocol of KIP-890, and 1 for the earlier one.
     pub transaction_version: i16,
@@ -58,7 +58,7 @@ pub struct Member {
     pub transaction_timeout_ms: i32,
     /// The mean pause between two transactions or fetches.
     pub interval: Nanos,
-    /// Aborts, stalls and delayed requests each affect about one chance in so many; 0 for none.
+    /// Aborts, stalls and delayed requests each occur about once in this many opportunities; 0 for none.
     pub rarity: u64,
     /// How it connects. It chooses the version of each request itself.
     pub connection: Profile,

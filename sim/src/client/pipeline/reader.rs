@@ -1,4 +1,4 @@
-//! Reads the partitions of a pipeline in turn with `read_committed`, and sometimes seeks back.
+//! Reads the partitions of a pipeline in rotation with `read_committed`, and sometimes seeks back.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Reader {
     settings: Member,
     link: Link,
     positions: BTreeMap<Stream, i64>,
-    /// The partition whose turn it is.
+    /// The partition that it reads now.
     current: Stream,
     is_winding_down: bool,
 }
@@ -39,8 +39,8 @@ impl Reader {
         self.link.next_wake()
     }
 
-    pub(in crate::client) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for outcome in self.link.happens(cx, &self.pipeline, event) {
+    pub(in crate::client) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for outcome in self.link.on_event(cx, &self.pipeline, event) {
             let (stream, from) = (self.current, self.positions[&self.current]);
             let fetched = match outcome {
                 Outcome::Response(_, frame) => records::fetched(cx, stream, from, frame),
@@ -94,7 +94,7 @@ impl Reader {
             .for_each(|position| *position = 0);
     }
 
-    pub(in crate::client) fn rests(&self, checker: &Checker) -> bool {
+    pub(in crate::client) fn is_done(&self, checker: &Checker) -> bool {
         let mut positions = self.positions.iter();
         positions.all(|(stream, position)| checker.is_stream_read(*stream, *position))
     }
@@ -104,7 +104,7 @@ impl Reader {
         format!("reader {id} of pipeline {pipeline}")
     }
 
-    pub(in crate::client) fn waits_for(&self) -> String {
+    pub(in crate::client) fn describe_wait(&self) -> String {
         let positions = self.positions.iter();
         let positions = positions.map(|(stream, position)| format!("{stream} at {position}"));
         Vec::from_iter(positions).join(", ")

@@ -16,7 +16,7 @@ use crate::client::Cx;
 pub(super) enum Step {
     /// InitProducerId; with the current id and epoch, if the writer has any.
     Init,
-    /// A plain OffsetCommit for the first output partition, which nobody consumes.
+    /// A plain OffsetCommit for the first output partition, which the group does not consume.
     PlainCommit,
     FetchOffsets,
     FetchInput(Stream),
@@ -30,7 +30,7 @@ pub(super) enum Step {
     },
 }
 
-/// What the requests of a writer have in common.
+/// The state that all requests of a writer need.
 pub(super) struct Sender<'a> {
     pub link: &'a mut Link,
     pub pipeline: &'a Pipeline,

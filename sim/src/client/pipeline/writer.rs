@@ -21,7 +21,7 @@ use super::link::{Link, Outcome, decode, is_retriable};
 use super::requests::{Sender, Step, error_of};
 use super::{Member, Pipeline, Role, records};
 use crate::check::{Checker, Consumed, Invariant, Stream, TxnNo, TxnRecord};
-use crate::client::{Act, Cx, Line, MILLISECOND, SECOND};
+use crate::client::{Cx, Line, MILLISECOND, NetAction, SECOND};
 use crate::net::ToClient;
 
 const NO_PRODUCER: (i64, i16) = (-1, -1);
@@ -48,7 +48,7 @@ enum Phase {
     Stopped,
 }
 
-/// What a restart loses.
+/// The state that a restart loses.
 #[derive(Clone, Debug, Default)]
 struct Process {
     producer: Option<(i64, i16)>,
@@ -56,8 +56,8 @@ struct Process {
     sequences: BTreeMap<Stream, i32>,
     /// The next input offsets; `None` until they are fetched.
     positions: Option<BTreeMap<Stream, i64>>,
-    /// What the OffsetFetch in progress must at least return.
-    least_positions: BTreeMap<Stream, i64>,
+    /// The lowest offsets that the OffsetFetch in flight may return.
+    min_positions: BTreeMap<Stream, i64>,
     steps: VecDeque<Step>,
     transaction: Option<(TxnNo, Option<Consumed>)>,
     /// The first step was sent before, and may have taken effect.
@@ -110,17 +110,17 @@ impl Writer {
         }
     }
 
-    pub(in crate::client) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+    pub(in crate::client) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         self.deliver_late(cx, event.as_ref().filter(|_| cx.line == Line::Second));
         if self.phase == Phase::Stopped {
             return;
         }
-        for outcome in self.link.happens(cx, &self.pipeline, event) {
-            let goes_on = match outcome {
+        for outcome in self.link.on_event(cx, &self.pipeline, event) {
+            let continues = match outcome {
                 Outcome::Response(version, frame) => self.on_response(cx, version, frame),
                 Outcome::Lost => self.on_lost(cx),
             };
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
@@ -171,8 +171,8 @@ impl Writer {
 
     fn plan_offset_fetch(&mut self, cx: &mut Cx<'_>) {
         let inputs = self.pipeline.streams(false);
-        let least = inputs.map(|input| (input, cx.checker.committed_position(input)));
-        self.process.least_positions = least.collect();
+        let min_positions = inputs.map(|input| (input, cx.checker.committed_position(input)));
+        self.process.min_positions = min_positions.collect();
         self.process.steps = [Step::PlainCommit, Step::FetchOffsets].into();
     }
 
@@ -263,16 +263,16 @@ impl Writer {
 
     /// The request seems lost, and arrives after a while.
     fn hold_back(&mut self, cx: &mut Cx<'_>, frame: Bytes) {
-        let most = [
+        let max_delays = [
             5 * MILLISECOND,
             100 * MILLISECOND,
             4 * self.settings.interval.0,
         ];
-        let most = most[cx.below(3, 10) as usize];
+        let max_delay = max_delays[cx.below(3, 10) as usize];
         self.late = Some(LateRequest {
             broker: self.link.broker(),
             frame,
-            at: cx.now + cx.below(most, 11),
+            at: cx.now + cx.below(max_delay, 11),
             is_started: false,
         });
         self.on_lost(cx);
@@ -283,14 +283,17 @@ impl Writer {
             return;
         };
         match event {
-            Some(ToClient::Connected) => cx.acts.push(Act::Send(Line::Second, late.frame.clone())),
+            Some(ToClient::Connected) => cx
+                .actions
+                .push(NetAction::Send(Line::Second, late.frame.clone())),
             None if cx.now < late.at => {}
             None if !late.is_started => {
                 (late.is_started, late.at) = (true, cx.now + 5 * SECOND);
-                cx.acts.push(Act::Connect(Line::Second, late.broker));
+                cx.actions
+                    .push(NetAction::Connect(Line::Second, late.broker));
             }
             None | Some(ToClient::Bytes(_) | ToClient::Failed | ToClient::Closed) => {
-                cx.acts.push(Act::Close(Line::Second));
+                cx.actions.push(NetAction::Close(Line::Second));
                 self.late = None;
             }
         }
@@ -434,10 +437,10 @@ impl Writer {
             Step::Describe => {
                 let response = decode::<DescribeTransactionsRequest>(cx, version, frame)?;
                 let state = response.transaction_states.first()?;
-                let is_own =
+                let is_same_producer =
                     Some((state.producer_id, state.producer_epoch)) == self.process.producer;
                 // A deposed coordinator may describe an earlier state.
-                if is_own && cx.nodes == 1 && state.transaction_state != "Ongoing" {
+                if is_same_producer && cx.nodes == 1 && state.transaction_state != "Ongoing" {
                     let (name, state) = (self.name(), &state.transaction_state);
                     let message =
                         format!("{name} has an open transaction, but its state is {state}");
@@ -478,9 +481,9 @@ impl Writer {
                 .metadata
                 .as_ref()
                 .and_then(|text| text.parse().ok());
-            let least = self.process.least_positions[&input];
+            let min_position = self.process.min_positions[&input];
             cx.checker
-                .position_fetched(input, offset, transaction, least);
+                .position_fetched(input, offset, transaction, min_position);
             positions.insert(input, offset);
         }
         self.process.positions = Some(positions);
@@ -493,7 +496,7 @@ impl Writer {
             // At the end, a broker that returns nothing may have lost the leadership.
             if positions.insert(input, fetched.next) == Some(fetched.next) {
                 match self.phase {
-                    Phase::Running => self.rest(cx),
+                    Phase::Running => self.pause(cx),
                     Phase::WindingDown | Phase::Stopped => self.link.retry(cx),
                 }
             }
@@ -527,11 +530,11 @@ impl Writer {
         }
         // Half of the transactions begin while the markers of the previous one are still on their way.
         if self.phase == Phase::Running && cx.below(2, 15) == 0 {
-            self.rest(cx);
+            self.pause(cx);
         }
     }
 
-    fn rest(&mut self, cx: &mut Cx<'_>) {
+    fn pause(&mut self, cx: &mut Cx<'_>) {
         let pause = cx.below(4 * self.settings.interval.0, 16);
         self.link.pause(cx.now, pause);
     }
@@ -555,7 +558,7 @@ impl Writer {
         self.process = Process::default();
     }
 
-    pub(in crate::client) fn rests(&self) -> bool {
+    pub(in crate::client) fn is_done(&self) -> bool {
         self.phase == Phase::Stopped
     }
 
@@ -563,7 +566,7 @@ impl Writer {
         format!("producer {} ({})", self.settings.id, self.transactional_id)
     }
 
-    pub(in crate::client) fn waits_for(&self) -> String {
+    pub(in crate::client) fn describe_wait(&self) -> String {
         let Process {
             steps, positions, ..
         } = &self.process;

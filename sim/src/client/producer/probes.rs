@@ -5,21 +5,21 @@ use trialog_core::wire::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use trialog_core::wire::{DeleteRecordsRequest, ListOffsetsRequest};
 
 use super::{Producer, Tag};
-use crate::check::Tp;
+use crate::check::TopicPartition;
 use crate::client::{Cx, topic_name};
 
 /// Only logs up to this length are emptied, so that most records stay to be checked.
 const DELETED_MAX: i64 = 40;
 
 impl Producer {
-    /// Sometimes asks for the end offset of `tp`, or deletes its records below the acknowledged `end`.
-    pub(super) fn probe_end(&mut self, cx: &mut Cx<'_>, tp: Tp, end: i64) {
+    /// Sometimes requests the end offset of `tp`, or deletes its records below the acknowledged `end`.
+    pub(super) fn probe_end(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, end: i64) {
         if self.stopped || !self.session.is_up() {
             return;
         }
         let may_delete = self.settings.trimmed_topics.contains(&tp.topic)
             && end <= DELETED_MAX
-            && !cx.checker.is_copied(tp);
+            && !cx.checker.is_replicated(tp);
         match cx.below(8, 90) {
             0 => {
                 let partition = ListOffsetsPartition {

@@ -8,7 +8,7 @@ use trialog_core::wire::batch::Compression;
 use super::properties::{DELIVERY_TIMEOUT_MS, DISORDER_MS_MAX, producers_expire};
 use super::topics::{DELETED, LOOSE, TRIMMED};
 use super::{Context, Ids, connection, groups, pipelines};
-use crate::check::{TopicNo, Tp};
+use crate::check::{TopicNo, TopicPartition};
 use crate::choice::Draws;
 use crate::client::admin::{self, NewTopic, TaskKind};
 use crate::client::{MILLISECOND, SECOND, consumer, producer, quota_admin, replication_admin};
@@ -98,7 +98,7 @@ pub(in crate::plan) fn clients(
     let (loose, shared): (Vec<_>, Vec<_>) = topics
         .iter()
         .partition(|topic| topic.id == LOOSE && !cx.is_custom());
-    let partitions: Vec<Tp> = shared
+    let partitions: Vec<TopicPartition> = shared
         .iter()
         .flat_map(|topic| topic.all_partitions())
         .collect();
@@ -228,9 +228,13 @@ fn draw_admin(cx: &Context<'_>, config: &Config, has_throttles: bool) -> admin::
 }
 
 /// About half of `all`, each decided by its own draw. A client that the user has listed gets all.
-fn some_partitions(cx: &Context<'_>, draws: &mut Draws, all: &[Tp]) -> Vec<Tp> {
+fn some_partitions(
+    cx: &Context<'_>,
+    draws: &mut Draws,
+    all: &[TopicPartition],
+) -> Vec<TopicPartition> {
     let key = draws.word();
-    let is_drawn = |tp: &Tp| {
+    let is_drawn = |tp: &TopicPartition| {
         Draws::new(
             key,
             "partition",
@@ -238,7 +242,7 @@ fn some_partitions(cx: &Context<'_>, draws: &mut Draws, all: &[Tp]) -> Vec<Tp> {
         )
         .one_in(2)
     };
-    let some: Vec<Tp> = all
+    let some: Vec<TopicPartition> = all
         .iter()
         .copied()
         .filter(|tp| cx.has_clients() || is_drawn(tp))
@@ -254,7 +258,7 @@ fn draw_producer(
     cx: &Context<'_>,
     item: &Field<'_>,
     id: u64,
-    partitions: &[Tp],
+    partitions: &[TopicPartition],
     config: &Config,
 ) -> Result<producer::Settings, PlanError> {
     use Compression::{Gzip, Lz4, Snappy, Zstd};
@@ -329,7 +333,7 @@ fn draw_producer(
     item.over(drawn, &["acks", "idempotent"])
 }
 
-fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[Tp]) -> consumer::Settings {
+fn draw_consumer(cx: &Context<'_>, id: u64, partitions: &[TopicPartition]) -> consumer::Settings {
     let mut draws = cx.draws("client", id);
     let partition_max_bytes = draws.pick(&[1, 300, 10_000, 1 << 20]);
     consumer::Settings {

@@ -20,7 +20,7 @@ pub(super) use faults::faults;
 pub(super) use properties::{is_set_in, producers_expire, properties};
 pub(super) use topics::topics;
 
-/// What the user has fixed.
+/// The settings that the user has fixed.
 pub(super) struct Context<'a> {
     pub seed: u64,
     /// The plan file.

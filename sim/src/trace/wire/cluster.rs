@@ -75,7 +75,7 @@ pub fn end_epoch(exchange: &Exchange) -> Parts {
 
 pub fn fetch_snapshot(exchange: &Exchange) -> Parts {
     let (request, response) = exchange.decode::<FetchSnapshotRequest>()?;
-    let wanted = request.topics.first()?.partitions.first()?;
+    let requested = request.topics.first()?.partitions.first()?;
     let code = response.map(|chunk| {
         chunk
             .topics
@@ -85,8 +85,8 @@ pub fn fetch_snapshot(exchange: &Exchange) -> Parts {
     });
     Some(single(
         metadata_log(exchange)
-            .with("end_offset", wanted.snapshot_id.end_offset)
-            .with("position", wanted.position),
+            .with("end_offset", requested.snapshot_id.end_offset)
+            .with("position", requested.position),
         code,
     ))
 }

@@ -33,7 +33,7 @@ pub struct Subject {
     pub group: Option<String>,
 }
 
-/// What a message says about one subject.
+/// The part of a message that concerns one subject.
 #[derive(Clone, Debug, Default)]
 pub struct Part {
     pub subject: Subject,

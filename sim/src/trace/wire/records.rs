@@ -90,14 +90,14 @@ pub fn fetch(exchange: &Exchange) -> Parts {
     let requested = each(
         &request.topics,
         |topic| &topic.partitions,
-        |topic, wanted| {
+        |topic, requested| {
             exchange
-                .partition(&topic.topic, topic.topic_id, wanted.partition)
-                .with("offset", wanted.fetch_offset)
-                .with("leader_epoch", wanted.current_leader_epoch)
+                .partition(&topic.topic, topic.topic_id, requested.partition)
+                .with("offset", requested.fetch_offset)
+                .with("leader_epoch", requested.current_leader_epoch)
                 .with(
                     "last_fetched_epoch",
-                    is_replica.then_some(wanted.last_fetched_epoch),
+                    is_replica.then_some(requested.last_fetched_epoch),
                 )
                 .with("max_wait_ms", (!is_replica).then_some(request.max_wait_ms))
                 .with(
@@ -154,9 +154,9 @@ pub fn list_offsets(exchange: &Exchange) -> Parts {
     let requested = each(
         &request.topics,
         |topic| &topic.partitions,
-        |topic, wanted| {
-            let part = exchange.named(&topic.name, wanted.partition_index);
-            match wanted.timestamp {
+        |topic, requested| {
+            let part = exchange.named(&topic.name, requested.partition_index);
+            match requested.timestamp {
                 -1 => part.with("target", "latest"),
                 -2 => part.with("target", "earliest"),
                 -3 => part.with("target", "max-timestamp"),
@@ -183,10 +183,10 @@ pub fn delete(exchange: &Exchange) -> Parts {
     let requested = each(
         &request.topics,
         |topic| &topic.partitions,
-        |topic, wanted| {
+        |topic, requested| {
             exchange
-                .named(&topic.name, wanted.partition_index)
-                .with("below", wanted.offset)
+                .named(&topic.name, requested.partition_index)
+                .with("below", requested.offset)
                 .notable()
         },
     );
@@ -214,10 +214,10 @@ pub fn epoch_end(exchange: &Exchange) -> Parts {
     let requested = each(
         &request.topics,
         |topic| &topic.partitions,
-        |topic, wanted| {
+        |topic, requested| {
             exchange
-                .named(&topic.topic, wanted.partition)
-                .with("requested_epoch", wanted.leader_epoch)
+                .named(&topic.topic, requested.partition)
+                .with("requested_epoch", requested.leader_epoch)
         },
     );
     Some(echo(requested, response, |response| {

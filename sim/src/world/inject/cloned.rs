@@ -67,7 +67,7 @@ impl World {
             && !node.in_transaction()
             && node.quorum().next_offset() == node.image().offset.next()
             && controller
-                .wants()
+                .next_wakeup()
                 .is_none_or(|(_, why)| why != Wake::Continue);
         let mut brokers = node.image().brokers.values();
         let broker = brokers.find(|broker| machine_of(broker.broker_id) == Some(original))?;

@@ -1,15 +1,15 @@
 //! Faults that damage synced data: flipped bits, unreadable sectors and misdirected writes.
 
 use super::{Active, disk};
-use crate::check::Tp;
-use crate::disk::{Disk, Place};
+use crate::check::TopicPartition;
+use crate::disk::{Disk, FilePosition};
 use crate::faults::Fault;
 use crate::net::MachineId;
 use crate::trace::Injection;
 use crate::world::World;
 
 /// Log directory, partition directory, file name and partition.
-type LogFile = (usize, String, String, Tp);
+type LogFile = (usize, String, String, TopicPartition);
 
 /// Damages a sealed segment below the durable frontier. The partition may become unavailable, but must never return wrong data.
 pub(super) fn of_segment(world: &mut World, mut fault: Active) {
@@ -75,8 +75,10 @@ pub(super) fn of_node_file(world: &mut World, mut fault: Active) {
     };
     let (path, byte) = (Vec::from_iter(dir.as_deref()), fault.draws.index(len));
     match kind {
-        Fault::RotOfNode => machine.disk.rot_for_a_while(root, &path, &name, byte),
-        _ => machine.disk.spoil_for_a_while(root, &path, &name, byte),
+        Fault::RotOfNode => machine.disk.corrupt_until_repair(root, &path, &name, byte),
+        _ => machine
+            .disk
+            .make_unreadable_until_repair(root, &path, &name, byte),
     }
     machine.has_disk_failure = true;
     crash_after(
@@ -116,18 +118,22 @@ fn damage(world: &mut World, mut fault: Active, files: &[LogFile]) {
     };
     match fault.planned.kind {
         Fault::Rot | Fault::RotBeside | Fault::CorruptReplica => {
-            disk.rot(byte.root, &[byte.dir], byte.name, byte.at)
+            disk.corrupt(byte.root, &[byte.dir], byte.name, byte.at)
         }
-        _ => disk.spoil(byte.root, &[byte.dir], byte.name, byte.at),
+        _ => disk.make_unreadable(byte.root, &[byte.dir], byte.name, byte.at),
     }
     record(world, &fault, &[(byte, tp)]);
 }
 
-fn draw_byte<'a>(disk: &Disk, fault: &mut Active, files: &'a [LogFile]) -> Option<(Place<'a>, Tp)> {
+fn draw_byte<'a>(
+    disk: &Disk,
+    fault: &mut Active,
+    files: &'a [LogFile],
+) -> Option<(FilePosition<'a>, TopicPartition)> {
     let (root, dir, name, tp) = fault.draws.choose(files)?;
     let at = fault.draws.index(disk.content(*root, &[dir], name)?.len());
     Some((
-        Place {
+        FilePosition {
             root: *root,
             dir,
             name,
@@ -137,14 +143,14 @@ fn draw_byte<'a>(disk: &Disk, fault: &mut Active, files: &'a [LogFile]) -> Optio
     ))
 }
 
-fn record(world: &mut World, fault: &Active, damaged: &[(Place<'_>, Tp)]) {
-    for (Place { dir, name, at, .. }, tp) in damaged {
+fn record(world: &mut World, fault: &Active, damaged: &[(FilePosition<'_>, TopicPartition)]) {
+    for (FilePosition { dir, name, at, .. }, tp) in damaged {
         world.emit_fault(fault.machine, || Injection::Corruption {
             fault: fault.name(),
             path: format!("{dir}/{name}"),
             byte: Some(*at),
         });
-        world.checker.rots(fault.machine, *tp);
+        world.checker.replica_corrupted(fault.machine, *tp);
     }
     world.injector.count(fault.name());
 }
@@ -166,7 +172,7 @@ fn node_files(disk: &Disk, fault: Fault) -> Vec<(usize, Option<String>, String, 
                 // Only checksums reveal a flipped bit, and one in the last synced records passes for a torn tail.
                 let len = match (fault, name.rsplit_once('.')) {
                     (Fault::RotOfNode, Some((_, "log"))) => {
-                        disk.synced_long_ago(root, &path, &name)
+                        disk.len_before_last_syncs(root, &path, &name)
                     }
                     (Fault::RotOfNode, Some((_, "checkpoint"))) => size,
                     (Fault::RotOfNode, _) => 0,
@@ -194,7 +200,7 @@ fn flip_start_offset(world: &mut World, machine: MachineId, bit: u8) -> Option<S
     let line = text.find("topic-")?;
     let last_digit = line + text[line..].find('\n')? - 1;
     disk.flip(0, &[], FILE, last_digit, bit);
-    world.checker.start_offsets_rot();
+    world.checker.start_offsets_corrupted();
     Some(FILE.to_owned())
 }
 
@@ -211,7 +217,7 @@ fn flip_time_index(world: &mut World, machine: MachineId) -> Option<String> {
         (index.len() == 12 && index[2] == 1).then_some((root, dir, name, tp))
     })?;
     disk.flip(root, &[&dir], &name, 2, 1);
-    world.checker.time_index_rots(tp);
+    world.checker.time_index_corrupted(tp);
     Some(format!("{dir}/{name}"))
 }
 

@@ -15,7 +15,7 @@ pub(super) fn move_replicas(world: &mut World, mut fault: Active) {
     let (machine, draws) = (&world.machines[fault.machine], &mut fault.draws);
     // An operator restores a file that is corrupt for a while, and would not know of its copy.
     let is_possible =
-        machine.disk.roots() > 1 && machine.roles().broker && !machine.disk.is_spoiled();
+        machine.disk.roots() > 1 && machine.roles().broker && !machine.disk.needs_repair();
     let Some(node) = machine.node().filter(|_| is_possible) else {
         return;
     };

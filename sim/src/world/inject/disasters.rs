@@ -10,7 +10,7 @@ use trialog_core::io::Name;
 
 use trialog_core::partition::Partition;
 
-use crate::check::{About, Invariant};
+use crate::check::{Invariant, Subject};
 use crate::client::{MILLISECOND, SECOND};
 use crate::disk::Disk;
 use crate::faults::Fault;
@@ -169,12 +169,15 @@ impl World {
         let partitions = image.topics.partitions_after(None);
         let committed = partitions.map(|(topic, index, state)| {
             let name = &image.topics.by_id(topic)?.name;
-            let about = self.checker.about_dir(&format!("{name}-{index}"), None);
-            let is_corrupt = matches!(about, About::Partition(tp, _) if self.checker.is_rotten(tp));
+            let subject = self
+                .checker
+                .subject_of_dir(&format!("{name}-{index}"), None);
+            let is_corrupt =
+                matches!(subject, Subject::Partition(tp, _) if self.checker.is_corrupt(tp));
             (!is_corrupt && state.isr.len() == state.replicas.len()).then_some(())?;
             let key = (topic, PartitionIndex(index));
             let rules = self.checker.rules_in(image, topic);
-            let may_lose = state.replicas.len() == 1 || rules.loose || rules.unclean;
+            let may_lose = state.replicas.len() == 1 || rules.loose_flush || rules.unclean;
             let end = self.serving_leader(key)?.0.high_watermark();
             Some((key, if may_lose { Offset(0) } else { end }))
         });

@@ -44,7 +44,7 @@ pub(super) fn fill(world: &mut World, mut fault: Active) {
     match fault.draws.below(4) {
         0 => disk.set_contended(),
         // The first of several concurrent writes still fits.
-        1 => disk.set_room(Some(fault.draws.below(4000))),
+        1 => disk.set_free_bytes(Some(fault.draws.below(4000))),
         _ => disk.set_full(true),
     }
     schedule_repair(world, &fault);
@@ -87,7 +87,7 @@ impl World {
     ) {
         let host = &mut self.machines[machine];
         host.disk.set_full(false);
-        host.disk.mend();
+        host.disk.repair();
         host.failing = None;
         if incarnation == host.incarnation && host.runs() && !host.stopping && host.has_disk_failure
         {

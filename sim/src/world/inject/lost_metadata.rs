@@ -40,7 +40,7 @@ impl World {
         "removed".to_owned()
     }
 
-    /// What each broker has done with its metadata log since the loss, and how often it has exited since the last report.
+    /// Describes each broker's metadata log since the loss, and how often the broker has exited since the last report.
     pub(crate) fn script_survivors(&mut self) -> String {
         let Some(LostMetadata(survivors)) = &mut self.injector.lost_metadata else {
             return "the only controller has not lost its disk".to_owned();

@@ -16,10 +16,10 @@ use std::ops::Range;
 
 use super::node::newest;
 use super::{Event, World};
-use crate::check::Tp;
+use crate::check::TopicPartition;
 use crate::choice::Draws;
 use crate::client::{MILLISECOND, topic_name};
-use crate::disk::{Cut, Subject, is_change};
+use crate::disk::{OpSubject, PowerLoss, is_change};
 use crate::faults::Fault;
 use crate::machine::machine_of;
 use crate::net::{MachineId, Outcome};
@@ -35,7 +35,7 @@ pub(super) struct Injector {
     /// How often each kind of fault, or consequence of one, took effect.
     pub counts: BTreeMap<&'static str, u64>,
     /// How much unsynced data a power loss takes. Only scenarios change it.
-    pub cut: Cut,
+    pub power_loss: PowerLoss,
     /// Does a process that ends start again by itself?
     pub restarts: bool,
     /// The completions that a stalled disk holds back, each with the time that it takes once the disk resumes.
@@ -64,7 +64,7 @@ impl Injector {
         Injector {
             seed,
             counts: BTreeMap::new(),
-            cut: Cut::Drawn,
+            power_loss: PowerLoss::Drawn,
             restarts: true,
             blocked: Vec::new(),
             armed: Vec::new(),
@@ -82,7 +82,7 @@ impl Injector {
         *self.counts.entry(name).or_default() += 1;
     }
 
-    pub fn note_disk_operation(&mut self, key: u64, subject: &Subject) {
+    pub fn note_disk_operation(&mut self, key: u64, subject: &OpSubject) {
         if is_change(subject.kind) {
             self.file_changes
                 .entry(key)
@@ -143,7 +143,7 @@ impl World {
 
     /// The machines that `target` stands for now.
     pub(super) fn resolve(&self, target: NodeTarget) -> Range<MachineId> {
-        let partition = |tp: Tp| {
+        let partition = |tp: TopicPartition| {
             newest(&self.machines)?
                 .topics
                 .by_name(&topic_name(tp.topic))?
@@ -210,7 +210,7 @@ fn apply(world: &mut World, fault: Active) {
     use Fault::*;
     let inject: fn(&mut World, Active) = match fault.planned.kind {
         ProcessCrash | PowerCut => process::kill,
-        PowerCuts => process::cut_power_of_many,
+        PowerCuts => process::power_cuts,
         CleanRestart => process::restart,
         Pause => process::pause,
         SlowWork => process::slow_work,

@@ -6,7 +6,7 @@ use super::Active;
 use crate::check::Invariant;
 use crate::client::MILLISECOND;
 use crate::faults::Fault;
-use crate::net::{MachineId, Outcome, Party, Way};
+use crate::net::{Endpoint, LinkDirection, MachineId, Outcome};
 use crate::trace::{Direction, Injection, node_id};
 use crate::world::World;
 
@@ -15,10 +15,10 @@ pub(super) const FOREVER: u64 = u64::MAX / 2;
 /// A delayed packet arrives within this many typical latencies.
 const TAIL: u64 = 100;
 
-pub(in crate::world) fn way(from: MachineId, to: MachineId) -> Way {
-    Way {
-        from: Party::Node(from),
-        to: Party::Node(to),
+pub(in crate::world) fn way(from: MachineId, to: MachineId) -> LinkDirection {
+    LinkDirection {
+        from: Endpoint::Node(from),
+        to: Endpoint::Node(to),
     }
 }
 
@@ -34,14 +34,14 @@ pub(super) fn stall_client(world: &mut World, mut fault: Active) {
         duration_ns: fault.duration,
     });
     for machine in 0..world.machines.len() {
-        let outgoing = Way {
-            from: Party::Client(client),
-            to: Party::Node(machine),
+        let outgoing = LinkDirection {
+            from: Endpoint::Client(client),
+            to: Endpoint::Node(machine),
         };
         let way = if direction == Direction::Outgoing {
             outgoing
         } else {
-            outgoing.turned()
+            outgoing.reversed()
         };
         world.net.clog(way, world.now + fault.duration);
     }
@@ -60,8 +60,8 @@ pub(super) fn reset(world: &mut World, mut fault: Active) {
         silent,
     };
     match world.net.opener(conn) {
-        Party::Client(client) => world.emit_client_fault(client, event),
-        Party::Node(machine) => world.emit_fault(machine, event),
+        Endpoint::Client(client) => world.emit_client_fault(client, event),
+        Endpoint::Node(machine) => world.emit_fault(machine, event),
     }
     if silent {
         world.net.lose(conn, FOREVER);

@@ -24,7 +24,7 @@ pub(super) fn kill(world: &mut World, mut fault: Active) {
 }
 
 /// All machines lose power at once, or all but one.
-pub(super) fn cut_power_of_many(world: &mut World, mut fault: Active) {
+pub(super) fn power_cuts(world: &mut World, mut fault: Active) {
     let machines = world.machines.len();
     let spared = fault.draws.index(2 * machines);
     for machine in (0..machines).filter(|machine| *machine != spared) {
@@ -168,7 +168,7 @@ impl World {
                 torn,
                 reordered,
                 entries,
-            } = disk.power_cut(&mut choices, self.injector.cut);
+            } = disk.power_cut(&mut choices, self.injector.power_loss);
             self.checker.power_failed(machine);
             self.emit_fault(machine, || Injection::PowerLoss {
                 lost,

@@ -46,7 +46,7 @@ pub(super) fn move_endpoint(world: &mut World, mut fault: Active) {
     world.inject(&fault.step(Fault::CleanRestart, machine));
 }
 
-/// The node misses an addition and the removal of the leader, so the next leader may be a voter that it has never heard of.
+/// The node misses an addition and the removal of the leader, so the next leader may be a voter that it does not know.
 pub(super) fn hide_new_leader(world: &mut World, mut fault: Active) {
     let is_present = |replica: &Replica| machine_of(replica.id) != Some(fault.machine);
     let leader = world
@@ -89,8 +89,8 @@ pub(super) fn begin(world: &mut World, fault: &Active, changes: &[Change]) {
 /// The fault's own node if it is a candidate, or else any.
 fn choose(candidates: Vec<Replica>, fault: &mut Active) -> Option<Replica> {
     let mut all = candidates.iter().copied();
-    let own = all.find(|replica| machine_of(replica.id) == Some(fault.machine));
-    own.or(fault.draws.choose(candidates))
+    let targeted = all.find(|replica| machine_of(replica.id) == Some(fault.machine));
+    targeted.or(fault.draws.choose(candidates))
 }
 
 impl World {

@@ -1,4 +1,4 @@
-//! What a goal demands of the nodes and of each partition.
+//! The conditions of each goal, for the nodes and for each partition.
 
 use trialog_core::ids::PartitionIndex;
 use trialog_core::metadata::{Image, Partition, Resource};
@@ -6,7 +6,7 @@ use trialog_core::node::Node;
 
 use super::{Goal, Liveness, removes_node};
 use crate::check::replicas::is_beyond_repair;
-use crate::check::{About, TopicState, Tp};
+use crate::check::{Subject, TopicPartition, TopicState};
 use crate::client::Client;
 use crate::client::probe::{PartitionId, Probe};
 use crate::faults::Fault;
@@ -25,11 +25,11 @@ impl World {
     }
 
     /// Drops the partitions that have reached the goal, and describes the first demand that is still unmet.
-    pub(super) fn unmet(&mut self, state: &mut Liveness) -> Option<(About, String)> {
+    pub(super) fn unmet(&mut self, state: &mut Liveness) -> Option<(Subject, String)> {
         // ISRs count only once every broker's registration or fencing is in the metadata.
         if state.goal == Goal::Converge && !state.nodes_converged {
             if let Some(unmet) = self.unconverged_node(state) {
-                return Some((About::Node, unmet));
+                return Some((Subject::Node, unmet));
             }
             state.nodes_converged = true;
             state.pending = self.all_partitions();
@@ -52,7 +52,7 @@ impl World {
             (Goal::Converge, Some(_)) => "has not failed over",
             (Goal::Converge, None) => "has not recovered its leader and ISR",
         };
-        let mut facts = vec![format!(
+        let mut details = vec![format!(
             "{}-{} {what} (leader {}, ISR {:?}, ELR {:?}, replicas {:?})",
             image.topics.by_id(id.0)?.name,
             id.1,
@@ -61,8 +61,8 @@ impl World {
             partition.elr,
             partition.replicas
         )];
-        facts.extend(self.probes().filter_map(|probe| probe.failure(*id)));
-        Some((tp.map_or(About::Node, About::from), facts.join("; ")))
+        details.extend(self.probes().filter_map(|probe| probe.failure(*id)));
+        Some((tp.map_or(Subject::Node, Subject::from), details.join("; ")))
     }
 
     fn unconverged_node(&self, state: &mut Liveness) -> Option<String> {
@@ -109,14 +109,20 @@ impl World {
             })
     }
 
-    fn is_pending(&self, state: &Liveness, image: &Image, id: PartitionId, tp: Option<Tp>) -> bool {
+    fn is_pending(
+        &self,
+        state: &Liveness,
+        image: &Image,
+        id: PartitionId,
+        tp: Option<TopicPartition>,
+    ) -> bool {
         let Some(partition) = image.topics.partition(id.0, id.1) else {
             return false;
         };
         // A corrupt replica must return by itself if it can. The end of the run checks the other demands on its partition.
         let is_exempt = |tp| match (state.goal, state.outage) {
             (Goal::Converge, None) => is_beyond_repair(image, partition, tp, &self.checker),
-            _ => self.checker.is_rotten(tp),
+            _ => self.checker.is_corrupt(tp),
         };
         // Probes commit offsets of the first topic.
         let exists = self.checker.topic(tp.map_or(0, |tp| tp.topic)) == Some(TopicState::Exists);

@@ -1,5 +1,4 @@
-//! What scenarios of several machines need besides: whom a client asks, links that carry nothing, what each replica holds, and when a cluster
-//! has come to rest.
+//! The support for cluster scenarios: routing calls, isolating nodes, listing each replica's records, and waiting until the cluster is stable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,7 +10,7 @@ use trialog_core::mutant::Mutant;
 use super::{World, caller};
 use crate::client::caller::{Call, values};
 use crate::client::{MILLISECOND, SECOND};
-use crate::disk::Cut;
+use crate::disk::PowerLoss;
 use crate::faults::Fault;
 use crate::machine::{self, Identity, Machine};
 use crate::net::{ClientId, MachineId, Outcome};
@@ -19,23 +18,23 @@ use crate::plan::DynamicQuorum;
 use crate::world::inject::way;
 use crate::world::node::newest;
 
-/// Links are cut until somebody heals them.
+/// Links stay down until the scenario heals them.
 const FOREVER: u64 = u64::MAX / 4;
-/// A cluster that changes for longer than so many nanoseconds does not come to rest.
-const RESTLESS: u64 = 300 * SECOND;
-/// So many clusters are begun at most until the first node controls one.
+/// The longest wait for a cluster to become stable, in nanoseconds.
+const SETTLE_TIMEOUT: u64 = 300 * SECOND;
+/// How many seeds are tried to make the first node the active controller.
 const ELECTIONS: u64 = 50;
-/// Metadata that takes longer to reach a node, in nanoseconds, may be news to it.
-const SPREAD: u64 = 5 * SECOND;
-/// What a dead broker or a follower that lags leads to has happened so long after its time.
+/// The longest wait for metadata to reach all nodes, in nanoseconds.
+const PROPAGATION_TIMEOUT: u64 = 5 * SECOND;
+/// The cluster has reacted to a dead broker or a lagging follower this long after the timeout.
 const SLACK: u64 = 5 * SECOND;
 
 impl World {
-    /// A calm world of so many nodes, the first `controllers` of them in that role, with these properties besides what they need. All of them serve, and the first is the active controller;
-    /// or they are off.
+    /// A fault-free cluster whose first `controllers` nodes have that role, with these extra properties. Either all nodes serve and the first
+    /// is the active controller, or all are `off`.
     ///
     /// # Errors
-    /// What a node says against its configuration.
+    /// The configuration is invalid.
     pub(crate) fn with_controllers(
         mutant: Option<Mutant>,
         (nodes, controllers): (usize, usize),
@@ -56,19 +55,19 @@ impl World {
             let config = identity.config(properties, log_dirs);
             config.map_err(|errors| errors.to_string())
         };
-        let own = config(&BTreeMap::new())?;
-        let is_own = |name: &&String| {
-            own.set().contains_key(*name)
+        let base = config(&BTreeMap::new())?;
+        let is_reserved = |name: &&String| {
+            base.set().contains_key(*name)
                 || name.contains("log.dir")
                 || *name == "controller.quorum.voters"
         };
-        if let Some(name) = properties.keys().find(is_own) {
+        if let Some(name) = properties.keys().find(is_reserved) {
             return Err(format!("{name} is not for a story to set"));
         }
         config(properties)?;
         let all: Vec<MachineId> = (0..nodes).collect();
-        let calm = |seed| {
-            World::calm_with(
+        let new_world = |seed| {
+            World::fault_free_with(
                 mutant,
                 log_dirs,
                 (nodes, controllers),
@@ -78,13 +77,13 @@ impl World {
             )
         };
         if off {
-            let mut world = calm(0);
-            world.script_fault(&all, Fault::PowerCut, Cut::Lose);
+            let mut world = new_world(0);
+            world.script_fault(&all, Fault::PowerCut, PowerLoss::Lose);
             return Ok((world, format!("{nodes} nodes, all off")));
         }
-        // Whoever stands for election first becomes the active controller: that is up to the seed.
+        // The first candidate becomes the active controller, and the seed decides which node that is.
         let mut begun = (0..ELECTIONS).map(|seed| {
-            let mut world = calm(seed);
+            let mut world = new_world(seed);
             let ready = world.script_ready();
             let controller = world.script_call(None, Call::Controller);
             (world, ready, controller)
@@ -113,8 +112,8 @@ impl World {
         })
     }
 
-    /// Whom a client with fresh metadata asks: the leader of a partition, or the first of those that know most.
-    pub(super) fn asked(&self, call: &Call) -> Result<MachineId, String> {
+    /// The node that a client with fresh metadata would call: the partition's leader, or else the first node with the newest metadata.
+    pub(super) fn target_of(&self, call: &Call) -> Result<MachineId, String> {
         let Some((topic, index)) = call.partition() else {
             let all = 0..self.machines.len();
             let serve = all.filter(|machine| self.machines[*machine].serves());
@@ -131,20 +130,20 @@ impl World {
         leader.map_err(|_| "LEADER_NOT_AVAILABLE".to_owned())
     }
 
-    /// Waits until all nodes that hear of it know what the metadata is now, so that what comes next is not answered by what was before.
-    pub(super) fn spread(&mut self) {
+    /// Waits until all connected nodes have the current metadata, so that the next call is not served from a stale image.
+    pub(super) fn await_metadata(&mut self) {
         let newest = newest(&self.machines).map(|image| image.offset);
-        self.until_at_most(SPREAD, |world| {
+        self.until_at_most(PROPAGATION_TIMEOUT, |world| {
             let all = 0..world.machines.len();
-            let hear = all.filter(|machine| world.hears(*machine));
-            let mut nodes = hear.filter_map(|machine| world.machines[machine].node());
+            let connected = all.filter(|machine| world.is_connected(*machine));
+            let mut nodes = connected.filter_map(|machine| world.machines[machine].node());
             let all = nodes.all(|node| !node.is_ready() || Some(node.image().offset) >= newest);
             all.then(String::new)
         });
     }
 
     /// Does a node run, and is it linked to any other one?
-    fn hears(&self, machine: MachineId) -> bool {
+    fn is_connected(&self, machine: MachineId) -> bool {
         let carries = |from, to| self.net.clogged_until(way(from, to)) <= self.now;
         let mut others = (0..self.machines.len()).filter(|other| *other != machine);
         self.machines[machine].paused_until <= self.now
@@ -158,19 +157,20 @@ impl World {
             return Err(format!("node {node} is down"));
         }
         let ((), acts) = self.with_client(who, |client, cx| {
-            caller(client).go_to(cx, i32::try_from(node).unwrap_or(0));
+            caller(client).pin_to(cx, i32::try_from(node).unwrap_or(0));
         });
         self.act(who, acts, false);
         Ok(())
     }
 
-    /// Was a caller that waits for no answer connected to one of these machines?
+    /// Whether a caller without a pending response was connected to one of these machines.
     pub(super) fn has_lost(&mut self, client: ClientId, machines: &[MachineId]) -> bool {
-        machines.contains(&self.clients.slot(client).broker) && !self.caller(client).is_owed()
+        machines.contains(&self.clients.slot(client).broker)
+            && !self.caller(client).awaits_response()
     }
 
     /// Nothing passes between a machine and another one, or all others.
-    pub(crate) fn script_cut_off(&mut self, machine: MachineId, from: Option<MachineId>) -> String {
+    pub(crate) fn script_isolate(&mut self, machine: MachineId, from: Option<MachineId>) -> String {
         let others = (0..self.machines.len()).filter(|other| *other != machine);
         let others = others.filter(|other| from.is_none_or(|from| from == *other));
         let ways = others.flat_map(|other| [(machine, other), (other, machine)]);
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// All links carry again.
+    /// Restores all links.
     pub(crate) fn script_heal(&mut self) -> String {
         for machine in &mut self.machines {
             machine.unreachable_until = machine.unreachable_until.min(self.now);
@@ -216,20 +216,20 @@ impl World {
         "paused".to_owned()
     }
 
-    /// Waits until neither brokers nor partitions have changed for longer than a dead broker or a follower that lags goes unnoticed.
+    /// Waits until brokers and partitions have been unchanged for longer than it takes to detect a dead broker or a lagging follower.
     pub(crate) fn script_settle(&mut self) -> String {
-        let patience = ["broker.session.timeout.ms", "replica.lag.time.max.ms"]
+        let timeout = ["broker.session.timeout.ms", "replica.lag.time.max.ms"]
             .map(|name| self.machines[0].property(name));
-        let patience = patience
+        let timeout = timeout
             .into_iter()
             .max()
             .and_then(|ms| u64::try_from(ms).ok());
-        let patience = patience.unwrap_or(0).saturating_mul(MILLISECOND);
-        let quiet = patience.min(RESTLESS) + SLACK;
+        let timeout = timeout.unwrap_or(0).saturating_mul(MILLISECOND);
+        let quiet = timeout.min(SETTLE_TIMEOUT) + SLACK;
         let mut last = self.state();
         let mut since = self.now;
         let mut looked = self.now;
-        let settled = self.until_at_most(RESTLESS.max(quiet * 4), |world| {
+        let settled = self.until_at_most(SETTLE_TIMEOUT.max(quiet * 4), |world| {
             if world.now >= looked + 100 * MILLISECOND {
                 looked = world.now;
                 let state = world.state();
@@ -242,7 +242,7 @@ impl World {
         settled.unwrap_or_else(|| "it does not come to rest".to_owned())
     }
 
-    /// What a cluster that has come to rest no longer changes.
+    /// The state that no longer changes in a stable cluster.
     fn state(&self) -> Vec<String> {
         let Some(image) = newest(&self.machines) else {
             return Vec::new();
@@ -254,8 +254,8 @@ impl World {
         brokers.chain(partitions).collect()
     }
 
-    /// What the disk of each replica of a partition holds, and whether its node leads, as far as that knows.
-    pub(crate) fn script_copies(&self, topic: &str, index: i32) -> String {
+    /// Lists the records on each replica's disk, and whether its node considers itself the leader.
+    pub(crate) fn script_replicas(&self, topic: &str, index: i32) -> String {
         let image = newest(&self.machines);
         let Some(partition) = image.and_then(|image| partition(image, topic, index)) else {
             return "UNKNOWN_TOPIC_OR_PARTITION".to_owned();
@@ -275,8 +275,8 @@ impl World {
             let watermark = match machine.node() {
                 None => "down".to_owned(),
                 Some(node) => match node.partitions().find(id, PartitionIndex(index)) {
-                    Some(own) if own.leads() => {
-                        format!("leads, high watermark {}", own.high_watermark().0)
+                    Some(replica) if replica.leads() => {
+                        format!("leads, high watermark {}", replica.high_watermark().0)
                     }
                     Some(_) => "follows".to_owned(),
                     None => "no replica".to_owned(),

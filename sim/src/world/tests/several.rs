@@ -1,10 +1,10 @@
 //! Worlds of several machines.
 
 use super::*;
-use crate::client::caller::Copies;
-use crate::client::{Act, Line};
+use crate::client::caller::Placement;
+use crate::client::{Line, NetAction};
 use crate::machine::Identity;
-use crate::net::{Party, Way};
+use crate::net::{Endpoint, LinkDirection};
 
 fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
     while !done(world) {
@@ -14,7 +14,7 @@ fn runs_until(world: &mut World, mut done: impl FnMut(&World) -> bool) {
 }
 
 #[test]
-fn each_node_is_told_who_it_is_and_who_votes() {
+fn each_node_is_configured_with_its_id_and_the_voters() {
     let names = machine::names(3);
     let identity = Identity {
         index: 1,
@@ -46,22 +46,22 @@ fn each_node_is_told_who_it_is_and_who_votes() {
 
 #[test]
 fn a_client_that_connects_again_goes_to_another_node() {
-    let mut world = World::calm(None, 1, 3, None, &BTreeMap::new(), 0);
+    let mut world = World::fault_free(None, 1, 3, None, &BTreeMap::new(), 0);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..20 {
         let before = world.clients.slot(0).broker;
-        world.act(0, vec![Act::Connect(Line::First, None)], false);
+        world.act(0, vec![NetAction::Connect(Line::First, None)], false);
         assert_ne!(world.clients.slot(0).broker, before);
         seen.insert(world.clients.slot(0).broker);
     }
     assert_eq!(seen.len(), 3);
 }
 
-/// What the first controller, which is cut off, says to who would create the topic that its successor has deleted. How long it takes the others to
-/// elect one depends on when that is.
-fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
-    let cut_off = |wait_ms| {
-        let mut world = World::calm(mutant, 1, 3, None, &BTreeMap::new(), 0);
+/// The responses of the isolated first controller to the creation of a topic that its successor has deleted. The time of the isolation varies,
+/// because it decides how long the election takes.
+fn responses_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
+    let isolate = |wait_ms| {
+        let mut world = World::fault_free(mutant, 1, 3, None, &BTreeMap::new(), 0);
         runs_until(&mut world, |world| {
             world.machines.iter().all(Machine::serves)
         });
@@ -70,7 +70,7 @@ fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         for (client, machine) in [(0, others[0]), (1, first)] {
             let node = crate::trace::node_id(machine);
             let ((), acts) = world.with_client(client, |client, cx| match client {
-                Client::Caller(caller) => caller.go_to(cx, node),
+                Client::Caller(caller) => caller.pin_to(cx, node),
                 _ => unreachable!("the clients of a script are its callers"),
             });
             world.act(client, acts, false);
@@ -78,34 +78,34 @@ fn answers_of_former_controller(mutant: Option<Mutant>) -> Vec<String> {
         let create = Call::Create {
             topic: "t".to_owned(),
             partitions: 1,
-            copies: Copies::Factor(1),
+            placement: Placement::ReplicationFactor(1),
             configs: Vec::new(),
         };
         assert_eq!(world.call(create.clone()), "created");
         world.script_sleep(wait_ms);
         for other in others {
-            let way = Way {
-                from: Party::Node(first),
-                to: Party::Node(other),
+            let way = LinkDirection {
+                from: Endpoint::Node(first),
+                to: Endpoint::Node(other),
             };
             world.net.clog(way, 60 * SECOND);
-            world.net.clog(way.turned(), 60 * SECOND);
+            world.net.clog(way.reversed(), 60 * SECOND);
         }
         assert_eq!(
             world.script_call(Some(others[0]), Call::Delete("t".to_owned())),
             "deleted"
         );
         world.script_send(Some(first), create);
-        world.script_answer()
+        world.script_response()
     };
-    (0..10).map(|nth| cut_off(nth * 170)).collect()
+    (0..10).map(|nth| isolate(nth * 170)).collect()
 }
 
 #[test]
-fn a_controller_that_was_cut_off_refuses_nothing() {
+fn an_isolated_controller_rejects_nothing() {
     let exists = "TOPIC_ALREADY_EXISTS".to_owned();
-    let answers = answers_of_former_controller(None);
-    assert!(!answers.contains(&exists), "{answers:?}");
-    let broken = answers_of_former_controller(Some(Mutant::AnswerUnconfirmed));
+    let responses = responses_of_former_controller(None);
+    assert!(!responses.contains(&exists), "{responses:?}");
+    let broken = responses_of_former_controller(Some(Mutant::AnswerUnconfirmed));
     assert!(broken.contains(&exists), "{broken:?}");
 }

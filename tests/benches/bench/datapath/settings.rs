@@ -1,4 +1,4 @@
-//! What the data path benchmark runs, and for how long.
+//! The workloads of the data path benchmark, and their durations.
 
 use std::fmt;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Who leads the one partition of `t`, and its replicas, as a node tells it.
-fn told(node: &str) -> Option<(i32, Vec<i32>)> {
+/// The leader and replicas of the one partition of `t`, as a node reports them.
+fn leader_and_replicas(node: &str) -> Option<(i32, Vec<i32>)> {
     let metadata = Client::connect(node).and_then(|mut client| client.metadata());
     let topics = metadata.ok()?.topics;
     let mut topics = topics.into_iter();
@@ -58,7 +58,9 @@ fn javas_tools_order_replicas_and_elect_the_first() {
         );
         let expected = Some((order[0], order.to_vec()));
         until("every node knows the new leader", || {
-            bootstraps.iter().all(|node| told(node) == expected)
+            bootstraps
+                .iter()
+                .all(|node| leader_and_replicas(node) == expected)
         });
     }
 }

@@ -48,32 +48,32 @@ fn javas_tools_find_all_replicas_alike() {
     let sizes: serde_json::Value = serde_json::from_str(sizes.expect("JSON")).expect("JSON");
     let brokers = sizes["brokers"].as_array().expect("brokers");
     let size = |broker: &serde_json::Value| {
-        let own = &broker["logDirs"][0]["partitions"][0];
+        let partition = &broker["logDirs"][0]["partitions"][0];
         assert_eq!(
-            (&own["partition"], &own["offsetLag"]),
+            (&partition["partition"], &partition["offsetLag"]),
             (&"t-0".into(), &0.into())
         );
-        own["size"].as_u64().expect("a size")
+        partition["size"].as_u64().expect("a size")
     };
     let sizes: BTreeSet<u64> = brokers.iter().map(size).collect();
     assert_eq!((brokers.len(), sizes.len()), (NODES, 1), "{sizes:?}");
 
     // It reads each replica from the broker that has it, and never ends.
     let home = tempfile::tempdir().expect("a directory");
-    let told = home.path().join("told");
+    let output_path = home.path().join("told");
     let mut command = java("org.apache.kafka.tools.ReplicaVerificationTool");
     command.args(["--broker-list", &bootstraps.join(",")]);
     command.args(["--topics-include", "t", "--time", "-2"]);
     command.args(["--report-interval-ms", "100", "--max-wait-ms", "100"]);
-    command.stdout(File::create(&told).expect("a file"));
+    command.stdout(File::create(&output_path).expect("a file"));
     let mut verification = Running(command.spawn().expect("java"));
     let alike = format!("max lag is 0 for partition t-0 at offset {RECORDS} among 1 partitions");
     until("the replicas are found to be alike", || {
-        let told = fs::read_to_string(&told).expect("what it told");
-        assert!(!told.contains("match"), "{told}");
+        let output = fs::read_to_string(&output_path).expect("what it told");
+        assert!(!output.contains("match"), "{output}");
         let ended = verification.0.try_wait().expect("our child");
-        assert!(ended.is_none(), "{ended:?}: {told}");
-        told.contains(&alike)
+        assert!(ended.is_none(), "{ended:?}: {output}");
+        output.contains(&alike)
     });
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use trialog_tests::broker::{Broker, Kind, Setup, finish, java, root};
 use trialog_tests::cli::Process;
-use trialog_tests::cluster::{PATIENCE, until};
+use trialog_tests::cluster::{TIMEOUT, until};
 use trialog_tests::guide;
 
 use super::{GUIDE, NODES};
@@ -177,11 +177,11 @@ impl Site {
 }
 
 pub fn succeeds(line: &str) -> bool {
-    finish(&mut guide::command(line), PATIENCE).0.success()
+    finish(&mut guide::command(line), TIMEOUT).0.success()
 }
 
 pub fn until_it_succeeds(line: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         if succeeds(line) {
             return;
@@ -203,7 +203,7 @@ fn setup(home: &tempfile::TempDir, id: i32) -> Setup {
 
 fn start(setup: &Setup) -> Broker {
     setup
-        .try_start(PATIENCE)
+        .try_start(TIMEOUT)
         .unwrap_or_else(|why| panic!("{why}"))
 }
 

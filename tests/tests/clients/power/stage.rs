@@ -1,7 +1,7 @@
-//! One broker on a file system that forgets, for short stories with a power cut: what it promised, and what is left of it.
+//! One broker on the crash file system, for short scenarios with a power cut. Tracks the acknowledged records, and checks that they survive.
 //!
-//! A story fails with a sentence that says which promise was broken. One sync may be missing; what a later sync of the same file or
-//! directory would make up for comes too late.
+//! A scenario fails with a sentence that names the violated guarantee. One sync may be omitted; the disk then freezes before a later sync of
+//! the same file or directory can make up for it.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::delete_records_request::{
@@ -25,38 +25,38 @@ use trialog_tests::broker::{Broker, Kind, Setup};
 use trialog_tests::client::{Client, PLAIN, Producer, batch, text};
 use trialog_tests::crashfs::{CrashFs, Missing, Plan, Rule, SyncKind};
 
-/// The topic of a story; it has one partition.
+/// The topic of a scenario; it has one partition.
 pub const TOPIC: &str = "t";
 /// How long a broker may take to do what is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Fine, or the promise that was broken.
-pub type Told<T = ()> = Result<T, String>;
+/// Success, or the guarantee that was violated.
+pub type Checked<T = ()> = Result<T, String>;
 
 fn failed(what: &str) -> impl Fn(std::io::Error) -> String + '_ {
     move |why| format!("{what}: {why}")
 }
 
-/// A broker, its disk, and what it has promised.
+/// A broker, its disk, and the records that must survive.
 pub struct Stage {
     pub fs: CrashFs,
     setup: Setup,
     running: Option<Broker>,
     missing: Option<Rule>,
     /// Records that were acknowledged or read: offset and value.
-    promised: Vec<(i64, String)>,
+    durable: Vec<(i64, String)>,
     ignored: u64,
-    /// Of them, those before the story was armed.
+    /// Of the ignored syncs, those before the scenario was armed.
     unarmed: u64,
-    /// Every sync that was asked for, by what is synced.
-    pub heard: BTreeSet<(SyncKind, String)>,
+    /// The kind and path of every requested sync.
+    pub synced: BTreeSet<(SyncKind, String)>,
     /// Length of the broker's log when it was last started.
     log_from: usize,
     home: tempfile::TempDir,
 }
 
 impl Stage {
-    /// A node whose disk is empty. `missing` is the sync that is not done once the story [arms](Stage::arm) it.
+    /// A node whose disk is empty. `missing` is the sync that is omitted once the scenario [arms](Stage::arm) it.
     pub fn new(missing: Option<Rule>) -> Stage {
         let home = tempfile::tempdir().expect("a home");
         let fs = CrashFs::mount().expect("the crash file system mounts: /dev/fuse and fusermount3");
@@ -65,10 +65,10 @@ impl Stage {
             fs,
             running: None,
             missing,
-            promised: Vec::new(),
+            durable: Vec::new(),
             ignored: 0,
             unarmed: 0,
-            heard: BTreeSet::new(),
+            synced: BTreeSet::new(),
             log_from: 0,
             home,
         }
@@ -80,25 +80,25 @@ impl Stage {
     }
 
     /// Formats the directory; an error if the power fails meanwhile.
-    pub fn format(&mut self) -> Told {
+    pub fn format(&mut self) -> Checked {
         self.setup.try_format()
     }
 
     /// Formats and starts.
-    pub fn begin(&mut self) -> Told {
+    pub fn begin(&mut self) -> Checked {
         self.format()?;
         self.start()
     }
 
     /// Starts, and waits until it serves. If the disk freezes meanwhile, the power fails.
-    pub fn start(&mut self) -> Told {
+    pub fn start(&mut self) -> Checked {
         self.log_from = self.log().len();
         let setup = self.setup.clone();
         let started = std::thread::scope(|scope| {
-            let starting = scope.spawn(move || setup.try_start(PATIENCE));
+            let starting = scope.spawn(move || setup.try_start(TIMEOUT));
             while !starting.is_finished() {
                 if self.fs.is_frozen() {
-                    self.cut_while(Plan::lost(), || drop(starting.join()));
+                    self.power_cut_while(Plan::lost(), || drop(starting.join()));
                     return Err("the power failed before it served".to_owned());
                 }
                 std::thread::sleep(Duration::from_millis(2));
@@ -116,7 +116,7 @@ impl Stage {
     }
 
     /// Has the broker found no file of its own damaged since it was started?
-    pub fn unharmed(&self) -> Told {
+    pub fn unharmed(&self) -> Checked {
         let log = self.log();
         let harm = |line: &&str| line.contains("damaged") || line.contains("missing or wrong");
         match log[self.log_from..].lines().find(harm) {
@@ -134,7 +134,7 @@ impl Stage {
         }
     }
 
-    /// Waits until nothing was asked of the disk for a moment.
+    /// Waits until the disk has had no operation for a moment.
     pub fn idle(&self) {
         let (mut seen, mut since) = (self.fs.operations(), Instant::now());
         let until = since + Duration::from_secs(2);
@@ -147,7 +147,7 @@ impl Stage {
         }
     }
 
-    /// Syncs that were answered and not done since the story was armed, cuts included.
+    /// The syncs that were omitted since the scenario was armed, across power cuts.
     pub fn missed(&self) -> u64 {
         self.ignored - self.unarmed
     }
@@ -163,8 +163,8 @@ impl Stage {
     }
 
     /// Waits until `done`.
-    pub fn until(&self, what: &str, mut done: impl FnMut(&Stage) -> bool) -> Told {
-        let until = Instant::now() + PATIENCE;
+    pub fn until(&self, what: &str, mut done: impl FnMut(&Stage) -> bool) -> Checked {
+        let until = Instant::now() + TIMEOUT;
         while !done(self) {
             if Instant::now() > until || self.fs.is_frozen() {
                 return Err(format!("in vain was waited for this: {what}"));
@@ -174,7 +174,7 @@ impl Stage {
         Ok(())
     }
 
-    /// kill -9; the disk goes on.
+    /// kill -9; the disk keeps its unsynced changes.
     pub fn kill(&mut self) {
         if let Some(mut running) = self.running.take() {
             running.kill();
@@ -182,10 +182,10 @@ impl Stage {
     }
 
     /// A clean stop.
-    pub fn stop(&mut self) -> Told {
+    pub fn stop(&mut self) -> Checked {
         let running = self.running.as_mut().ok_or("nothing runs")?;
         running.begin_stop();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let status = loop {
             if let Some(status) = running.exit_status() {
                 break status;
@@ -204,13 +204,13 @@ impl Stage {
     }
 
     /// The power fails, whatever runs.
-    pub fn cut(&mut self, plan: Plan) {
-        self.cut_while(plan, || ());
+    pub fn power_cut(&mut self, plan: Plan) {
+        self.power_cut_while(plan, || ());
     }
 
-    fn cut_while(&mut self, plan: Plan, meanwhile: impl FnOnce()) {
+    fn power_cut_while(&mut self, plan: Plan, meanwhile: impl FnOnce()) {
         let syncs = self.fs.syncs();
-        self.heard.extend(syncs.into_keys());
+        self.synced.extend(syncs.into_keys());
         let running = &mut self.running;
         let end = || {
             if let Some(running) = running {
@@ -224,11 +224,11 @@ impl Stage {
     }
 
     /// Does something with the node until a rule has frozen the disk, and then the power fails. True if it froze; else it was done.
-    pub fn cut_when_frozen(
+    pub fn power_cut_when_frozen(
         &mut self,
         plan: Plan,
         look: impl FnOnce(&Stage),
-        act: impl FnOnce(&Setup) -> Told + Send,
+        act: impl FnOnce(&Setup) -> Checked + Send,
     ) -> bool {
         let setup = self.setup.clone();
         std::thread::scope(|scope| {
@@ -238,48 +238,48 @@ impl Stage {
             }
             let froze = self.fs.is_frozen();
             look(self);
-            self.cut_while(plan, || drop(acting.join()));
+            self.power_cut_while(plan, || drop(acting.join()));
             froze
         })
     }
 
-    pub fn client(&self) -> Told<Client> {
+    pub fn client(&self) -> Checked<Client> {
         let running = self.running.as_ref().ok_or("nothing runs")?;
         let mut client = Client::connect(&running.bootstrap()).map_err(failed("connecting"))?;
-        client.patience(Duration::from_secs(10));
+        client.timeout(Duration::from_secs(10));
         Ok(client)
     }
 
-    pub fn topic(&self, name: &str, configs: &[(&str, &str)]) -> Told {
+    pub fn topic(&self, name: &str, configs: &[(&str, &str)]) -> Checked {
         let created = self.client()?.create_topic(name, 1, configs);
         created.map_err(failed("creating a topic"))
     }
 
-    /// Produces one record with acks=all: its offset, once it is promised.
-    pub fn produce(&mut self, value: &str) -> Told<i64> {
+    /// Produces one record with acks=all, and returns its offset. The record must survive.
+    pub fn produce(&mut self, value: &str) -> Checked<i64> {
         let offset = self.send(value, PLAIN)?;
-        self.promised.push((offset, value.to_owned()));
+        self.durable.push((offset, value.to_owned()));
         Ok(offset)
     }
 
-    /// The offset at which a record is acknowledged; -1 if it is known and its place is not.
-    pub fn send(&self, value: &str, producer: Producer) -> Told<i64> {
+    /// The offset at which a record is acknowledged; -1 for a duplicate without an offset.
+    pub fn send(&self, value: &str, producer: Producer) -> Checked<i64> {
         let bytes = batch(&[value.into()], producer, Compression::None);
-        let answer = self.client()?.produce(TOPIC, 0, -1, bytes);
-        match answer.map_err(failed("an acknowledgement"))? {
+        let response = self.client()?.produce(TOPIC, 0, -1, bytes);
+        match response.map_err(failed("an acknowledgement"))? {
             (0, offset) => Ok(offset),
             (46, _) => Ok(-1),
             (error, _) => Err(format!("a record was refused with error {error}")),
         }
     }
 
-    /// Reads everything: from now on it is promised.
-    pub fn read(&mut self) -> Told {
-        self.promised = self.records()?;
+    /// Reads all records, which must survive from now on.
+    pub fn read(&mut self) -> Checked {
+        self.durable = self.records()?;
         Ok(())
     }
 
-    fn records(&self) -> Told<Vec<(i64, String)>> {
+    fn records(&self) -> Checked<Vec<(i64, String)>> {
         let records = self.client()?.read_all(TOPIC, 0);
         let records = records.map_err(|why| format!("the partition cannot be read: {why}"))?;
         let value = |record: &Record| {
@@ -288,10 +288,10 @@ impl Stage {
         Ok(records.iter().map(|r| (r.offset, value(r))).collect())
     }
 
-    /// Is everything there that was promised, and nothing twice?
-    pub fn check(&self) -> Told {
+    /// Checks that every record that must survive is at its offset.
+    pub fn check(&self) -> Checked {
         let found = self.records()?;
-        for (offset, value) in &self.promised {
+        for (offset, value) in &self.durable {
             if !found.contains(&(*offset, value.clone())) {
                 return Err(format!(
                     "{value} was promised at offset {offset}, and is lost"
@@ -301,8 +301,8 @@ impl Stage {
         Ok(())
     }
 
-    /// Rot in the first batch: either it is noticed, or what was promised is given up without a word.
-    pub fn check_that_rot_is_noticed(&mut self) -> Told {
+    /// Corrupts the first batch. The broker must detect it, and not silently drop acknowledged records as a torn tail.
+    pub fn check_corruption_is_detected(&mut self) -> Checked {
         let file = self.path("t-0/00000000000000000000.log");
         let mut bytes = fs::read(&file).map_err(failed("reading the log"))?;
         bytes[65] ^= 1;
@@ -314,25 +314,25 @@ impl Stage {
             Ok(found) => Err(format!(
                 "rot passed for a torn tail: {} records are left of {}",
                 found.len(),
-                self.promised.len()
+                self.durable.len()
             )),
         }
     }
 
     /// First offset of the partition.
-    pub fn earliest(&self) -> Told<i64> {
+    pub fn earliest(&self) -> Checked<i64> {
         self.offset_of(-2)
     }
 
     /// The offset of the first record that is at least so new, or of a special timestamp.
-    pub fn offset_of(&self, timestamp: i64) -> Told<i64> {
+    pub fn offset_of(&self, timestamp: i64) -> Checked<i64> {
         match self.client()?.offset_of(TOPIC, 0, timestamp) {
             Ok((0, offset)) => Ok(offset),
             other => Err(format!("ListOffsets was answered with {other:?}")),
         }
     }
 
-    pub fn idempotent(&self) -> Told<Producer> {
+    pub fn idempotent(&self) -> Checked<Producer> {
         let (id, epoch) = self
             .client()?
             .init_producer_id()
@@ -344,7 +344,7 @@ impl Stage {
         })
     }
 
-    pub fn delete_records(&self, to: i64) -> Told {
+    pub fn delete_records(&self, to: i64) -> Checked {
         let part = DeleteRecordsPartition::default()
             .with_partition_index(0)
             .with_offset(to);
@@ -354,28 +354,28 @@ impl Stage {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(10_000);
-        let answer = self.client()?.call(2, &request);
-        let answer = answer.map_err(failed("DeleteRecords"))?;
-        match answer.topics[0].partitions[0].error_code {
+        let response = self.client()?.call(2, &request);
+        let response = response.map_err(failed("DeleteRecords"))?;
+        match response.topics[0].partitions[0].error_code {
             0 => Ok(()),
             error => Err(format!("DeleteRecords was answered with error {error}")),
         }
     }
 
-    pub fn delete_topic(&self) -> Told {
+    pub fn delete_topic(&self) -> Checked {
         let topic = DeleteTopicState::default().with_name(Some(TopicName(text(TOPIC))));
         let request = DeleteTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(10_000);
-        let answer = self.client()?.call(6, &request);
-        match answer.map_err(failed("DeleteTopics"))?.responses[0].error_code {
+        let response = self.client()?.call(6, &request);
+        match response.map_err(failed("DeleteTopics"))?.responses[0].error_code {
             0 => Ok(()),
             error => Err(format!("DeleteTopics was answered with error {error}")),
         }
     }
 
     /// Where the records of a leader's epoch end: (epoch, offset).
-    pub fn end_of_epoch(&self, epoch: i32) -> Told<(i32, i64)> {
+    pub fn end_of_epoch(&self, epoch: i32) -> Checked<(i32, i64)> {
         let part = OffsetForLeaderPartition::default()
             .with_partition(0)
             .with_leader_epoch(epoch);
@@ -385,9 +385,9 @@ impl Stage {
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id((-1).into())
             .with_topics(vec![topic]);
-        let answer = self.client()?.call(4, &request);
-        let answer = answer.map_err(failed("OffsetForLeaderEpoch"))?;
-        let end = &answer.topics[0].partitions[0];
+        let response = self.client()?.call(4, &request);
+        let response = response.map_err(failed("OffsetForLeaderEpoch"))?;
+        let end = &response.topics[0].partitions[0];
         Ok((end.leader_epoch, end.end_offset))
     }
 
@@ -398,7 +398,7 @@ impl Stage {
     }
 
     /// Produces one batch of one record for each timestamp.
-    pub fn produce_dated(&self, timestamps: impl Iterator<Item = i64>) -> Told {
+    pub fn produce_dated(&self, timestamps: impl Iterator<Item = i64>) -> Checked {
         use trialog_tests::client::{PRODUCE, produce_request};
         let mut client = self.client()?;
         let mut sent = Vec::new();
@@ -420,7 +420,7 @@ impl Drop for Stage {
     fn drop(&mut self) {
         // A process that waits for a frozen disk does not end.
         if self.running.is_some() {
-            self.cut(Plan::lost());
+            self.power_cut(Plan::lost());
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Every sync of the broker and of its `format`: what breaks without it, or why nothing does.
 
-use super::stage::{Stage, Told, missing};
-use super::stories;
+use super::scenarios;
+use super::stage::{Checked, Stage, missing};
 use std::collections::BTreeSet;
 use trialog_tests::crashfs::SyncKind::{self, Directory, File};
 
-/// Where a sync is asked for, what it syncs, and the story that it saves.
+/// A sync, its target, and the scenario that fails without it.
 pub struct Sync {
     /// The place in the code, and what it is for.
     pub site: &'static str,
@@ -13,11 +13,11 @@ pub struct Sync {
     path: &'static str,
     /// For a directory with concurrent syncs: only those count that find an unsynced change of this entry.
     entry: Option<&'static str>,
-    /// Which of the path's syncs after the story has armed it, from 0; and how many, if the next ones would do its work at once.
+    /// Which of the path's syncs after the scenario is armed, from 0; and how many, if the next ones would do its work at once.
     nth: u64,
     count: u64,
-    pub story: fn(&mut Stage) -> Told,
-    /// What the story tells without it.
+    pub scenario: fn(&mut Stage) -> Checked,
+    /// Part of the scenario's failure message without the sync.
     pub shows: &'static str,
 }
 
@@ -32,9 +32,9 @@ impl Sync {
 }
 
 macro_rules! syncs {
-    ($($site:literal: $kind:ident $path:literal $([$entry:literal])? $nth:literal + $count:literal, $story:ident => $shows:literal;)*) => {
+    ($($site:literal: $kind:ident $path:literal $([$entry:literal])? $nth:literal + $count:literal, $scenario:ident => $shows:literal;)*) => {
         &[$(Sync {
-            site: $site, kind: $kind, path: $path, nth: $nth, count: $count, story: stories::$story, shows: $shows,
+            site: $site, kind: $kind, path: $path, nth: $nth, count: $count, scenario: scenarios::$scenario, shows: $shows,
             entry: syncs!(@ $($entry)?),
         }),*]
     };
@@ -42,14 +42,14 @@ macro_rules! syncs {
     (@ $entry:literal) => { Some($entry) };
 }
 
-/// Kinds of files and directories whose syncs the table is about, as [`of`] tells them.
+/// The kinds of files and directories that the table covers, as [`of`] names them.
 pub fn kinds() -> BTreeSet<(SyncKind, String)> {
     let shown = SYNCS.iter().map(|sync| (sync.kind, of(sync.path)));
     let spared = SPARED.iter().map(|spared| (spared.kind, of(spared.path)));
     shown.chain(spared).collect()
 }
 
-/// What kind of file or directory a path names: its last part, numbers left out, logs of topics alike.
+/// The kind of file or directory at a path: its last component without numbers. All topic logs are one kind.
 pub fn of(path: &str) -> String {
     let name = path.rsplit('/').next().unwrap_or_default();
     let mut kind = String::new();
@@ -67,12 +67,12 @@ pub fn of(path: &str) -> String {
     }
 }
 
-/// A sync that no story here needs.
+/// A sync that no scenario here needs.
 pub struct Spared {
     pub site: &'static str,
     kind: SyncKind,
     path: &'static str,
-    /// Why nothing but time is lost without it, or who shows what is.
+    /// Why omitting it only costs time, or which test shows the damage.
     pub why: &'static str,
 }
 
@@ -154,13 +154,13 @@ pub const SYNCS: &[Sync] = syncs! {
     "log/partition: the time index of a rolled segment before its rename": File "t-0/00000000000000000000.timeindex.tmp" 0 + 1, sealed => "missing or wrong";
     "log/partition: the producers at the end of a rolled segment before its rename": File "t-0/00000000000000000003.snapshot.tmp" 0 + 1, sealed => "snapshot is damaged";
     "log/partition: the leader epochs before their rename": File "t-0/leader-epoch-checkpoint.tmp" 0 + 1, epochs_remembered => "the end of epoch 0 was";
-    "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, room_again => "is lost";
-    "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, room_for_a_segment => "is lost";
+    "log/partition: what a full disk took back": File "t-0/00000000000000000000.log" 0 + 1, space_again => "is lost";
+    "log/partition: the file of a segment that a full disk refused": Directory "/t-0" 0 + 2, space_for_a_segment => "is lost";
 
     "log/partition: a segment leaves its log": Directory "/t-0" 0 + 1, expired => "the log begins at 0 again";
 
     "log/partition: the names that a killed life left": Directory "/t-0" 0 + 3, found_after_a_kill => "cannot be read";
-    "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_cut => "is lost";
+    "log/partition: a torn tail that was cut": File "t-0/00000000000000000000.log" 0 + 1, tail_truncated => "is lost";
 
     "log/store/shutdown: the producers": File "t-0/00000000000000000001.snapshot" 0 + 1, stopped_and_lost => "damaged";
     "log/store/shutdown: the time index": File "t-0/00000000000000000000.timeindex" 0 + 1, found_by_timestamp => "is at 1050, and -1 was told";

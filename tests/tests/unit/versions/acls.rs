@@ -4,9 +4,9 @@ use trialog_core::wire::create_acls_request::AclCreation;
 use trialog_core::wire::delete_acls_request::DeleteAclsFilter;
 use trialog_core::wire::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, ErrorCode};
 
-use super::Asker;
+use super::Caller;
 
-pub fn disabled(asker: &mut Asker) {
+pub fn disabled(caller: &mut Caller) {
     let (resource_type, operation, permission_type) = (2, 3, 3);
     let creation = AclCreation {
         resource_type,
@@ -14,7 +14,7 @@ pub fn disabled(asker: &mut Asker) {
         permission_type,
         ..Default::default()
     };
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| CreateAclsRequest {
             creations: vec![creation.clone()],
             ..Default::default()
@@ -27,7 +27,7 @@ pub fn disabled(asker: &mut Asker) {
         permission_type,
         ..Default::default()
     };
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| DeleteAclsRequest {
             filters: vec![filter.clone()],
             ..Default::default()
@@ -39,7 +39,7 @@ pub fn disabled(asker: &mut Asker) {
             )
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| DescribeAclsRequest {
             resource_type_filter: resource_type,
             operation,

@@ -17,22 +17,22 @@ use trialog_core::wire::{
     sync_group_request, update_features_request,
 };
 
-use super::Asker;
+use super::Caller;
 
 /// The group that some version of JoinGroup has made.
 fn joined(version: i16) -> String {
     format!("joined-{version}")
 }
 
-impl Asker {
+impl Caller {
     fn ours<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let frame = request_frame(version, 1, Some("trialog-tests".into()), request);
         let frame = frame.expect("what it has room for").to_bytes();
         self.client.stream().write_all(&frame).expect("sent");
-        let answer = self.client.frame().expect("an answer");
+        let response = self.client.frame().expect("an answer");
         println!("API {} version {version}", R::API.code());
-        self.asked.insert((R::API.code(), version));
-        decode_response::<R>(answer, version).expect("whole").1
+        self.tested.insert((R::API.code(), version));
+        decode_response::<R>(response, version).expect("whole").1
     }
 
     pub(super) fn each_of_ours<R: Request>(
@@ -42,22 +42,24 @@ impl Asker {
     ) {
         let (min, max) = self.advertised[&R::API.code()];
         for version in min..=max {
-            let answer = self.ours(version, &request(version));
-            check(version, answer);
+            let response = self.ours(version, &request(version));
+            check(version, response);
         }
     }
 }
 
 /// A member joins a group in each version, works in it, and leaves. `t` has a record.
-pub fn classic(asker: &mut Asker) {
-    find_coordinator(asker);
-    let (first, last) = asker.advertised[&11];
-    let members: Vec<Bytes> = (first..=last).map(|version| join(asker, version)).collect();
+pub fn classic(caller: &mut Caller) {
+    find_coordinator(caller);
+    let (first, last) = caller.advertised[&11];
+    let members: Vec<Bytes> = (first..=last)
+        .map(|version| join(caller, version))
+        .collect();
     let id = |version: i16| {
         let id = members[(version - first) as usize].clone();
         trialog_core::wire::Str::from_utf8(id).expect("text")
     };
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| SyncGroupRequest {
             group_id: joined(version).into(),
             generation_id: 1,
@@ -71,27 +73,27 @@ pub fn classic(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, ErrorCode::NONE);
-            assert_eq!(answer.assignment, &b"yours"[..]);
+        |_, response| {
+            assert_eq!(response.error_code, ErrorCode::NONE);
+            assert_eq!(response.assignment, &b"yours"[..]);
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| HeartbeatRequest {
             group_id: joined(version).into(),
             generation_id: 1,
             member_id: id(version),
             ..Default::default()
         },
-        |_, answer| assert_eq!(answer.error_code, ErrorCode::NONE),
+        |_, response| assert_eq!(response.error_code, ErrorCode::NONE),
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| DescribeGroupsRequest {
             groups: vec![joined(1).into()],
             ..Default::default()
         },
-        |_, answer| {
-            let group = &answer.groups[0];
+        |_, response| {
+            let group = &response.groups[0];
             assert_eq!(group.error_code, ErrorCode::NONE);
             assert_eq!(
                 (&*group.group_state, &*group.protocol_data),
@@ -101,7 +103,7 @@ pub fn classic(asker: &mut Asker) {
             assert_eq!(group.members[0].member_assignment, &b"yours"[..]);
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| ListGroupsRequest {
             states_filter: (version >= 4)
                 .then(|| "Stable".into())
@@ -113,13 +115,13 @@ pub fn classic(asker: &mut Asker) {
                 .collect(),
             ..Default::default()
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, ErrorCode::NONE);
-            let mut groups = answer.groups.iter();
+        |_, response| {
+            assert_eq!(response.error_code, ErrorCode::NONE);
+            let mut groups = response.groups.iter();
             assert!(groups.any(|group| *group.group_id == *joined(1)));
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| {
             let member = leave_group_request::MemberIdentity {
                 member_id: id(version),
@@ -133,29 +135,29 @@ pub fn classic(asker: &mut Asker) {
                 ..Default::default()
             }
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, ErrorCode::NONE);
-            let mut members = answer.members.iter();
+        |_, response| {
+            assert_eq!(response.error_code, ErrorCode::NONE);
+            let mut members = response.members.iter();
             assert!(members.all(|member| member.error_code == ErrorCode::NONE));
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| DeleteGroupsRequest {
             groups_names: vec![joined(version).into()],
             ..Default::default()
         },
-        |version, answer| {
-            assert_eq!(*answer.results[0].group_id, *joined(version));
-            assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+        |version, response| {
+            assert_eq!(*response.results[0].group_id, *joined(version));
+            assert_eq!(response.results[0].error_code, ErrorCode::NONE);
         },
     );
 }
 
 /// Until the topic of offsets is there.
-fn find_coordinator(asker: &mut Asker) {
+fn find_coordinator(caller: &mut Caller) {
     let until = Instant::now() + Duration::from_secs(60);
-    let port = asker.port;
-    let (first, last) = asker.advertised[&10];
+    let port = caller.port;
+    let (first, last) = caller.advertised[&10];
     for version in first..=last {
         let one = version < 4;
         let request = FindCoordinatorRequest {
@@ -164,10 +166,10 @@ fn find_coordinator(asker: &mut Asker) {
             ..Default::default()
         };
         loop {
-            let answer = asker.ours(version, &request);
-            let found = match answer.coordinators.first() {
+            let response = caller.ours(version, &request);
+            let found = match response.coordinators.first() {
                 Some(found) => (found.error_code, found.node_id, found.port),
-                None => (answer.error_code, answer.node_id, answer.port),
+                None => (response.error_code, response.node_id, response.port),
             };
             if found.0 == ErrorCode::COORDINATOR_NOT_AVAILABLE && Instant::now() < until {
                 std::thread::sleep(Duration::from_millis(20));
@@ -180,7 +182,7 @@ fn find_coordinator(asker: &mut Asker) {
 }
 
 /// Joins a group alone; the member's id.
-fn join(asker: &mut Asker, version: i16) -> Bytes {
+fn join(caller: &mut Caller, version: i16) -> Bytes {
     let mut request = JoinGroupRequest {
         group_id: joined(version).into(),
         session_timeout_ms: 45_000,
@@ -195,38 +197,38 @@ fn join(asker: &mut Asker, version: i16) -> Bytes {
     };
     let until = Instant::now() + Duration::from_secs(60);
     loop {
-        let answer: JoinGroupResponse = asker.ours(version, &request);
-        match answer.error_code {
-            ErrorCode::MEMBER_ID_REQUIRED if version >= 4 => request.member_id = answer.member_id,
+        let response: JoinGroupResponse = caller.ours(version, &request);
+        match response.error_code {
+            ErrorCode::MEMBER_ID_REQUIRED if version >= 4 => request.member_id = response.member_id,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR
                 if Instant::now() < until =>
             {
                 std::thread::sleep(Duration::from_millis(20));
             }
             error => {
-                assert_eq!((error, answer.generation_id), (ErrorCode::NONE, 1));
+                assert_eq!((error, response.generation_id), (ErrorCode::NONE, 1));
                 assert_eq!(
-                    (&answer.leader, answer.members.len()),
-                    (&answer.member_id, 1)
+                    (&response.leader, response.members.len()),
+                    (&response.member_id, 1)
                 );
-                return Bytes::copy_from_slice(answer.member_id.as_bytes());
+                return Bytes::copy_from_slice(response.member_id.as_bytes());
             }
         }
     }
 }
 
 /// Offsets of a group without members.
-pub fn offsets(asker: &mut Asker) {
+pub fn offsets(caller: &mut Caller) {
     /// From this version both requests name topics by id.
     const BY_ID: i16 = 10;
-    let (_, id) = asker.topic("t").expect("created");
+    let (_, id) = caller.topic("t").expect("created");
     let id = Uuid(id.into_bytes());
     let topic = |version| match version < BY_ID {
         true => ("t".into(), Uuid::default()),
         false => ("".into(), id),
     };
     let mut last = 0;
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| {
             let (name, topic_id) = topic(version);
             let partition = offset_commit_request::OffsetCommitRequestPartition {
@@ -245,13 +247,13 @@ pub fn offsets(asker: &mut Asker) {
                 ..Default::default()
             }
         },
-        |version, answer| {
-            let partition = &answer.topics[0].partitions[0];
+        |version, response| {
+            let partition = &response.topics[0].partitions[0];
             assert_eq!(partition.error_code, ErrorCode::NONE);
             last = version.into();
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| {
             let (name, topic_id) = topic(version);
             if version < 8 {
@@ -281,18 +283,18 @@ pub fn offsets(asker: &mut Asker) {
                 ..Default::default()
             }
         },
-        |version, answer| {
+        |version, response| {
             let (offset, metadata) = if version < 8 {
-                let partition = &answer.topics[0].partitions[0];
+                let partition = &response.topics[0].partitions[0];
                 (partition.committed_offset, &partition.metadata)
             } else {
-                let partition = &answer.groups[0].topics[0].partitions[0];
+                let partition = &response.groups[0].topics[0].partitions[0];
                 (partition.committed_offset, &partition.metadata)
             };
             assert_eq!((offset, metadata.as_deref()), (last, Some("so far")));
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| OffsetDeleteRequest {
             group_id: "alone".into(),
             topics: vec![offset_delete_request::OffsetDeleteRequestTopic {
@@ -302,18 +304,18 @@ pub fn offsets(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, ErrorCode::NONE);
-            let partition = &answer.topics[0].partitions[0];
+        |_, response| {
+            assert_eq!(response.error_code, ErrorCode::NONE);
+            let partition = &response.topics[0].partitions[0];
             assert_eq!(partition.error_code, ErrorCode::NONE);
         },
     );
 }
 
 /// Groups of the new protocol, one a version.
-pub fn consumer(asker: &mut Asker) {
+pub fn consumer(caller: &mut Caller) {
     let group = |version: i16| format!("new-{version}");
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| ConsumerGroupHeartbeatRequest {
             group_id: group(version).into(),
             // From version 1 on members choose their ids.
@@ -328,20 +330,20 @@ pub fn consumer(asker: &mut Asker) {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         },
-        |_, answer| {
-            assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}");
-            assert!(answer.member_epoch > 0 && answer.member_id.is_some());
-            let assignment = answer.assignment.expect("an assignment");
+        |_, response| {
+            assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
+            assert!(response.member_epoch > 0 && response.member_id.is_some());
+            let assignment = response.assignment.expect("an assignment");
             assert_eq!(assignment.topic_partitions.len(), 1);
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| ConsumerGroupDescribeRequest {
             group_ids: vec![group(version).into()],
             ..Default::default()
         },
-        |_, answer| {
-            let group = &answer.groups[0];
+        |_, response| {
+            let group = &response.groups[0];
             assert_eq!(group.error_code, ErrorCode::NONE);
             assert_eq!(&*group.members[0].subscribed_topic_names[0], "t");
         },
@@ -349,9 +351,9 @@ pub fn consumer(asker: &mut Asker) {
 }
 
 /// Settings of topics and features, changed to what they are.
-pub fn configuration(asker: &mut Asker) {
+pub fn configuration(caller: &mut Caller) {
     const A_TOPIC: i8 = 2;
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| AlterConfigsRequest {
             resources: vec![alter_configs_request::AlterConfigsResource {
                 resource_type: A_TOPIC,
@@ -365,9 +367,9 @@ pub fn configuration(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| assert_eq!(answer.responses[0].error_code, ErrorCode::NONE),
+        |_, response| assert_eq!(response.responses[0].error_code, ErrorCode::NONE),
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| IncrementalAlterConfigsRequest {
             resources: vec![incremental_alter_configs_request::AlterConfigsResource {
                 resource_type: A_TOPIC,
@@ -381,9 +383,9 @@ pub fn configuration(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| assert_eq!(answer.responses[0].error_code, ErrorCode::NONE),
+        |_, response| assert_eq!(response.responses[0].error_code, ErrorCode::NONE),
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| UpdateFeaturesRequest {
             feature_updates: vec![update_features_request::FeatureUpdateKey {
                 feature: "group.version".into(),
@@ -392,6 +394,6 @@ pub fn configuration(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}"),
+        |_, response| assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}"),
     );
 }

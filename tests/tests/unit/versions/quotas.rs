@@ -6,10 +6,10 @@ use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use trialog_tests::client::text;
 
-use super::Asker;
+use super::Caller;
 
 /// Each version sets the quota of one client, and each version lists them all.
-pub(super) fn set_and_described(asker: &mut Asker) {
+pub(super) fn set_and_described(caller: &mut Caller) {
     let request = |version: i16| {
         let client = EntityData::default()
             .with_entity_type(text("client-id"))
@@ -23,7 +23,7 @@ pub(super) fn set_and_described(asker: &mut Asker) {
         AlterClientQuotasRequest::default().with_entries(vec![entry])
     };
     let mut count = 0;
-    asker.each(request, |_, response| {
+    caller.each(request, |_, response| {
         assert_eq!(response.entries[0].error_code, 0);
         count += 1;
     });
@@ -32,7 +32,7 @@ pub(super) fn set_and_described(asker: &mut Asker) {
         DescribeClientQuotasRequest::default(),
         Instant::now() + Duration::from_secs(10),
     );
-    while asker
+    while caller
         .client
         .call(1, &all)
         .expect("a response")
@@ -41,7 +41,7 @@ pub(super) fn set_and_described(asker: &mut Asker) {
     {
         assert!(Instant::now() < deadline, "the quotas never appeared");
     }
-    asker.each(
+    caller.each(
         |_| all.clone(),
         |_, response| {
             let entries = response.entries.expect("no error");

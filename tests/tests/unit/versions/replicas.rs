@@ -1,4 +1,4 @@
-//! What operators ask of the replicas of a partition, on a lone node: there is nothing to move, and each answer says so.
+//! The admin APIs for a partition's replicas, on a single node: there is nothing to move, and each response says so.
 
 use trialog_core::ids::Uuid;
 use trialog_core::wire::alter_replica_log_dirs_request::{
@@ -12,11 +12,11 @@ use trialog_core::wire::{
     alter_partition_reassignments_request, describe_log_dirs_request, elect_leaders_request,
 };
 
-use super::{Asker, made};
+use super::{Caller, made};
 
-pub fn moved(asker: &mut Asker) {
+pub fn moved(caller: &mut Caller) {
     let topic = || made(7).into();
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| ElectLeadersRequest {
             topic_partitions: Some(vec![elect_leaders_request::TopicPartitions {
                 topic: topic(),
@@ -25,9 +25,9 @@ pub fn moved(asker: &mut Asker) {
             }]),
             ..Default::default()
         },
-        |_, answer| {
-            let result = &answer.replica_election_results[0].partition_result[0];
-            assert_eq!(answer.error_code, ErrorCode::NONE);
+        |_, response| {
+            let result = &response.replica_election_results[0].partition_result[0];
+            assert_eq!(response.error_code, ErrorCode::NONE);
             assert_eq!(
                 (result.partition_id, result.error_code),
                 (1, ErrorCode::ELECTION_NOT_NEEDED)
@@ -38,7 +38,7 @@ pub fn moved(asker: &mut Asker) {
         replicas,
         ..Default::default()
     };
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| AlterPartitionReassignmentsRequest {
             topics: vec![alter_partition_reassignments_request::ReassignableTopic {
                 name: topic(),
@@ -47,26 +47,26 @@ pub fn moved(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| {
-            let partitions = answer.responses[0].partitions.iter();
-            let codes: Vec<ErrorCode> = partitions.map(|own| own.error_code).collect();
+        |_, response| {
+            let partitions = response.responses[0].partitions.iter();
+            let codes: Vec<ErrorCode> = partitions.map(|partition| partition.error_code).collect();
             assert_eq!(
                 codes,
                 [ErrorCode::NONE, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS]
             );
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| ListPartitionReassignmentsRequest::default(),
-        |_, answer| {
+        |_, response| {
             assert_eq!(
-                (answer.error_code, answer.topics.len()),
+                (response.error_code, response.topics.len()),
                 (ErrorCode::NONE, 0)
             )
         },
     );
     let log_dir = std::cell::RefCell::new(trialog_core::wire::Str::EMPTY);
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| DescribeLogDirsRequest {
             topics: (version > 1).then(|| {
                 vec![describe_log_dirs_request::DescribableLogDirTopic {
@@ -77,8 +77,8 @@ pub fn moved(asker: &mut Asker) {
             }),
             ..Default::default()
         },
-        |version, answer| {
-            let directory = &answer.results[0];
+        |version, response| {
+            let directory = &response.results[0];
             log_dir.replace(directory.log_dir.clone());
             assert_eq!(directory.error_code, ErrorCode::NONE);
             let found = directory.topics.iter().find(|topic| topic.name == "t");
@@ -96,7 +96,7 @@ pub fn moved(asker: &mut Asker) {
         }],
         ..Default::default()
     };
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| AlterReplicaLogDirsRequest {
             dirs: vec![
                 dir(log_dir.borrow().clone(), vec![0, 700]),
@@ -119,39 +119,40 @@ pub fn moved(asker: &mut Asker) {
             );
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| DescribeTopicPartitionsRequest::default(),
-        |_, answer| {
-            let topics = answer.topics.iter();
+        |_, response| {
+            let topics = response.topics.iter();
             let found = { topics }.find(|topic| topic.name.as_deref() == Some("t"));
             let partition = &found.expect("there").partitions[0];
             assert_eq!((partition.leader_id, &partition.isr_nodes), (1, &vec![1]));
             assert_eq!(partition.eligible_leader_replicas, Some(Vec::new()));
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| ListConfigResourcesRequest::default(),
-        |version, answer| {
-            let mut resources = answer.config_resources.iter();
-            let has_topic = resources.any(|own| own.resource_type == 2 && own.resource_name == "t");
+        |version, response| {
+            let mut resources = response.config_resources.iter();
+            let has_topic = resources
+                .any(|resource| resource.resource_type == 2 && resource.resource_name == "t");
             assert_eq!(
-                (answer.error_code, has_topic),
+                (response.error_code, has_topic),
                 (ErrorCode::NONE, version > 0)
             );
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| UnregisterBrokerRequest {
             broker_id: 7,
             ..Default::default()
         },
-        |_, answer| assert_eq!(answer.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED),
+        |_, response| assert_eq!(response.error_code, ErrorCode::BROKER_ID_NOT_REGISTERED),
     );
 }
 
 /// The quorum of this node is static, so its voters cannot change.
-pub fn voters(asker: &mut Asker) {
-    asker.each_of_ours(
+pub fn voters(caller: &mut Caller) {
+    caller.each_of_ours(
         |_| AddRaftVoterRequest {
             cluster_id: None,
             voter_id: 7,
@@ -165,7 +166,7 @@ pub fn voters(asker: &mut Asker) {
         },
         |_, response| assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION),
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| RemoveRaftVoterRequest {
             cluster_id: None,
             voter_id: 7,
@@ -174,7 +175,7 @@ pub fn voters(asker: &mut Asker) {
         },
         |_, response| assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION),
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| UnregisterControllerRequest {
             controller_id: 7,
             ..Default::default()

@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
 };
 use trialog_tests::cluster::until;
 
-use super::{Asker, text};
+use super::{Caller, text};
 
-pub fn credentials(asker: &mut Asker) {
+pub fn credentials(caller: &mut Caller) {
     let upsert = |user, mechanism, iterations| {
         ScramCredentialUpsertion::default()
             .with_name(text(user))
@@ -31,7 +31,7 @@ pub fn credentials(asker: &mut Asker) {
             upsert("d", 1, 4096),
             upsert("d", 2, 4096),
         ]);
-    asker.each(
+    caller.each(
         |_| request.clone(),
         |_, mut response| {
             response.results.sort_by_key(|result| result.user.clone());
@@ -42,7 +42,7 @@ pub fn credentials(asker: &mut Asker) {
     );
     until("the credential is listed", || {
         let mut listed = Vec::new();
-        asker.each(
+        caller.each(
             |_| DescribeUserScramCredentialsRequest::default(),
             |_, response| listed = response.results,
         );

@@ -6,13 +6,13 @@ use trialog_core::wire::{
 };
 use trialog_tests::transactional::Transactional;
 
-use super::{Asker, made};
+use super::{Caller, made};
 
 /// A marker ends a transaction that is not open.
-pub fn ended(asker: &mut Asker) {
+pub fn ended(caller: &mut Caller) {
     let id = 70_000;
     let topic = || made(7).into();
-    asker.each_of_ours(
+    caller.each_of_ours(
         |version| WriteTxnMarkersRequest {
             markers: vec![write_txn_markers_request::WritableTxnMarker {
                 producer_id: id,
@@ -26,15 +26,15 @@ pub fn ended(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| {
-            let told = &answer.markers[0].topics[0].partitions[0];
+        |_, response| {
+            let result = &response.markers[0].topics[0].partitions[0];
             assert_eq!(
-                (told.partition_index, told.error_code),
+                (result.partition_index, result.error_code),
                 (1, ErrorCode::NONE)
             );
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| DescribeProducersRequest {
             topics: vec![describe_producers_request::TopicRequest {
                 name: topic(),
@@ -43,22 +43,22 @@ pub fn ended(asker: &mut Asker) {
             }],
             ..Default::default()
         },
-        |_, answer| {
-            let told = &answer.topics[0].partitions[0];
-            assert_eq!(told.error_code, ErrorCode::NONE);
-            let known: Vec<_> = told
+        |_, response| {
+            let result = &response.topics[0].partitions[0];
+            assert_eq!(result.error_code, ErrorCode::NONE);
+            let known: Vec<_> = result
                 .active_producers
                 .iter()
-                .map(|own| own.producer_id)
+                .map(|producer| producer.producer_id)
                 .collect();
             assert_eq!(known, [id]);
         },
     );
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| ListTransactionsRequest::default(),
-        |_, answer| {
+        |_, response| {
             assert_eq!(
-                (answer.error_code, answer.transaction_states.len()),
+                (response.error_code, response.transaction_states.len()),
                 (ErrorCode::NONE, 0)
             );
         },
@@ -66,9 +66,9 @@ pub fn ended(asker: &mut Asker) {
 }
 
 /// Each version of each API is part of a transaction that commits an offset.
-pub fn coordinated(asker: &mut Asker) {
+pub fn coordinated(caller: &mut Caller) {
     const OK: ErrorCode = ErrorCode::NONE;
-    let broker = format!("127.0.0.1:{}", asker.port);
+    let broker = format!("127.0.0.1:{}", caller.port);
     let mut client = Transactional::connect(&broker, "versions", &made(7));
     assert_eq!(
         (client.stable_offset(), client.init(4, false)),
@@ -76,8 +76,8 @@ pub fn coordinated(asker: &mut Asker) {
     );
     for round in 0..=6 {
         let mut version = |api: ApiKey| {
-            let version = round.min(asker.advertised[&api.code()].1);
-            asker.asked.insert((api.code(), version));
+            let version = round.min(caller.advertised[&api.code()].1);
+            caller.tested.insert((api.code(), version));
             version
         };
         assert_eq!(
@@ -98,7 +98,7 @@ pub fn coordinated(asker: &mut Asker) {
         assert_eq!(client.describe().transaction_state, "CompleteCommit");
         assert_eq!(client.stable_offset(), Ok(round.into()));
     }
-    asker.each_of_ours(
+    caller.each_of_ours(
         |_| ListTransactionsRequest::default(),
         |_, response| {
             let [listed] = &response.transaction_states[..] else {

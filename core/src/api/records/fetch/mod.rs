@@ -93,7 +93,7 @@ impl Fetches {
             .get(&session.id)
             .and_then(|id| self.requests.get(*id))
         {
-            self.sessions.give_back(earlier.session, earlier.keys());
+            self.sessions.restore_due(earlier.session, earlier.keys());
         }
         let (session, positions) = match self.sessions.open(cx.now.mono, session) {
             Ok(opened) => opened,
@@ -108,7 +108,7 @@ impl Fetches {
                 // The session has advanced, and its client learns nothing, so the partitions stay due.
                 if !cx.mutants.has(Mutant::ForgetThrottledPartitions) {
                     self.sessions
-                        .give_back(session, positions.iter().map(|(key, _)| key));
+                        .restore_due(session, positions.iter().map(|(key, _)| key));
                 }
                 conns.respond(cx, &ctx, &response::throttled(session.session(), millis));
                 return None;
@@ -175,7 +175,7 @@ impl Fetches {
         if !super::is_isolation_level(request.isolation_level)
             && fetch.slots.iter().any(|slot| !slot.is_unknown_or_denied())
         {
-            self.sessions.give_back(session, fetch.keys());
+            self.sessions.restore_due(session, fetch.keys());
             conns.respond(
                 cx,
                 &fetch.ctx,
@@ -257,7 +257,7 @@ impl Fetches {
                     logs.image,
                     partition,
                     location,
-                    slot.result.ask.offset,
+                    slot.result.position.offset,
                     cx.mutants,
                 )
             });
@@ -336,7 +336,7 @@ impl Fetches {
             .sessions
             .partitions_of(fetch.session.session().unwrap_or(NO_SESSION))
             .0;
-        let session = self.sessions.answer(
+        let session = self.sessions.complete(
             cx.now.mono,
             cx.rng,
             fetch.session,
@@ -347,7 +347,7 @@ impl Fetches {
             Ok(id) => id,
             Err(error) => {
                 let keys = results.iter().map(|result| &result.key);
-                self.sessions.give_back(fetch.session, keys);
+                self.sessions.restore_due(fetch.session, keys);
                 let id = match fetch.session {
                     FetchContext::Incremental { id, .. } => id,
                     FetchContext::Sessionless | FetchContext::Full { .. } => NO_SESSION,

@@ -1,7 +1,7 @@
-//! Who fetches: a consumer, or a follower, which also reads uncommitted records (KIP-903).
+//! The sender of a fetch: a consumer, or a follower, which also reads uncommitted records (KIP-903).
 
 use crate::api::records::READ_COMMITTED;
-use crate::fetch::FetchAsk;
+use crate::fetch::FetchPosition;
 use crate::ids::{LogId, NodeId};
 use crate::partition::LocalLogs;
 use crate::partition::read::Isolation;
@@ -63,7 +63,7 @@ impl Reader {
         self,
         logs: &LocalLogs,
         log: LogId,
-        position: FetchAsk,
+        position: FetchPosition,
     ) -> Result<LogId, ErrorCode> {
         let Reader::Follower(id, epoch) = self else {
             return Ok(log);

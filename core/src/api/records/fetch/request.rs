@@ -7,13 +7,13 @@ use super::slot::Slot;
 use super::throttling::Fetcher;
 use crate::api::context::RequestContext;
 use crate::api::delayed::millis;
-use crate::fetch::session::{FetchContext, LOOKED_AT, NO_SESSION, SessionRequest};
-use crate::fetch::{FetchAsk, FetchKey, TopicRef};
+use crate::fetch::session::{FetchContext, NO_SESSION, PARTITIONS_PER_FETCH, SessionRequest};
+use crate::fetch::{FetchKey, FetchPosition, TopicRef};
 use crate::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, Uuid};
 use crate::io::Cx;
 use crate::mutant::Mutant;
 use crate::partition::LocalLogs;
-use crate::partition::in_sync::Told;
+use crate::partition::in_sync::FollowerState;
 use crate::situation::Situation;
 use crate::time::Instant;
 use crate::wire::{ErrorCode, FetchRequest, Str};
@@ -101,9 +101,9 @@ impl PendingFetch {
             let Some(partition) = logs.partitions.of_mut(log) else {
                 continue;
             };
-            let position = Told {
-                end: result.ask.offset,
-                start: result.ask.log_start,
+            let position = FollowerState {
+                end: result.position.offset,
+                start: result.position.log_start,
                 broker_epoch,
             };
             partition.on_fetched(follower, position, cx.now.mono, cx.mutants);
@@ -138,7 +138,7 @@ impl PendingFetch {
     /// The memory that it needs while waiting, if significant. A fetch in a session is always small.
     pub(super) fn waiting_bytes(&self) -> u64 {
         let partitions = self.slots.len();
-        if partitions > LOOKED_AT {
+        if partitions > PARTITIONS_PER_FETCH {
             partitions as u64 * WAITING_PARTITION_BYTES
         } else {
             0
@@ -154,8 +154,8 @@ impl PendingFetch {
         for slot in &self.slots {
             let result = &slot.result;
             result.key.describe(out);
-            out.number(result.ask.offset.0);
-            out.number(i64::from(result.ask.max_bytes));
+            out.number(result.position.offset.0);
+            out.number(i64::from(result.position.max_bytes));
             out.number(i64::from(result.error.0));
             out.number(result.high_watermark.0);
             out.count(result.records.len());
@@ -179,15 +179,15 @@ pub(super) fn session_request(
     };
     let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
     let partitions = request.topics.iter().map(|topic| topic.partitions.len());
-    let mut asks = Vec::with_capacity(partitions.sum());
+    let mut positions = Vec::with_capacity(partitions.sum());
     for topic in &request.topics {
         let name = named(&topic.topic, topic.topic_id);
-        asks.extend(topic.partitions.iter().map(|partition| {
+        positions.extend(topic.partitions.iter().map(|partition| {
             let key = FetchKey {
                 topic: name.clone(),
                 partition: PartitionIndex(partition.partition),
             };
-            let position = FetchAsk {
+            let position = FetchPosition {
                 offset: Offset(partition.fetch_offset),
                 max_bytes: partition.partition_max_bytes,
                 current_leader_epoch: epoch(partition.current_leader_epoch),
@@ -210,7 +210,7 @@ pub(super) fn session_request(
         epoch: request.session_epoch,
         uses_topic_ids: by_id,
         is_follower,
-        asks,
+        positions,
         forgotten,
     }
 }

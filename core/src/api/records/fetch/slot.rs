@@ -1,13 +1,13 @@
 //! One partition of a fetch: finding its log, and reading it.
 
 use super::reader::Reader;
-use crate::fetch::{FetchAsk, FetchKey, FetchResult, TopicRef};
+use crate::fetch::{FetchKey, FetchPosition, FetchResult, TopicRef};
 use crate::ids::{LogId, PartitionIndex};
-use crate::io::{Cx, Room};
+use crate::io::{Component, Cx};
 use crate::log::{ReadId, ReadOutcome, Records};
 use crate::mutant::Mutant;
 use crate::partition::LocalLogs;
-use crate::partition::read::{Ask, Isolation, read};
+use crate::partition::read::{Isolation, ReadRequest, read};
 use crate::wire::{ErrorCode, Parts, Str};
 
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub fn new(key: FetchKey, position: FetchAsk, target: Result<LogId, ErrorCode>) -> Slot {
+    pub fn new(key: FetchKey, position: FetchPosition, target: Result<LogId, ErrorCode>) -> Slot {
         let error = target.err().unwrap_or(ErrorCode::NONE);
         Slot {
             log: target.ok(),
@@ -59,7 +59,7 @@ impl Slot {
     }
 
     pub fn fail(&mut self, error: ErrorCode) {
-        let (key, position) = (self.result.key.clone(), self.result.ask);
+        let (key, position) = (self.result.key.clone(), self.result.position);
         self.result = FetchResult::failed(key, position, error);
         (self.bytes, self.readable) = (0, 0);
     }
@@ -68,7 +68,7 @@ impl Slot {
     pub fn set_records(&mut self, logs: &LocalLogs, reader: Reader, records: Records) {
         let filters = reader.reads_committed_only() && !records.parts.is_empty();
         if let Some(log) = self.log.filter(|_| filters) {
-            let from = self.result.ask.offset;
+            let from = self.result.position.offset;
             let aborted = logs.store.aborted(log, from, records.next);
             self.result.aborted = aborted.collect();
         }
@@ -84,7 +84,7 @@ impl Slot {
         reader: Reader,
         limit: i64,
     ) {
-        let position = self.result.ask;
+        let position = self.result.position;
         let in_memory = logs.store.is_in_memory(log, position.offset);
         let left = if in_memory { limit } else { limit.min(0) };
         let later = self.read(cx, logs, log, reader, left, in_memory);
@@ -123,14 +123,14 @@ impl Slot {
         left: i64,
         at_least_one: bool,
     ) -> Option<ReadId> {
-        let position = self.result.ask;
+        let position = self.result.position;
         let max_bytes = left.min(i64::from(position.max_bytes));
-        let wanted = u64::try_from(max_bytes).unwrap_or(0);
+        let requested_bytes = u64::try_from(max_bytes).unwrap_or(0);
         (self.bytes, self.readable) = (0, 0);
         (self.is_held, self.result.preferred_replica) = (false, None);
         let is_stable = self.trusts_stability(cx, reader);
-        let query = Ask {
-            room: Room::Api,
+        let query = ReadRequest {
+            component: Component::Api,
             from: position.offset,
             max_bytes,
             at_least_one,
@@ -170,7 +170,7 @@ impl Slot {
                         self.result.more =
                             more && !(skipped && cx.mutants.has(Mutant::ForgetUnserved));
                         self.readable = if more {
-                            self.bytes.max(wanted)
+                            self.bytes.max(requested_bytes)
                         } else {
                             self.bytes
                         };
@@ -179,7 +179,7 @@ impl Slot {
                     }
                     ReadOutcome::Later(read) => {
                         self.result.more = true;
-                        self.bytes = wanted.max(1);
+                        self.bytes = requested_bytes.max(1);
                         self.readable = self.bytes;
                         Some(read)
                     }

@@ -8,7 +8,7 @@ use super::slot::Slot;
 use crate::api::connection::Connections;
 use crate::config::Config;
 use crate::event::{Event, Flow};
-use crate::fetch::session::LOOKED_AT;
+use crate::fetch::session::PARTITIONS_PER_FETCH;
 use crate::ids::{LogId, NodeId, RequestId};
 use crate::io::Cx;
 use crate::metadata::{Delta, Image};
@@ -17,7 +17,7 @@ use crate::partition::throttle::{Side, Throttle, ThrottleStatus, WaitQueue};
 use crate::partition::{LocalLogs, Partitions};
 use crate::time::Instant;
 
-/// What to wake when a held partition may continue.
+/// The waiter to wake when a held partition may continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fetcher {
     Session(i32),
@@ -52,7 +52,7 @@ impl LeaderThrottle {
         };
         self.throttle.rate()?;
         let partition = logs.partitions.of(slot.log?)?;
-        let is_in_sync = partition.is_in_sync(follower, slot.result.ask.offset);
+        let is_in_sync = partition.is_in_sync(follower, slot.result.position.offset);
         let is_limited = match (self.throttle.applies_to(partition), is_in_sync) {
             (true, false) => !cx.mutants.has(Mutant::IgnoreLeaderThrottle),
             (true, true) => cx.mutants.has(Mutant::ThrottleInSyncOnLeader),
@@ -98,7 +98,7 @@ impl LeaderThrottle {
         let now = cx.now.mono;
         for slot in &mut fetch.slots {
             if let Some(log) = slot.log
-                && slot.result.ask.offset < slot.result.high_watermark
+                && slot.result.position.offset < slot.result.high_watermark
                 && let Some(partition) = logs.partitions.of_mut(log)
             {
                 partition.on_reported(follower, slot.result.high_watermark);
@@ -191,7 +191,7 @@ impl Fetches {
         conns: &mut Connections,
         logs: &mut LocalLogs,
     ) {
-        for _ in 0..LOOKED_AT {
+        for _ in 0..PARTITIONS_PER_FETCH {
             let throttling = &mut self.throttling;
             let is_due = throttling.next_wakeup().is_some_and(|at| at <= cx.now.mono);
             let next = || throttling.released.pop().or_else(|| throttling.held.pop());

@@ -6,13 +6,13 @@ use super::request::{PendingFetch, Watch};
 use super::slot::Slot;
 use super::throttling::Fetcher;
 use crate::api::connection::{Connections, Response};
-use crate::fetch::session::LOOKED_AT;
+use crate::fetch::session::PARTITIONS_PER_FETCH;
 use crate::fetch::{FetchKey, TopicRef};
 use crate::ids::{LogId, RequestId};
 use crate::io::Cx;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
-use crate::partition::{GivenUp, LocalLogs};
+use crate::partition::{LocalLogs, Wakeups};
 use crate::wire::Parts;
 
 impl Fetches {
@@ -157,12 +157,12 @@ impl Fetches {
         conns: &mut Connections,
         logs: &mut LocalLogs,
         log: LogId,
-        readers: GivenUp,
+        readers: Wakeups,
     ) {
         for request in readers.fetches {
             self.wake(cx, conns, logs, request, log);
         }
-        if let Some((topic, topic_id, index)) = readers.place {
+        if let Some((topic, topic_id, index)) = readers.partition {
             for session in readers.sessions {
                 let key = self.sessions.mark_due(session, topic_id, &topic, index);
                 if let Some(key) = key {
@@ -213,7 +213,7 @@ impl Fetches {
         else {
             return;
         };
-        if slots.len() >= LOOKED_AT && !watch.by_key.contains_key(&key) {
+        if slots.len() >= PARTITIONS_PER_FETCH && !watch.by_key.contains_key(&key) {
             // One step builds the response, so the fetch must not grow further. The partition stays due for the next fetch.
             if let Some(fetch) = self.requests.remove(id) {
                 self.end_wait(cx, conns, logs, fetch);
@@ -239,8 +239,8 @@ impl Fetches {
     /// Unsubscribes sessions from a chunk of the partitions that they have dropped. True if there were any.
     pub fn retire_sessions(&mut self, logs: &mut LocalLogs) -> bool {
         let mut retired = 0;
-        while retired < LOOKED_AT
-            && let Some((id, key)) = self.sessions.next_left()
+        while retired < PARTITIONS_PER_FETCH
+            && let Some((id, key)) = self.sessions.next_dropped()
         {
             retired += 1;
             let topic = match &key.topic {
@@ -332,7 +332,7 @@ impl Fetches {
             self.reads.remove(&read);
             logs.store.cancel_read(cx, read);
         }
-        self.sessions.give_back(fetch.session, fetch.keys());
+        self.sessions.restore_due(fetch.session, fetch.keys());
         conns.complete(cx, &fetch.ctx, Response::None);
     }
 }

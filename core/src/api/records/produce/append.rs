@@ -6,7 +6,7 @@ use crate::io::{Cx, Token};
 use crate::log::Origin;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
-use crate::partition::append::{Refusal, append};
+use crate::partition::append::{AppendRejection, append};
 use crate::partition::{Acks, LocalLogs};
 use crate::wire::ErrorCode;
 use crate::work::{RecordsFault, RecordsFaultKind, ValidBatch};
@@ -135,13 +135,13 @@ fn try_append(
     );
     let appended = appended.map_err(|error| {
         Box::new(match error {
-            Refusal::Unusable(error) => Outcome::failed(error),
-            Refusal::TooFewReplicas => Outcome {
+            AppendRejection::Unusable(error) => Outcome::failed(error),
+            AppendRejection::TooFewReplicas => Outcome {
                 log_start,
                 ..Outcome::failed(ErrorCode::NOT_ENOUGH_REPLICAS)
             },
-            Refusal::Batch(outcome) => outcome,
-            Refusal::Log(error) => {
+            AppendRejection::Batch(outcome) => outcome,
+            AppendRejection::Log(error) => {
                 let code = ErrorCode(error.code());
                 let unknown = matches!(
                     code,

@@ -21,7 +21,7 @@ use crate::api::context::RequestContext;
 use crate::api::delayed::Delayed;
 use crate::coordinator;
 use crate::ids::{ConnId, LogId, Offset, RequestId};
-use crate::io::{Cx, Room, Token};
+use crate::io::{Component, Cx, Token};
 use crate::log::Sizes;
 use crate::mark::Mark;
 use crate::mutant::Mutant;
@@ -31,7 +31,7 @@ use crate::situation::Situation;
 use crate::time::Instant;
 use crate::txn::verification::{Rejections, Verification};
 use crate::wire::{ErrorCode, ProduceRequest};
-use crate::work::Facts;
+use crate::work::JobResult;
 
 /// The pending Produce requests.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Default for Produces {
             appends_per_step: Sizes::default().appends,
             limits: ProducerLimits::default(),
             requests: Delayed::default(),
-            validations: Pending::new(Room::Api),
+            validations: Pending::new(Component::Api),
             queues: BTreeMap::new(),
             resumable: VecDeque::new(),
             opening: BTreeSet::new(),
@@ -89,9 +89,9 @@ impl Produces {
         conns: &mut Connections,
         logs: &mut LocalLogs,
         token: Token,
-        result: Facts,
+        result: JobResult,
     ) {
-        let Facts::Validated(result) = result else {
+        let JobResult::Validated(result) = result else {
             return;
         };
         let Some(validation) = self.validations.complete(token, cx.mutants) else {
@@ -178,7 +178,7 @@ impl Produces {
         self.verifications.pop_front()
     }
 
-    /// Takes the result of a verification. Ignores one that is for somebody else.
+    /// Takes the result of a verification. Ignores one that is for another handler.
     pub fn on_verified(
         &mut self,
         cx: &mut Cx,

@@ -177,7 +177,7 @@ impl PendingProduce {
                     let token = validations.wait(Validation { request, slot });
                     let mut rules = view.config.rules(cx.now.wall);
                     // The partitions of a request share the limit on record errors.
-                    rules.faults_told = (rules.faults_told / (slot + 1)).max(3);
+                    rules.record_errors_max = (rules.record_errors_max / (slot + 1)).max(3);
                     rules.detach =
                         (records.len() as u64) < u64::from(self.ctx.size_bytes) / COPY_RATIO;
                     let job = Job::Validate { records, rules };

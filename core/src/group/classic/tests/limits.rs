@@ -1,43 +1,46 @@
-//! Requests that are refused, and what a client cannot make the coordinator hold.
+//! Invalid requests, and the limits on a group's size and memory.
 
 use super::*;
 use crate::metadata::{Delta, Resource};
 use crate::wire::ConfigRecord;
 
-fn refused(story: &mut Story, version: i16, request: JoinGroupRequest) -> ErrorCode {
-    let waiter = story.ask(&consumer("a"), version, Request::JoinGroup(request));
-    story.joined(waiter).expect("at once").error_code
+fn join_error(scenario: &mut Scenario, version: i16, request: JoinGroupRequest) -> ErrorCode {
+    let waiter = scenario.send(&consumer("a"), version, Request::JoinGroup(request));
+    scenario.joined(waiter).expect("at once").error_code
 }
 
 #[test]
-fn what_cannot_be_right_is_refused_before_any_group_is_made() {
-    let mut story = Story::new(&[("group.max.session.timeout.ms", "20000")]);
+fn invalid_requests_are_rejected_before_a_group_is_created() {
+    let mut scenario = Scenario::new(&[("group.max.session.timeout.ms", "20000")]);
     let good = consumer("a").join_request();
     for session_timeout_ms in [i32::MIN, 5_999, 20_001] {
         let request = JoinGroupRequest {
             session_timeout_ms,
             ..good.clone()
         };
-        let error = refused(&mut story, 9, request);
+        let error = join_error(&mut scenario, 9, request);
         assert_eq!(error, ErrorCode::INVALID_SESSION_TIMEOUT);
     }
     let request = JoinGroupRequest {
         group_id: Str::EMPTY,
         ..good.clone()
     };
-    assert_eq!(refused(&mut story, 9, request), ErrorCode::INVALID_GROUP_ID);
+    assert_eq!(
+        join_error(&mut scenario, 9, request),
+        ErrorCode::INVALID_GROUP_ID
+    );
     let request = JoinGroupRequest {
         member_id: "a-1".into(),
         ..good
     };
     assert_eq!(
-        refused(&mut story, 9, request),
+        join_error(&mut scenario, 9, request),
         ErrorCode::UNKNOWN_MEMBER_ID
     );
-    assert!(story.bench.groups.groups.is_empty() && story.bench.log.is_empty());
+    assert!(scenario.bench.groups.groups.is_empty() && scenario.bench.log.is_empty());
 
     let a = consumer("a");
-    assert_eq!(story.heartbeat(&a), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(scenario.heartbeat(&a), ErrorCode::UNKNOWN_MEMBER_ID);
     for (version, group, error) in [
         (5, GROUP, ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
         (4, "", ErrorCode::INVALID_GROUP_ID),
@@ -47,16 +50,16 @@ fn what_cannot_be_right_is_refused_before_any_group_is_made() {
             group_id: group.into(),
             ..Default::default()
         };
-        let waiter = story.ask(&a, version, Request::SyncGroup(request));
-        assert_eq!(story.synced(waiter).expect("at once").error_code, error);
+        let waiter = scenario.send(&a, version, Request::SyncGroup(request));
+        assert_eq!(scenario.synced(waiter).expect("at once").error_code, error);
     }
 }
 
 #[test]
-fn a_sync_is_of_this_generation_and_protocol() {
-    let mut story = Story::new(&[]);
+fn a_sync_must_match_the_generation_and_protocol() {
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a");
-    story.gather(&mut [&mut a]);
+    scenario.join_and_sync(&mut [&mut a]);
     let good = SyncGroupRequest {
         group_id: GROUP.into(),
         generation_id: 1,
@@ -77,81 +80,84 @@ fn a_sync_is_of_this_generation_and_protocol() {
         (3, late, ErrorCode::ILLEGAL_GENERATION),
         (5, other, ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
     ] {
-        let waiter = story.ask(&a, version, Request::SyncGroup(request));
-        assert_eq!(story.synced(waiter).expect("at once").error_code, error);
+        let waiter = scenario.send(&a, version, Request::SyncGroup(request));
+        assert_eq!(scenario.synced(waiter).expect("at once").error_code, error);
     }
 }
 
 #[test]
-fn a_full_group_takes_nobody_in() {
-    let mut story = Story::new(&[("group.max.size", "2")]);
+fn a_full_group_rejects_new_members() {
+    let mut scenario = Scenario::new(&[("group.max.size", "2")]);
     let (mut a, mut b, mut c) = (consumer("a"), consumer("b"), consumer("c"));
-    let waits = (story.join_with_id(&mut a), story.join_with_id(&mut b));
-    // Also where the members are still waited for.
+    let waits = (scenario.join_with_id(&mut a), scenario.join_with_id(&mut b));
+    // The limit also applies during the join phase.
     let full = ErrorCode::GROUP_MAX_SIZE_REACHED;
-    let waiter = story.join_with_id(&mut c);
-    assert_eq!(story.joined(waiter).expect("at once").error_code, full);
-    story.pass(FIRST_WAIT * 2);
-    let told = [story.learn(&mut a, waits.0), story.learn(&mut b, waits.1)];
-    story.share(&mut [&mut a, &mut b], &told);
-    let waiter = story.join_with_id(&mut c);
-    assert_eq!(story.joined(waiter).expect("at once").error_code, full);
-    assert_eq!(story.heartbeat(&a), ErrorCode::NONE);
+    let waiter = scenario.join_with_id(&mut c);
+    assert_eq!(scenario.joined(waiter).expect("at once").error_code, full);
+    scenario.pass(INITIAL_DELAY * 2);
+    let joined = [
+        scenario.expect_joined(&mut a, waits.0),
+        scenario.expect_joined(&mut b, waits.1),
+    ];
+    scenario.sync_all(&mut [&mut a, &mut b], &joined);
+    let waiter = scenario.join_with_id(&mut c);
+    assert_eq!(scenario.joined(waiter).expect("at once").error_code, full);
+    assert_eq!(scenario.heartbeat(&a), ErrorCode::NONE);
 }
 
 #[test]
 fn old_clients_need_no_id_and_no_rebalance_timeout() {
-    let mut story = Story::new(&[]);
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a").with_version(0);
     let request = JoinGroupRequest {
         rebalance_timeout_ms: -1,
         ..a.join_request()
     };
-    let waiter = story.ask(&a, 0, Request::JoinGroup(request));
-    assert_eq!(story.joined(waiter), None);
-    assert_eq!(story.group().rebalance_timeout(), SESSION);
+    let waiter = scenario.send(&a, 0, Request::JoinGroup(request));
+    assert_eq!(scenario.joined(waiter), None);
+    assert_eq!(scenario.group().rebalance_timeout(), SESSION);
     let mut b = consumer("b").with_version(3);
-    let other = story.join(&b);
-    assert_eq!(story.joined(other), None);
-    story.pass(FIRST_WAIT * 2);
-    story.learn(&mut a, waiter);
-    assert_eq!(story.learn(&mut b, other).members, Vec::new());
+    let other = scenario.join(&b);
+    assert_eq!(scenario.joined(other), None);
+    scenario.pass(INITIAL_DELAY * 2);
+    scenario.expect_joined(&mut a, waiter);
+    assert_eq!(scenario.expect_joined(&mut b, other).members, Vec::new());
 }
 
 #[test]
 fn the_longest_names_give_ids_that_can_be_written() {
-    let mut story = Story::new(&[]);
+    let mut scenario = Scenario::new(&[]);
     let name: &'static str = Box::leak("é".repeat(16_383).into_boxed_str());
     let mut a = consumer(name);
-    story.gather(&mut [&mut a]);
+    scenario.join_and_sync(&mut [&mut a]);
     assert!(a.id.len() <= 32_767 && a.id.starts_with("éé"));
     let mut b = consumer(name).with_instance(name);
-    let waits = (story.join(&b), story.join(&a));
-    story.learn(&mut a, waits.1);
-    story.learn(&mut b, waits.0);
+    let waits = (scenario.join(&b), scenario.join(&a));
+    scenario.expect_joined(&mut a, waits.1);
+    scenario.expect_joined(&mut b, waits.0);
     assert_ne!(a.id, b.id);
 }
 
 #[test]
 fn a_protocol_that_is_named_twice_counts_once() {
-    let mut story = Story::new(&[]);
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a").with_protocols(&["range", "range", "sticky"]);
-    story.gather(&mut [&mut a]);
-    assert_eq!(story.group().members[&a.id].protocols.len(), 2);
+    scenario.join_and_sync(&mut [&mut a]);
+    assert_eq!(scenario.group().members[&a.id].protocols.len(), 2);
 }
 
 #[test]
-fn subscriptions_that_cannot_be_read_may_name_any_topic() {
-    let mut story = Story::new(&[]);
+fn an_undecodable_subscription_counts_for_every_topic() {
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a");
     a.protocols = vec![("range", Bytes::from_static(&[0, 3, 0x7f, 0xff, 0xff, 0xff]))];
-    story.gather(&mut [&mut a]);
-    assert!(story.group().reads("any"));
+    scenario.join_and_sync(&mut [&mut a]);
+    assert!(scenario.group().is_subscribed_to("any"));
 }
 
 #[test]
 fn a_group_holds_no_more_than_it_could_write() {
-    let mut story = Story::new(&[("message.max.bytes", "2000")]);
+    let mut scenario = Scenario::new(&[("message.max.bytes", "2000")]);
     let large = |name, bytes: usize| {
         let mut client = consumer(name);
         client.protocols = vec![("range", Bytes::from(vec![0; bytes]))];
@@ -159,33 +165,33 @@ fn a_group_holds_no_more_than_it_could_write() {
     };
     let too_large = large("a", 16_000);
     let full = ErrorCode::GROUP_MAX_SIZE_REACHED;
-    assert_eq!(refused(&mut story, 9, too_large.join_request()), full);
+    assert_eq!(join_error(&mut scenario, 9, too_large.join_request()), full);
 
-    // What nearly fits one record fits no second time: the leader hears of it, and the group tries again.
+    // One member nearly fills a record, so two do not fit: SyncGroup fails, and the group rebalances again.
     let (mut a, mut b) = (large("a", 1_500), large("b", 1_500));
-    story.gather(&mut [&mut a]);
-    let waits = (story.join_with_id(&mut b), story.join(&a));
-    story.learn(&mut a, waits.1);
-    story.learn(&mut b, waits.0);
-    let waits = (story.sync(&b, &[]), story.sync(&a, &[]));
+    scenario.join_and_sync(&mut [&mut a]);
+    let waits = (scenario.join_with_id(&mut b), scenario.join(&a));
+    scenario.expect_joined(&mut a, waits.1);
+    scenario.expect_joined(&mut b, waits.0);
+    let waits = (scenario.sync(&b, &[]), scenario.sync(&a, &[]));
     for waiter in [waits.0, waits.1] {
-        let response = story.synced(waiter).expect("an answer");
+        let response = scenario.synced(waiter).expect("a response");
         assert_eq!(response.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
     }
-    assert_eq!(story.group().state(), "PreparingRebalance");
+    assert_eq!(scenario.group().state(), "PreparingRebalance");
 
-    // A member that grows beyond all bounds is taken out, and the others share what it had.
+    // A member that exceeds the memory limit is removed, and the others rebalance without it.
     let mut b = large("b", 16_000).with_id(&b);
-    let waiter = story.join_with_id(&mut b);
-    assert_eq!(story.joined(waiter).expect("at once").error_code, full);
-    let waiter = story.join(&a);
-    assert_eq!(story.learn(&mut a, waiter).members.len(), 1);
+    let waiter = scenario.join_with_id(&mut b);
+    assert_eq!(scenario.joined(waiter).expect("at once").error_code, full);
+    let waiter = scenario.join(&a);
+    assert_eq!(scenario.expect_joined(&mut a, waiter).members.len(), 1);
 }
 
-/// As operators of large groups do.
+/// Operators of large groups raise `max.message.bytes` on the offsets topic.
 #[test]
-fn a_topic_may_take_longer_records_than_others() {
-    let mut story = Story::new(&[("message.max.bytes", "2000")]);
+fn the_record_size_limit_of_the_topic_overrides_that_of_the_broker() {
+    let mut scenario = Scenario::new(&[("message.max.bytes", "2000")]);
     let property = ConfigRecord {
         resource_type: Resource::TOPIC,
         resource_name: "__consumer_offsets".into(),
@@ -193,55 +199,55 @@ fn a_topic_may_take_longer_records_than_others() {
         value: Some("5000".into()),
         ..Default::default()
     };
-    let image = &mut story.bench.image;
+    let image = &mut scenario.bench.image;
     let applied = image.apply(property.into(), &mut Delta::default());
     applied.expect("in order");
     let mut a = consumer("a");
     a.protocols = vec![("range", Bytes::from(vec![0; 4_000]))];
-    story.gather(&mut [&mut a]);
+    scenario.join_and_sync(&mut [&mut a]);
 }
 
 #[test]
-fn members_that_give_no_time_to_join_are_not_looked_at_all_the_time() {
-    let mut story = Story::new(&[]);
+fn a_zero_rebalance_timeout_does_not_cause_a_busy_loop() {
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a").with_instance("one");
     let mut b = consumer("b").with_instance("two");
-    story.gather(&mut [&mut a, &mut b]);
+    scenario.join_and_sync(&mut [&mut a, &mut b]);
     for client in [&mut a, &mut b] {
         let request = JoinGroupRequest {
             rebalance_timeout_ms: 0,
             ..client.restarted().join_request()
         };
-        let waiter = story.ask(client, 9, Request::JoinGroup(request));
-        story.learn(client, waiter);
+        let waiter = scenario.send(client, 9, Request::JoinGroup(request));
+        scenario.expect_joined(client, waiter);
     }
-    // The one that is left is to join anew, and does not.
-    story.leave(&a, 2, Vec::new());
+    // The remaining member must rejoin, but does not.
+    scenario.leave(&a, 2, Vec::new());
     for _ in 0..5 {
-        story.bench.turn(|groups, turn| {
-            groups.on_timer(turn);
+        scenario.bench.step(|groups, ctx| {
+            groups.on_timer(ctx);
         });
     }
-    assert_eq!(story.group().state(), "PreparingRebalance");
-    assert_eq!(story.bench.next_in(), Some(Duration::from_secs(1)));
+    assert_eq!(scenario.group().state(), "PreparingRebalance");
+    assert_eq!(scenario.bench.next_in(), Some(Duration::from_secs(1)));
 }
 
-/// What the group sends grows with its members, not with their square; each turn but the last is short.
+/// The total size of the responses is linear in the number of members, not quadratic. Every step but the last is short.
 #[test]
 fn a_thousand_members_join() {
-    let mut story = Story::new(&[]);
+    let mut scenario = Scenario::new(&[]);
     let mut waits = Vec::new();
     for _ in 0..1_000 {
         let client = consumer("a").with_version(3);
         let request = Request::JoinGroup(client.join_request());
-        waits.push(story.bench.ask("a", 3, request).0);
+        waits.push(scenario.bench.send("a", 3, request).0);
     }
-    let answers = story.bench.pass(FIRST_WAIT * 2);
-    assert_eq!(answers.len(), 1_000);
-    let told = answers.iter().map(|(_, answer)| match answer {
-        Response::JoinGroup(answer) => answer.members.len(),
+    let responses = scenario.bench.pass(INITIAL_DELAY * 2);
+    assert_eq!(responses.len(), 1_000);
+    let member_counts = responses.iter().map(|(_, response)| match response {
+        Response::JoinGroup(response) => response.members.len(),
         other => panic!("{other:?}"),
     });
-    assert_eq!(told.sum::<usize>(), 1_000);
-    check(story.group());
+    assert_eq!(member_counts.sum::<usize>(), 1_000);
+    check(scenario.group());
 }

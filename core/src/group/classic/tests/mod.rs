@@ -1,13 +1,13 @@
-//! Stories of classic groups: clients as they behave, and what each of them hears.
+//! Scenario tests of classic groups, with simulated clients.
 
 mod any_order;
+mod basic;
 mod leave;
 mod limits;
-mod plain;
-mod questions;
+mod queries;
 mod rebalance;
 mod restart;
-mod statics;
+mod static_members;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,23 +30,23 @@ use crate::wire::{
 const GROUP: &str = "g";
 const SESSION: Duration = Duration::from_secs(10);
 const REBALANCE: Duration = Duration::from_secs(60);
-/// `group.initial.rebalance.delay.ms` of Kafka.
-const FIRST_WAIT: Duration = Duration::from_secs(3);
+/// Kafka's default `group.initial.rebalance.delay.ms`.
+const INITIAL_DELAY: Duration = Duration::from_secs(3);
 
-/// A client, and what it knows.
+/// The state of a simulated client.
 #[derive(Clone, Debug)]
 struct Client {
     name: &'static str,
     instance: Option<&'static str>,
     protocols: Vec<(&'static str, Bytes)>,
-    /// Of JoinGroup.
+    /// The JoinGroup version.
     version: i16,
     id: Str,
     generation: i32,
     assignment: Bytes,
 }
 
-/// A consumer that reads `topic`.
+/// A consumer that subscribes to `topic`.
 fn consumer(name: &'static str) -> Client {
     Client {
         name,
@@ -77,13 +77,13 @@ impl Client {
         Client { version, ..self }
     }
 
-    /// Uses the id of another.
+    /// Uses the member id of another client.
     fn with_id(self, of: &Client) -> Client {
         let id = of.id.clone();
         Client { id, ..self }
     }
 
-    /// The process starts anew and remembers nothing.
+    /// The same client after a restart, without its member id and generation.
     fn restarted(&self) -> Client {
         Client {
             id: Str::EMPTY,
@@ -118,7 +118,7 @@ fn ms(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).expect("short")
 }
 
-/// As consumers send it, in version 3.
+/// A subscription, encoded in version 3.
 fn subscription(topics: &[&'static str]) -> Bytes {
     let subscription = ConsumerProtocolSubscription {
         topics: topics.iter().map(|topic| (*topic).into()).collect(),
@@ -130,30 +130,30 @@ fn subscription(topics: &[&'static str]) -> Bytes {
     writer.into_bytes()
 }
 
-/// A coordinator, and the answers that nobody has looked at yet.
-struct Story {
+/// A coordinator, and the responses that the test has not consumed yet.
+struct Scenario {
     bench: Bench,
-    answers: BTreeMap<Waiter, Response>,
+    responses: BTreeMap<Waiter, Response>,
 }
 
-impl Story {
-    fn new(properties: &[(&str, &str)]) -> Story {
-        Story {
+impl Scenario {
+    fn new(properties: &[(&str, &str)]) -> Scenario {
+        Scenario {
             bench: Bench::new(properties, &[("topic", 4)]),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
         }
     }
 
-    fn ask(&mut self, client: &Client, version: i16, request: Request) -> Waiter {
-        let (waiter, answers) = self.bench.ask(client.name, version, request);
-        self.deliver(answers);
+    fn send(&mut self, client: &Client, version: i16, request: Request) -> Waiter {
+        let (waiter, responses) = self.bench.send(client.name, version, request);
+        self.deliver(responses);
         waiter
     }
 
-    fn deliver(&mut self, answers: Vec<(Waiter, Response)>) {
-        for (waiter, answer) in answers {
-            let before = self.answers.insert(waiter, answer);
-            assert_eq!(before, None, "{waiter:?} is answered twice");
+    fn deliver(&mut self, responses: Vec<(Waiter, Response)>) {
+        for (waiter, response) in responses {
+            let before = self.responses.insert(waiter, response);
+            assert_eq!(before, None, "{waiter:?} got two responses");
         }
         if let Some(Group::Classic(group)) = self.bench.groups.groups.get(GROUP) {
             check(group);
@@ -161,13 +161,13 @@ impl Story {
     }
 
     fn pass(&mut self, time: Duration) {
-        let answers = self.bench.pass(time);
-        self.deliver(answers);
+        let responses = self.bench.pass(time);
+        self.deliver(responses);
     }
 
     fn restart(&mut self) {
         self.bench.restart();
-        self.answers.clear();
+        self.responses.clear();
     }
 
     fn group(&self) -> &ClassicGroup {
@@ -177,7 +177,7 @@ impl Story {
         }
     }
 
-    /// Where the group stands; one that was forgotten has no members.
+    /// The group's state; `Empty` if the group does not exist.
     fn state(&self) -> State {
         match self.bench.groups.groups.get(GROUP) {
             Some(_) => self.group().state,
@@ -187,46 +187,46 @@ impl Story {
 
     fn join(&mut self, client: &Client) -> Waiter {
         let request = Request::JoinGroup(client.join_request());
-        self.ask(client, client.version, request)
+        self.send(client, client.version, request)
     }
 
-    /// The answer to a JoinGroup, if there is one.
+    /// Takes the JoinGroup response, if it has been sent.
     fn joined(&mut self, waiter: Waiter) -> Option<JoinGroupResponse> {
-        match self.answers.remove(&waiter)? {
+        match self.responses.remove(&waiter)? {
             Response::JoinGroup(response) => Some(response),
             other => panic!("{other:?}"),
         }
     }
 
-    /// Joins, and learns its id first if it needs one.
+    /// Joins, and retries with the new member id after MEMBER_ID_REQUIRED.
     fn join_with_id(&mut self, client: &mut Client) -> Waiter {
         let waiter = self.join(client);
-        match self.answers.get(&waiter) {
+        match self.responses.get(&waiter) {
             Some(Response::JoinGroup(first))
                 if first.error_code == ErrorCode::MEMBER_ID_REQUIRED =>
             {
                 client.id = first.member_id.clone();
-                self.answers.remove(&waiter);
+                self.responses.remove(&waiter);
                 self.join(client)
             }
             _ => waiter,
         }
     }
 
-    /// The client hears that it is in.
-    fn learn(&mut self, client: &mut Client, waiter: Waiter) -> JoinGroupResponse {
-        let response = self.joined(waiter).expect("an answer");
+    /// Expects a successful JoinGroup response, and updates the client from it.
+    fn expect_joined(&mut self, client: &mut Client, waiter: Waiter) -> JoinGroupResponse {
+        let response = self.joined(waiter).expect("a response");
         assert_eq!(response.error_code, ErrorCode::NONE, "{}", client.name);
         client.id = response.member_id.clone();
         client.generation = response.generation_id;
         response
     }
 
-    /// Asks for its share; the leader gives each member its own id as its share.
+    /// Sends SyncGroup, with an assignment for each of `members` that contains the member's id.
     fn sync(&mut self, client: &Client, members: &[Str]) -> Waiter {
         let assignments = members.iter().map(|id| SyncGroupRequestAssignment {
             member_id: id.clone(),
-            assignment: Bytes::from(format!("share of {id}")),
+            assignment: Bytes::from(format!("assignment of {id}")),
             ..Default::default()
         });
         let request = SyncGroupRequest {
@@ -239,7 +239,7 @@ impl Story {
             assignments: assignments.collect(),
             ..Default::default()
         };
-        self.ask(client, 5, Request::SyncGroup(request))
+        self.send(client, 5, Request::SyncGroup(request))
     }
 
     fn protocol(&self) -> Str {
@@ -250,7 +250,7 @@ impl Story {
     }
 
     fn synced(&mut self, waiter: Waiter) -> Option<SyncGroupResponse> {
-        match self.answers.remove(&waiter)? {
+        match self.responses.remove(&waiter)? {
             Response::SyncGroup(response) => Some(response),
             other => panic!("{other:?}"),
         }
@@ -264,8 +264,8 @@ impl Story {
             group_instance_id: client.instance.map(Str::from),
             ..Default::default()
         };
-        let waiter = self.ask(client, 4, Request::Heartbeat(request));
-        match self.answers.remove(&waiter) {
+        let waiter = self.send(client, 4, Request::Heartbeat(request));
+        match self.responses.remove(&waiter) {
             Some(Response::Heartbeat(response)) => response.error_code,
             other => panic!("{other:?}"),
         }
@@ -283,35 +283,35 @@ impl Story {
             members,
             ..Default::default()
         };
-        let waiter = self.ask(client, version, Request::LeaveGroup(request));
-        match self.answers.remove(&waiter) {
+        let waiter = self.send(client, version, Request::LeaveGroup(request));
+        match self.responses.remove(&waiter) {
             Some(Response::LeaveGroup(response)) => response,
             other => panic!("{other:?}"),
         }
     }
 
-    /// All clients join, and each gets its share.
-    fn gather(&mut self, clients: &mut [&mut Client]) {
+    /// Runs a full rebalance: all clients join and sync.
+    fn join_and_sync(&mut self, clients: &mut [&mut Client]) {
         let waiters: Vec<Waiter> = clients
             .iter_mut()
             .map(|client| self.join_with_id(client))
             .collect();
-        if self.group().first_wait.is_some() {
-            self.pass(FIRST_WAIT * 2);
+        if self.group().initial_delay.is_some() {
+            self.pass(INITIAL_DELAY * 2);
         }
-        let mut told = Vec::new();
+        let mut joined = Vec::new();
         for (client, waiter) in clients.iter_mut().zip(waiters) {
-            told.push(self.learn(client, waiter));
+            joined.push(self.expect_joined(client, waiter));
         }
-        self.share(clients, &told);
+        self.sync_all(clients, &joined);
     }
 
-    /// Those who have joined ask for their shares, the leader last.
-    fn share(&mut self, clients: &mut [&mut Client], told: &[JoinGroupResponse]) {
-        let is_leader = |client: &Client| client.id == told[0].leader;
+    /// The clients that have joined send SyncGroup, the leader last.
+    fn sync_all(&mut self, clients: &mut [&mut Client], joined: &[JoinGroupResponse]) {
+        let is_leader = |client: &Client| client.id == joined[0].leader;
         let leader = clients.iter().position(|client| is_leader(client));
         let leader = leader.expect("the leader is one of them");
-        let members = told[leader].members.iter();
+        let members = joined[leader].members.iter();
         let members: Vec<Str> = members.map(|member| member.member_id.clone()).collect();
         let mut waiters = Vec::new();
         for client in clients.iter().filter(|client| !is_leader(client)) {
@@ -320,9 +320,9 @@ impl Story {
         let last = self.sync(clients[leader], &members);
         waiters.push((clients[leader].id.clone(), last));
         for (id, waiter) in waiters {
-            let response = self.synced(waiter).expect("a share");
+            let response = self.synced(waiter).expect("an assignment");
             assert_eq!(response.error_code, ErrorCode::NONE);
-            assert_eq!(response.assignment, format!("share of {id}"));
+            assert_eq!(response.assignment, format!("assignment of {id}"));
             let client = clients.iter_mut().find(|client| client.id == id);
             client.expect("one of them").assignment = response.assignment;
         }
@@ -330,22 +330,25 @@ impl Story {
     }
 }
 
-/// What must hold of a group after every turn.
+/// The invariants of a group, checked after every step.
 fn check(group: &ClassicGroup) {
     let members = group.members.values();
-    let joined = members.clone().filter(|own| own.join.is_some()).count();
+    let joined = members
+        .clone()
+        .filter(|member| member.join.is_some())
+        .count();
     assert_eq!(group.joined, joined);
     let pending = group.pending.iter().map(|id| id.len() + 64);
-    let held: usize = members.clone().map(|own| own.held_bytes()).sum();
+    let held: usize = members.clone().map(|member| member.held_bytes()).sum();
     assert_eq!(group.held_bytes, held + pending.sum::<usize>());
     let mut supporters: BTreeMap<Str, usize> = BTreeMap::new();
-    for own in members.clone().flat_map(|own| &own.protocols) {
-        *supporters.entry(own.name.clone()).or_default() += 1;
+    for protocol in members.clone().flat_map(|protocol| &protocol.protocols) {
+        *supporters.entry(protocol.name.clone()).or_default() += 1;
     }
     assert_eq!(group.supporters, supporters);
     let instances = group.members.iter();
     let instances: BTreeMap<Str, Str> = instances
-        .filter_map(|(id, own)| Some((own.instance.clone()?, id.clone())))
+        .filter_map(|(id, member)| Some((member.instance.clone()?, id.clone())))
         .collect();
     assert_eq!(group.instances, instances);
     assert!(
@@ -362,9 +365,9 @@ fn check(group: &ClassicGroup) {
         assert!(group.members.is_empty());
     }
     if group.state != State::PreparingRebalance {
-        assert!(joined == 0 && group.first_wait.is_none());
+        assert!(joined == 0 && group.initial_delay.is_none());
     }
     if group.state != State::CompletingRebalance {
-        assert!(members.clone().all(|own| own.sync.is_none()));
+        assert!(members.clone().all(|member| member.sync.is_none()));
     }
 }

@@ -1,6 +1,6 @@
-//! Who shall read what: pure functions from subscriptions and the target assignment before to the next one.
+//! Server-side assignors: pure functions from the subscriptions and the previous target assignment to the next one.
 //!
-//! As in Apache Kafka 4.3, racks change when a group is assigned anew, but not how.
+//! As in Apache Kafka 4.3, a change of racks triggers a new assignment, but the assignors are not rack-aware.
 
 mod range;
 mod uniform;
@@ -12,19 +12,19 @@ use super::Target;
 use crate::ids::Uuid;
 use crate::wire::Str;
 
-/// The assignors that Kafka brings with it.
+/// Kafka's built-in assignors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignor {
-    /// As many partitions for each member as for any other, and as few moves as that allows.
+    /// Balances the partition counts of the members, with as few moves as possible.
     Uniform,
-    /// Of each topic a run of partitions for each member: members get the same numbers of topics that have as many partitions.
+    /// Gives each member a contiguous range of each topic. For topics with equal partition counts, a member gets the same partition indexes.
     Range,
 }
 
-/// What an assignor works with.
+/// The input of an assignor.
 pub(super) struct Group<'a> {
     pub(super) subscribers: Vec<Subscriber<'a>>,
-    /// How many partitions each topic has that anybody is subscribed to.
+    /// The partition count of each subscribed topic.
     pub(super) partitions: BTreeMap<Uuid, i32>,
 }
 
@@ -33,14 +33,14 @@ pub(super) struct Subscriber<'a> {
     pub(super) id: &'a Str,
     /// `group.instance.id` of a static member.
     pub(super) instance: Option<&'a Str>,
-    /// The topics that it is subscribed to and that exist, in order.
+    /// The subscribed topics that exist, sorted.
     pub(super) topics: Arc<[Uuid]>,
-    /// Its part of the target assignment before.
-    pub(super) before: Option<&'a Target>,
+    /// The member's previous target assignment.
+    pub(super) previous: Option<&'a Target>,
 }
 
 impl Assignor {
-    /// By the name that members vote with.
+    /// Looks up an assignor by the name that members use in `ServerAssignor`.
     pub(super) fn named(name: &str) -> Option<Assignor> {
         match name {
             "uniform" => Some(Assignor::Uniform),
@@ -56,7 +56,8 @@ impl Assignor {
         }
     }
 
-    /// The target of each subscriber, in their order. Every partition that anybody is subscribed to has exactly one member.
+    /// The target assignment of each subscriber, in the order of `subscribers`. Every partition of a subscribed topic goes to exactly one
+    /// member.
     pub(super) fn assign(self, group: &Group) -> Vec<Target> {
         match self {
             Assignor::Uniform => uniform::assign(group),
@@ -66,12 +67,12 @@ impl Assignor {
 }
 
 impl Group<'_> {
-    /// The subscribers of each topic, as places in `subscribers`.
+    /// The subscribers of each topic, as indexes into `subscribers`.
     fn by_topic(&self) -> BTreeMap<Uuid, Vec<usize>> {
         let mut topics: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
-        for (at, subscriber) in self.subscribers.iter().enumerate() {
+        for (index, subscriber) in self.subscribers.iter().enumerate() {
             for topic in subscriber.topics.iter() {
-                topics.entry(*topic).or_default().push(at);
+                topics.entry(*topic).or_default().push(index);
             }
         }
         topics

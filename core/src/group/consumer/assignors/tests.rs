@@ -1,4 +1,4 @@
-//! Balance, few moves, and nothing left over.
+//! The assignors balance, move few partitions, and assign every partition.
 
 use super::*;
 use crate::group::consumer::TopicPartition;
@@ -7,7 +7,7 @@ const T: Uuid = Uuid([1; 16]);
 const U: Uuid = Uuid([2; 16]);
 const V: Uuid = Uuid([3; 16]);
 
-/// Members with their topics and what they have.
+/// Runs an assignor. Each member is an id, its topics and its previous assignment.
 fn assign(
     assignor: Assignor,
     partitions: &[(Uuid, i32)],
@@ -28,7 +28,7 @@ fn assign(
             id: &ids[at],
             instance: None,
             topics: Arc::from(*topics),
-            before: Some(&before[at]),
+            previous: Some(&before[at]),
         });
     let group = Group {
         subscribers: subscribers.collect(),
@@ -39,7 +39,7 @@ fn assign(
 }
 
 #[test]
-fn uniform_moves_no_more_than_balance_asks_for() {
+fn uniform_moves_no_more_than_balance_requires() {
     let had: &[TopicPartition] = &[(T, 0), (T, 2), (T, 4), (T, 6)];
     let targets = assign(
         Assignor::Uniform,
@@ -56,7 +56,7 @@ fn uniform_moves_no_more_than_balance_asks_for() {
 }
 
 #[test]
-fn uniform_forgets_topics_that_nobody_is_subscribed_to() {
+fn uniform_drops_unsubscribed_topics() {
     let targets = assign(
         Assignor::Uniform,
         &[(T, 1)],

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Group, Target};
 use crate::ids::Uuid;
 
-/// How often the topics of a group with different subscriptions are balanced against each other, at most. Subscriptions that do not
-/// overlap in part need one round.
+/// The maximum number of balancing rounds over all topics, for heterogeneous subscriptions. One round is enough unless subscriptions partly
+/// overlap.
 const ROUNDS_MAX: usize = 16;
 
 pub(super) fn assign(group: &Group) -> Vec<Target> {
@@ -25,26 +25,26 @@ pub(super) fn assign(group: &Group) -> Vec<Target> {
     }
 }
 
-/// Everybody is subscribed to the same topics: the shares differ by one partition at most.
+/// Assigns a group whose members all subscribe to the same topics. Their partition counts differ by at most one.
 fn homogeneous(group: &Group) -> Vec<Target> {
     let all = group.partitions.iter();
     let mut free: Target = all
         .flat_map(|(topic, partitions)| (0..*partitions).map(|number| (*topic, number)))
         .collect();
     let members = group.subscribers.len();
-    let (least, mut extra) = (free.len() / members, free.len() % members);
+    let (quota, mut extra) = (free.len() / members, free.len() % members);
 
     let mut targets = Vec::with_capacity(members);
     for subscriber in &group.subscribers {
         let mut target = Target::new();
-        for partition in subscriber.before.into_iter().flatten() {
-            let has_room = target.len() < least || (target.len() == least && extra > 0);
-            if !has_room {
+        for partition in subscriber.previous.into_iter().flatten() {
+            let is_below_quota = target.len() < quota || (target.len() == quota && extra > 0);
+            if !is_below_quota {
                 break;
             }
             if free.remove(partition) {
                 target.insert(*partition);
-                extra -= usize::from(target.len() > least);
+                extra -= usize::from(target.len() > quota);
             }
         }
         targets.push(target);
@@ -52,19 +52,20 @@ fn homogeneous(group: &Group) -> Vec<Target> {
 
     let mut free = free.into_iter();
     for target in &mut targets {
-        let missing = least.saturating_sub(target.len());
+        let missing = quota.saturating_sub(target.len());
         target.extend(free.by_ref().take(missing));
     }
-    for target in targets.iter_mut().filter(|target| target.len() == least) {
+    for target in targets.iter_mut().filter(|target| target.len() == quota) {
         target.extend(free.next());
     }
     targets
 }
 
-/// Members are subscribed to different topics: topic by topic the least loaded subscribers get what is free, and take from the most loaded.
+/// Assigns a group whose members subscribe to different topics. For each topic, the least loaded subscribers get the unassigned partitions, and
+/// then take partitions from the most loaded.
 struct Heterogeneous<'a> {
     group: &'a Group<'a>,
-    /// The subscribers of each topic, and the one that each partition goes to.
+    /// The subscribers of each topic, and the owner of each of its partitions.
     topics: Vec<Topic>,
     /// How many partitions each subscriber gets.
     loads: Vec<usize>,
@@ -77,7 +78,7 @@ struct Topic {
 }
 
 impl<'a> Heterogeneous<'a> {
-    /// Everybody keeps what he is still subscribed to.
+    /// Starts from the previous assignment: each member keeps the partitions of the topics that it still subscribes to.
     fn of(group: &'a Group<'a>) -> Heterogeneous<'a> {
         let mut loads = vec![0; group.subscribers.len()];
         let mut owners: BTreeMap<Uuid, Vec<Option<usize>>> = BTreeMap::new();
@@ -85,8 +86,8 @@ impl<'a> Heterogeneous<'a> {
             let partitions = usize::try_from(*partitions).unwrap_or(0);
             owners.insert(*topic, vec![None; partitions]);
         }
-        for (at, subscriber) in group.subscribers.iter().enumerate() {
-            for (topic, partition) in subscriber.before.into_iter().flatten() {
+        for (index, subscriber) in group.subscribers.iter().enumerate() {
+            for (topic, partition) in subscriber.previous.into_iter().flatten() {
                 let number = usize::try_from(*partition).ok();
                 let owner = owners
                     .get_mut(topic)
@@ -94,8 +95,8 @@ impl<'a> Heterogeneous<'a> {
                     .and_then(|(owners, number)| owners.get_mut(number));
                 let Some(owner @ None) = owner else { continue };
                 if subscriber.topics.binary_search(topic).is_ok() {
-                    *owner = Some(at);
-                    loads[at] += 1;
+                    *owner = Some(index);
+                    loads[index] += 1;
                 }
             }
         }
@@ -105,7 +106,7 @@ impl<'a> Heterogeneous<'a> {
             owners: owners.remove(&id).unwrap_or_default(),
         });
         let mut topics: Vec<Topic> = topics.collect();
-        // Those with most partitions for each subscriber first, then those with fewer subscribers: what is left can even it out.
+        // Sort by most partitions per subscriber, then by fewest subscribers, so that the later topics can even out the load.
         topics.sort_by(|one, other| {
             let per_subscriber =
                 |topic: &Topic, of: &Topic| topic.owners.len() * of.subscribers.len();
@@ -121,7 +122,7 @@ impl<'a> Heterogeneous<'a> {
 
     fn assign(mut self) -> Vec<Target> {
         for topic in &mut self.topics {
-            hand_out(topic, &mut self.loads);
+            assign_free(topic, &mut self.loads);
         }
         for _ in 0..ROUNDS_MAX {
             let mut moved = false;
@@ -145,27 +146,28 @@ impl<'a> Heterogeneous<'a> {
 }
 
 /// Gives the free partitions of a topic to its least loaded subscribers.
-fn hand_out(topic: &mut Topic, loads: &mut [usize]) {
+fn assign_free(topic: &mut Topic, loads: &mut [usize]) {
     if topic.owners.iter().all(Option::is_some) {
         return;
     }
     let subscribers = topic.subscribers.iter();
-    let mut by_load: BTreeSet<(usize, usize)> = subscribers.map(|at| (loads[*at], *at)).collect();
+    let mut by_load: BTreeSet<(usize, usize)> =
+        subscribers.map(|index| (loads[*index], *index)).collect();
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
-        if let Some((load, at)) = by_load.pop_first() {
-            *owner = Some(at);
-            loads[at] = load + 1;
-            by_load.insert((load + 1, at));
+        if let Some((load, index)) = by_load.pop_first() {
+            *owner = Some(index);
+            loads[index] = load + 1;
+            by_load.insert((load + 1, index));
         }
     }
 }
 
 /// Moves partitions of a topic from its most loaded to its least loaded subscribers while that helps. True if any moved.
 fn even_out(topic: &mut Topic, loads: &mut [usize]) -> bool {
-    let of = |at: &usize| loads[*at];
-    let least = topic.subscribers.iter().map(of).min().unwrap_or(0);
-    let most = topic.subscribers.iter().map(of).max().unwrap_or(0);
-    if most - least <= 1 {
+    let of = |index: &usize| loads[*index];
+    let min = topic.subscribers.iter().map(of).min().unwrap_or(0);
+    let max = topic.subscribers.iter().map(of).max().unwrap_or(0);
+    if max - min <= 1 {
         return false;
     }
     let mut partitions: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
@@ -175,35 +177,36 @@ fn even_out(topic: &mut Topic, loads: &mut [usize]) -> bool {
         }
     }
     let subscribers = topic.subscribers.iter();
-    let mut takers: BTreeSet<(usize, usize)> = subscribers.map(|at| (loads[*at], *at)).collect();
-    // Who has partitions of this topic, the most loaded first.
+    let mut takers: BTreeSet<(usize, usize)> =
+        subscribers.map(|index| (loads[*index], *index)).collect();
+    // The owners of this topic's partitions, the most loaded first.
     let mut givers: BTreeSet<(Reverse<usize>, usize)> = partitions
         .keys()
-        .map(|at| (Reverse(loads[*at]), *at))
+        .map(|index| (Reverse(loads[*index]), *index))
         .collect();
     let mut moved = false;
-    while let (Some((Reverse(most), from)), Some((least, to))) =
+    while let (Some((Reverse(max), from)), Some((min, to))) =
         (givers.first().copied(), takers.first().copied())
     {
-        if most <= least + 1 {
+        if max <= min + 1 {
             break;
         }
         givers.pop_first();
-        takers.remove(&(most, from));
+        takers.remove(&(max, from));
         takers.pop_first();
         let Some(number) = partitions.get_mut(&from).and_then(Vec::pop) else {
-            // It has given everything, and is as loaded as before.
-            takers.insert((most, from));
-            takers.insert((least, to));
+            // This member has no partition of the topic left to give. Its load is unchanged.
+            takers.insert((max, from));
+            takers.insert((min, to));
             continue;
         };
-        givers.remove(&(Reverse(least), to));
+        givers.remove(&(Reverse(min), to));
         topic.owners[number] = Some(to);
         partitions.entry(to).or_default().push(number);
-        for (at, load) in [(from, most - 1), (to, least + 1)] {
-            loads[at] = load;
-            takers.insert((load, at));
-            givers.insert((Reverse(load), at));
+        for (index, load) in [(from, max - 1), (to, min + 1)] {
+            loads[index] = load;
+            takers.insert((load, index));
+            givers.insert((Reverse(load), index));
         }
         moved = true;
     }

@@ -1,5 +1,5 @@
-//! Consumers of the classic protocol, as Kafka's own behave: eager ones give up everything before they join, cooperative ones what they
-//! were not given again. They follow the group whatever its type is.
+//! Simulated consumers of the classic protocol, which behave like Kafka's. Eager ones revoke all partitions before they join; cooperative ones
+//! revoke those that are not assigned to them again. They work with either group type.
 
 use bytes::Bytes;
 
@@ -22,14 +22,14 @@ pub(super) struct Classic {
     pub(super) topics: Vec<Str>,
     pub(super) id: Str,
     pub(super) generation: i32,
-    /// It was told that it leads the group.
+    /// The last JoinGroup response named it as the leader.
     pub(super) is_leader: bool,
     pub(super) owned: BTreeSet<TopicPartition>,
-    /// Its JoinGroup or SyncGroup, while that waits.
-    pub(super) asked: Option<Waiter>,
-    /// It was called to join, or has not joined yet.
-    pub(super) is_called: bool,
-    pub(super) last_heard: Instant,
+    /// The pending JoinGroup or SyncGroup.
+    pub(super) pending: Option<Waiter>,
+    /// It must rejoin, or has not joined yet.
+    pub(super) must_join: bool,
+    pub(super) last_heartbeat: Instant,
     pub(super) is_dead: bool,
 }
 
@@ -45,28 +45,28 @@ impl Fleet {
             instance: instance.map(Str::from_static),
             is_eager,
             topics: topics.iter().map(|name| Str::from_static(name)).collect(),
-            is_called: true,
-            last_heard: self.bench.now.mono,
+            must_join: true,
+            last_heartbeat: self.bench.now.mono,
             ..Classic::default()
         };
         self.classics.insert(name.to_owned().into(), classic);
         self.act(name);
     }
 
-    /// The consumer hears what it was told, and does what follows until it has to wait.
+    /// Runs the consumer until it has to wait.
     pub(super) fn act(&mut self, name: &str) {
-        // Every turn but the last brings it further; a cooperative one may join twice.
+        // Every step but the last makes progress. A cooperative consumer may join twice.
         for _ in 0..20 {
             let mut classic = self.classics[name].clone();
-            let goes_on = classic.turn(self);
-            classic.last_heard = self.bench.now.mono;
+            let progressed = classic.step(self);
+            classic.last_heartbeat = self.bench.now.mono;
             self.classics.insert(name.to_owned().into(), classic);
             self.check_owners();
-            if !goes_on {
+            if !progressed {
                 return;
             }
         }
-        panic!("{name} never comes to rest: {:?}", self.classics[name]);
+        panic!("{name} never settles: {:?}", self.classics[name]);
     }
 
     pub(super) fn leave_classic(&mut self, name: &str) {
@@ -80,39 +80,39 @@ impl Fleet {
             }],
             ..Default::default()
         };
-        let waiter = self.ask(5, Request::LeaveGroup(request));
-        assert!(self.unheard.remove(&waiter).is_some());
+        let waiter = self.submit(5, Request::LeaveGroup(request));
+        assert!(self.responses.remove(&waiter).is_some());
     }
 
     pub(super) fn owned_by_classic(&self, name: &str) -> String {
-        self.told(&self.classics[name].owned)
+        self.format_partitions(&self.classics[name].owned)
     }
 }
 
 impl Classic {
-    /// One thing that it does. False if it has to wait, or has nothing to do.
-    fn turn(&mut self, fleet: &mut Fleet) -> bool {
-        if let Some(waiter) = self.asked {
-            return match fleet.unheard.remove(&waiter) {
-                Some(Response::JoinGroup(answer)) => self.hear_join(fleet, answer),
-                Some(Response::SyncGroup(answer)) => self.hear_sync(fleet, &answer),
+    /// Takes one step. Returns false if the consumer has to wait, or has nothing to do.
+    fn step(&mut self, fleet: &mut Fleet) -> bool {
+        if let Some(waiter) = self.pending {
+            return match fleet.responses.remove(&waiter) {
+                Some(Response::JoinGroup(response)) => self.on_join_response(fleet, response),
+                Some(Response::SyncGroup(response)) => self.on_sync_response(fleet, &response),
                 Some(other) => panic!("{other:?}"),
                 None => false,
             };
         }
-        if self.is_called {
+        if self.must_join {
             if self.is_eager {
                 self.owned.clear();
             }
             let request = Request::JoinGroup(self.join_request(fleet));
-            self.asked = Some(fleet.ask(9, request));
+            self.pending = Some(fleet.submit(9, request));
             return true;
         }
         let error = self.beat_once(fleet);
-        self.hear_error(error)
+        self.on_error(error)
     }
 
-    /// A heartbeat, and nothing that would follow from the answer.
+    /// Sends one Heartbeat, and does not act on the response.
     pub(super) fn beat_once(&self, fleet: &mut Fleet) -> ErrorCode {
         let request = HeartbeatRequest {
             group_id: GROUP,
@@ -121,25 +121,25 @@ impl Classic {
             group_instance_id: self.instance.clone(),
             ..Default::default()
         };
-        let waiter = fleet.ask(4, Request::Heartbeat(request));
-        match fleet.unheard.remove(&waiter) {
-            Some(Response::Heartbeat(answer)) => answer.error_code,
+        let waiter = fleet.submit(4, Request::Heartbeat(request));
+        match fleet.responses.remove(&waiter) {
+            Some(Response::Heartbeat(response)) => response.error_code,
             other => panic!("{other:?}"),
         }
     }
 
-    /// A JoinGroup that is answered at once, and nothing that would follow.
+    /// Sends one JoinGroup, which must get its response at once, and does not act on that.
     pub(super) fn join_once(&self, fleet: &mut Fleet) -> JoinGroupResponse {
         let request = Request::JoinGroup(self.join_request(fleet));
-        let waiter = fleet.ask(9, request);
-        match fleet.unheard.remove(&waiter) {
-            Some(Response::JoinGroup(answer)) => answer,
+        let waiter = fleet.submit(9, request);
+        match fleet.responses.remove(&waiter) {
+            Some(Response::JoinGroup(response)) => response,
             other => panic!("{other:?}"),
         }
     }
 
-    /// True if it has to join.
-    fn hear_error(&mut self, error: ErrorCode) -> bool {
+    /// Handles an error code. Returns true if the consumer must rejoin.
+    fn on_error(&mut self, error: ErrorCode) -> bool {
         match error {
             ErrorCode::NONE => return false,
             ErrorCode::REBALANCE_IN_PROGRESS => {}
@@ -150,26 +150,26 @@ impl Classic {
             }
             other => panic!("{other:?}"),
         }
-        self.is_called = true;
+        self.must_join = true;
         true
     }
 
-    fn hear_join(&mut self, fleet: &mut Fleet, answer: JoinGroupResponse) -> bool {
-        self.asked = None;
-        match answer.error_code {
+    fn on_join_response(&mut self, fleet: &mut Fleet, response: JoinGroupResponse) -> bool {
+        self.pending = None;
+        match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::MEMBER_ID_REQUIRED => {
-                self.id = answer.member_id;
+                self.id = response.member_id;
                 return true;
             }
-            error => return self.hear_error(error),
+            error => return self.on_error(error),
         }
-        self.is_called = false;
-        self.id = answer.member_id.clone();
-        self.generation = answer.generation_id;
-        self.is_leader = answer.leader == self.id;
-        let assignments = if self.is_leader && !answer.skip_assignment {
-            assign(fleet, &answer)
+        self.must_join = false;
+        self.id = response.member_id.clone();
+        self.generation = response.generation_id;
+        self.is_leader = response.leader == self.id;
+        let assignments = if self.is_leader && !response.skip_assignment {
+            assign(fleet, &response)
         } else {
             Vec::new()
         };
@@ -178,26 +178,26 @@ impl Classic {
             generation_id: self.generation,
             member_id: self.id.clone(),
             group_instance_id: self.instance.clone(),
-            protocol_type: answer.protocol_type,
-            protocol_name: answer.protocol_name,
+            protocol_type: response.protocol_type,
+            protocol_name: response.protocol_name,
             assignments,
             ..Default::default()
         };
-        self.asked = Some(fleet.ask(5, Request::SyncGroup(request)));
+        self.pending = Some(fleet.submit(5, Request::SyncGroup(request)));
         true
     }
 
-    fn hear_sync(&mut self, fleet: &mut Fleet, answer: &SyncGroupResponse) -> bool {
-        self.asked = None;
-        if answer.error_code != ErrorCode::NONE {
-            return self.hear_error(answer.error_code);
+    fn on_sync_response(&mut self, fleet: &mut Fleet, response: &SyncGroupResponse) -> bool {
+        self.pending = None;
+        if response.error_code != ErrorCode::NONE {
+            return self.on_error(response.error_code);
         }
-        let given = embedded::assignment(&answer.assignment, &fleet.bench.image);
+        let given = embedded::assignment(&response.assignment, &fleet.bench.image);
         let given = given.expect("an assignment");
-        // Who gave something up joins anew, so that another can have it.
-        self.is_called = !self.owned.is_subset(&given);
+        // A consumer that has revoked partitions rejoins, so that they can be reassigned.
+        self.must_join = !self.owned.is_subset(&given);
         self.owned = given;
-        self.is_called
+        self.must_join
     }
 
     pub(super) fn join_request(&self, fleet: &Fleet) -> JoinGroupRequest {
@@ -246,22 +246,23 @@ impl Classic {
     }
 }
 
-/// What the leader of a classic group gives everybody: partitions in turn, but none that another member still owns.
-fn assign(fleet: &Fleet, answer: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+/// The assignment of a classic leader: round-robin, but without partitions that another member still owns.
+fn assign(fleet: &Fleet, response: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     let image = &fleet.bench.image;
-    let members = answer.members.iter();
-    let told: Vec<ConsumerProtocolSubscription> = members
+    let members = response.members.iter();
+    let subscriptions: Vec<ConsumerProtocolSubscription> = members
         .map(|member| embedded::subscription(&member.metadata).expect("a subscription"))
         .collect();
     let mut owners: BTreeMap<TopicPartition, usize> = BTreeMap::new();
-    for (at, own) in told.iter().enumerate() {
-        let owned = own.owned_partitions.iter();
+    for (at, subscription) in subscriptions.iter().enumerate() {
+        let owned = subscription.owned_partitions.iter();
         let owned = owned.map(|topic| (&topic.topic, &topic.partitions[..]));
         owners.extend(embedded::by_id(owned, image).map(|partition| (partition, at)));
     }
-    let mut shares = vec![Vec::new(); told.len()];
+    let mut assignments = vec![Vec::new(); subscriptions.len()];
     for topic in image.topics.iter() {
-        let readers = (0..told.len()).filter(|at| told[*at].topics.contains(&topic.name));
+        let readers =
+            (0..subscriptions.len()).filter(|at| subscriptions[*at].topics.contains(&topic.name));
         let readers: Vec<usize> = readers.collect();
         for (nth, number) in topic.partitions.keys().enumerate() {
             let Some(to) = readers.get(nth % readers.len().max(1)) else {
@@ -269,14 +270,14 @@ fn assign(fleet: &Fleet, answer: &JoinGroupResponse) -> Vec<SyncGroupRequestAssi
             };
             let partition = (topic.id, *number);
             if owners.get(&partition).is_none_or(|owner| owner == to) {
-                shares[*to].push(partition);
+                assignments[*to].push(partition);
             }
         }
     }
-    let members = answer.members.iter().zip(shares);
-    let given = members.map(|(member, share)| SyncGroupRequestAssignment {
+    let members = response.members.iter().zip(assignments);
+    let given = members.map(|(member, assignment)| SyncGroupRequestAssignment {
         member_id: member.member_id.clone(),
-        assignment: embedded::assigned(share.into_iter(), &member.metadata, image),
+        assignment: embedded::assigned(assignment.into_iter(), &member.metadata, image),
         ..Default::default()
     });
     given.collect()

@@ -1,4 +1,4 @@
-//! Members that are silent, slow, or somewhere else than they believe.
+//! Fencing of members that are silent, slow, or at the wrong epoch.
 
 use super::*;
 
@@ -20,12 +20,12 @@ fn a_member_is_fenced_when_its_session_is_over_and_not_before() {
     fleet.beat("b");
     assert_eq!(fleet.owned("b"), "t:0,1");
 
-    let answer = fleet.beat("a");
-    assert_eq!(answer.error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+    let response = fleet.beat("a");
+    assert_eq!(response.error_code, ErrorCode::UNKNOWN_MEMBER_ID);
 }
 
 #[test]
-fn a_member_that_beats_but_gives_up_nothing_is_fenced_when_its_rebalance_timeout_is_over() {
+fn a_member_that_does_not_revoke_is_fenced_after_its_rebalance_timeout() {
     let mut fleet = Fleet::new(&[], &[("t", 2)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
@@ -45,7 +45,7 @@ fn a_member_that_beats_but_gives_up_nothing_is_fenced_when_its_rebalance_timeout
 }
 
 #[test]
-fn a_restart_of_the_coordinator_gives_members_their_time_again() {
+fn a_coordinator_restart_restarts_the_sessions() {
     let mut fleet = Fleet::new(&[], &[("t", 2)]);
     fleet.join("a", &["t"]);
     fleet.pass(SESSION_TIMEOUT - SECOND);
@@ -59,12 +59,12 @@ fn a_restart_of_the_coordinator_gives_members_their_time_again() {
 }
 
 #[test]
-fn a_group_has_a_session_timeout_of_its_own_within_the_bounds_of_the_broker() {
+fn group_overrides_are_clamped_to_the_bounds_of_the_broker() {
     let mut fleet = Fleet::new(&[], &[("t", 2)]);
     fleet.set_group_property("consumer.session.timeout.ms", "50000");
     fleet.set_group_property("consumer.heartbeat.interval.ms", "99000");
-    let answer = fleet.join("a", &["t"]);
-    assert_eq!(answer.heartbeat_interval_ms, 15_000);
+    let response = fleet.join("a", &["t"]);
+    assert_eq!(response.heartbeat_interval_ms, 15_000);
     assert_eq!(fleet.bench.next_in(), Some(Duration::from_secs(50)));
     fleet.set_group_property("consumer.session.timeout.ms", "1000");
     fleet.beat("a");
@@ -72,18 +72,18 @@ fn a_group_has_a_session_timeout_of_its_own_within_the_bounds_of_the_broker() {
 }
 
 #[test]
-fn a_member_whose_answer_was_lost_goes_on_with_the_epoch_before() {
+fn the_previous_epoch_is_accepted_after_a_lost_response() {
     let mut fleet = Fleet::new(&[], &[("t", 2)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
     fleet.join("b", &["t"]);
     fleet.beat("a");
-    fleet.beat_unheard("a");
-    assert_eq!(fleet.group().members["a"].position.epoch, 3);
+    fleet.beat_and_lose_response("a");
+    assert_eq!(fleet.group().members["a"].current.epoch, 3);
     assert_eq!(fleet.consumers["a"].epoch, 2);
-    let answer = fleet.beat("a");
+    let response = fleet.beat("a");
     assert_eq!(
-        (answer.error_code, answer.member_epoch),
+        (response.error_code, response.member_epoch),
         (ErrorCode::NONE, 3)
     );
     assert_eq!(fleet.owned("a"), "t:0");
@@ -96,8 +96,11 @@ fn a_member_at_another_epoch_is_fenced_and_comes_back() {
     for epoch in [1, 3] {
         fleet.consumers.get_mut("a").unwrap().epoch = epoch;
         assert_eq!(fleet.beat("a").error_code, ErrorCode::FENCED_MEMBER_EPOCH);
-        let answer = fleet.beat("a");
-        assert_eq!((answer.member_epoch, fleet.owned("a")), (2, "t:0,1".into()));
+        let response = fleet.beat("a");
+        assert_eq!(
+            (response.member_epoch, fleet.owned("a")),
+            (2, "t:0,1".into())
+        );
     }
 }
 
@@ -109,7 +112,7 @@ fn only_members_at_their_epoch_commit_and_fetch_offsets() {
     fleet.join("b", &["t"]);
     fleet.settle();
     let group = fleet.group();
-    assert_eq!(group.members["a"].position.epoch, 3);
+    assert_eq!(group.members["a"].current.epoch, 3);
     let commit = |member, epoch, version| group.check_commit(member, None, epoch, version);
     assert_eq!(commit("a", 3, 9), Ok(()));
     assert_eq!(commit("a", 2, 9), Err(ErrorCode::STALE_MEMBER_EPOCH));
@@ -120,7 +123,7 @@ fn only_members_at_their_epoch_commit_and_fetch_offsets() {
     // KIP-1251: a has had partition 0 since epoch 2, b partition 1 since epoch 3.
     let topic = *fleet.names.keys().next().unwrap();
     let commit_of =
-        |member, epoch, partition| group.check_commit_of(member, epoch, topic, partition);
+        |member, epoch, partition| group.check_partition_commit(member, epoch, topic, partition);
     assert_eq!(commit_of("a", 2, 0), Ok(()));
     assert_eq!(commit_of("a", 2, 1), Err(ErrorCode::STALE_MEMBER_EPOCH));
     assert_eq!(commit_of("b", 2, 1), Err(ErrorCode::STALE_MEMBER_EPOCH));

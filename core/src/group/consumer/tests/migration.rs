@@ -1,4 +1,4 @@
-//! A group moves from one protocol to the other while its members work. Whatever they speak, no partition is ever owned by two.
+//! Online migration between the protocols. No partition is ever owned by two members.
 
 use super::*;
 use crate::group::Group;
@@ -43,8 +43,8 @@ impl Fleet {
     }
 
     fn everything_owned(&self) -> usize {
-        let consumers = self.consumers.values().map(|own| own.owned.len());
-        let classics = self.classics.values().map(|own| own.owned.len());
+        let consumers = self.consumers.values().map(|consumer| consumer.owned.len());
+        let classics = self.classics.values().map(|consumer| consumer.owned.len());
         consumers.chain(classics).sum()
     }
 }
@@ -64,7 +64,7 @@ fn rolling_upgrade_and_back(is_eager: bool) {
         fleet.settle_all();
     }
     fleet.settle();
-    assert_eq!(fleet.shares(), [2, 2, 2]);
+    assert_eq!(fleet.partition_counts(), [2, 2, 2]);
 
     for (old, new) in [("x", "a"), ("y", "b"), ("z", "c")] {
         assert_eq!(fleet.kind(), "consumer");
@@ -74,8 +74,8 @@ fn rolling_upgrade_and_back(is_eager: bool) {
         fleet.settle_all();
     }
     assert!(fleet.is_classic_group_stable());
-    let shares = fleet.classics.values().map(|own| own.owned.len());
-    assert_eq!(shares.collect::<Vec<_>>(), [2, 2, 2]);
+    let counts = fleet.classics.values().map(|consumer| consumer.owned.len());
+    assert_eq!(counts.collect::<Vec<_>>(), [2, 2, 2]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn cooperative_consumers_are_upgraded_one_by_one_and_go_back() {
     rolling_upgrade_and_back(false);
 }
 
-/// A static member that comes back asks for no assignment by itself.
+/// A static member that rejoins does not trigger an assignment by itself.
 #[test]
 fn partitions_that_a_classic_leader_never_knew_get_an_owner() {
     let mut fleet = fleet("bidirectional");
@@ -110,21 +110,21 @@ fn a_group_that_waits_for_its_members_becomes_a_consumer_group_at_once() {
     fleet.start_classic("a", None, true, &["t"]);
     fleet.settle_all();
     fleet.start_classic("b", None, true, &["t"]);
-    assert!(fleet.classics["b"].asked.is_some(), "it waits for a");
+    assert!(fleet.classics["b"].pending.is_some(), "it waits for a");
     fleet.join("x", &["t"]);
     fleet.act("b");
     assert_eq!(
-        fleet.classics["b"].asked, None,
-        "it was called to join anew"
+        fleet.classics["b"].pending, None,
+        "its JoinGroup failed, so that it rejoins"
     );
     fleet.settle_all();
     fleet.settle();
-    let shares = [fleet.owned_by_classic("a"), fleet.owned_by_classic("b")];
-    assert_eq!(shares.map(|own| own.len()), ["t:0,1".len(); 2]);
+    let owned = [fleet.owned_by_classic("a"), fleet.owned_by_classic("b")];
+    assert_eq!(owned.map(|partitions| partitions.len()), ["t:0,1".len(); 2]);
 }
 
 #[test]
-fn a_consumer_that_comes_back_takes_nothing_from_who_still_reads() {
+fn a_second_upgrade_waits_for_classic_members_to_revoke() {
     for is_eager in [true, false] {
         let mut fleet = fleet("bidirectional");
         fleet.start_classic("a", None, is_eager, &["t"]);
@@ -141,13 +141,13 @@ fn a_consumer_that_comes_back_takes_nothing_from_who_still_reads() {
 }
 
 #[test]
-fn without_a_way_up_consumers_of_the_new_protocol_stay_outside_while_there_are_others() {
+fn without_upgrades_a_non_empty_classic_group_rejects_the_consumer_protocol() {
     for policy in ["disabled", "downgrade"] {
         let mut fleet = fleet(policy);
         fleet.start_classic("a", None, true, &["t"]);
         fleet.settle_all();
-        let answer = fleet.join("x", &["t"]);
-        assert_eq!(answer.error_code, ErrorCode::GROUP_ID_NOT_FOUND);
+        let response = fleet.join("x", &["t"]);
+        assert_eq!(response.error_code, ErrorCode::GROUP_ID_NOT_FOUND);
         assert_eq!(
             (fleet.kind(), fleet.owned_by_classic("a")),
             ("classic", ALL.into())
@@ -159,7 +159,7 @@ fn without_a_way_up_consumers_of_the_new_protocol_stay_outside_while_there_are_o
 }
 
 #[test]
-fn without_a_way_down_a_group_stays_what_it_is() {
+fn without_downgrades_a_group_stays_a_consumer_group() {
     let mut fleet = fleet("upgrade");
     fleet.join("x", &["t"]);
     fleet.start_classic("a", None, true, &["t"]);
@@ -170,7 +170,7 @@ fn without_a_way_down_a_group_stays_what_it_is() {
         (fleet.kind(), fleet.owned_by_classic("a")),
         ("consumer", ALL.into())
     );
-    // The next who leaves is the last one: an empty group belongs to whoever comes.
+    // The last member leaves. An empty group takes the type of the next member that joins.
     fleet.leave_classic("a");
     assert_eq!(fleet.state(), "Empty");
     fleet.start_classic("b", None, true, &["t"]);
@@ -179,16 +179,16 @@ fn without_a_way_down_a_group_stays_what_it_is() {
 }
 
 #[test]
-fn where_neither_way_is_allowed_classic_consumers_stay_outside() {
+fn with_migration_disabled_a_consumer_group_rejects_classic_members() {
     let mut fleet = fleet("disabled");
     fleet.join("x", &["t"]);
     let classic = classic::Classic {
         topics: vec!["t".into()],
         ..Default::default()
     };
-    let answer = classic.join_once(&mut fleet);
-    assert_eq!(answer.error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-    assert_eq!(answer.member_id, "");
+    let response = classic.join_once(&mut fleet);
+    assert_eq!(response.error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+    assert_eq!(response.member_id, "");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_static_member_takes_its_partitions_along_to_the_other_protocol() {
     fleet.start_classic("b", None, true, &["t"]);
     fleet.settle_all();
     let before = fleet.owned_by_classic("a");
-    // The process ends without a word, and its next life speaks the consumer protocol.
+    // The process dies without leaving, and restarts with the consumer protocol.
     fleet.classics.remove("a");
     fleet.start("x", Some("i"), &["t"]);
     fleet.settle_all();
@@ -215,13 +215,13 @@ fn a_static_member_takes_its_partitions_along_to_the_other_protocol() {
     assert_eq!(
         fleet.owned_by_classic("c"),
         before,
-        "nobody was called to join"
+        "there was no rebalance"
     );
 }
 
-/// Only the leader of a classic group sees to partitions that come later.
+/// In a classic group, only the leader detects and assigns new partitions.
 #[test]
-fn the_static_member_that_brings_back_a_classic_group_leads_it() {
+fn the_static_member_that_triggers_a_downgrade_becomes_the_leader() {
     let mut fleet = fleet("bidirectional");
     fleet.start_classic("a", None, true, &["t"]);
     fleet.start("x", Some("i"), &["t"]);
@@ -232,7 +232,7 @@ fn the_static_member_that_brings_back_a_classic_group_leads_it() {
 
     fleet.change_topics(&[("t", 8)]);
     for classic in fleet.classics.values_mut() {
-        classic.is_called |= classic.is_leader;
+        classic.must_join |= classic.is_leader;
     }
     for _ in 0..30 {
         fleet.round();
@@ -241,8 +241,8 @@ fn the_static_member_that_brings_back_a_classic_group_leads_it() {
 }
 
 #[test]
-fn where_a_static_member_cannot_be_told_to_lead_on_all_join_anew() {
-    for (version, goes_on) in [(8, false), (9, true)] {
+fn a_downgrade_rebalances_if_the_static_member_lacks_skip_assignment() {
+    for (version, stays_stable) in [(8, false), (9, true)] {
         let mut fleet = fleet("bidirectional");
         fleet.start_classic("a", None, true, &["t"]);
         fleet.start("x", Some("i"), &["t"]);
@@ -255,14 +255,14 @@ fn where_a_static_member_cannot_be_told_to_lead_on_all_join_anew() {
             ..Default::default()
         };
         let request = Request::JoinGroup(back.join_request(&fleet));
-        fleet.ask(version, request);
+        fleet.submit(version, request);
         assert_eq!(fleet.kind(), "classic");
-        assert_eq!(fleet.is_classic_group_stable(), goes_on);
+        assert_eq!(fleet.is_classic_group_stable(), stays_stable);
     }
 }
 
 #[test]
-fn after_the_way_back_members_still_have_every_protocol_that_they_support() {
+fn members_keep_all_their_protocols_after_a_downgrade() {
     let mut fleet = fleet("bidirectional");
     fleet.join("x", &["t"]);
     fleet.start_classic("a", None, false, &["t"]);
@@ -288,13 +288,13 @@ fn a_mixed_group_survives_its_coordinator() {
     fleet.settle_all();
     fleet.settle();
     assert_eq!(
-        (fleet.shares(), fleet.owned_by_classic("a").len()),
+        (fleet.partition_counts(), fleet.owned_by_classic("a").len()),
         (vec![3], 7)
     );
 }
 
 #[test]
-fn a_classic_member_that_does_not_join_when_it_is_called_is_fenced() {
+fn a_classic_member_that_does_not_rejoin_is_fenced() {
     let mut fleet = fleet("bidirectional");
     fleet.start_classic("a", None, false, &["t"]);
     fleet.settle_all();

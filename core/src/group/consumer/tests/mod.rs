@@ -1,14 +1,14 @@
-//! Consumers that follow the protocol, a coordinator, and an eye on who owns what.
+//! Simulated consumers and a coordinator, with a check that no partition has two owners.
 
 mod classic;
 mod fencing;
-mod many;
 mod migration;
 mod mixed;
 mod random;
 mod requests;
+mod scale;
+mod scenarios;
 mod static_members;
-mod stories;
 mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,24 +33,24 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One consumer, as Kafka's own behaves.
+/// A simulated consumer, which behaves like Kafka's.
 #[derive(Clone, Debug, Default)]
 struct Consumer {
     instance: Option<Str>,
     topics: Vec<Str>,
     regex: Option<Str>,
     epoch: i32,
-    /// What it reads, also what it was told to give up and has not.
+    /// The partitions that it consumes, including those pending revocation.
     owned: BTreeSet<TopicPartition>,
-    /// What it was told to read.
+    /// The last assignment that it received.
     assigned: BTreeSet<TopicPartition>,
-    /// It has told what it owns.
-    has_told: bool,
-    /// It is busy with its records and gives up nothing.
+    /// It has reported the current value of `owned`.
+    has_reported: bool,
+    /// It is busy processing records, and revokes nothing.
     is_busy: bool,
-    /// It had no answer to its last heartbeat, and tells everything again.
-    missed_answer: bool,
-    last_heard: Instant,
+    /// It got no response to its last heartbeat, so it sends all fields again.
+    missed_response: bool,
+    last_heartbeat: Instant,
     is_dead: bool,
 }
 
@@ -58,10 +58,10 @@ struct Consumer {
 struct Fleet {
     bench: Bench,
     consumers: BTreeMap<Str, Consumer>,
-    /// Members that speak the classic protocol.
+    /// Members that use the classic protocol.
     classics: BTreeMap<Str, classic::Classic>,
-    /// Answers that nobody has looked at yet.
-    unheard: BTreeMap<Waiter, Response>,
+    /// Responses that no client has consumed yet.
+    responses: BTreeMap<Waiter, Response>,
     names: BTreeMap<Uuid, &'static str>,
 }
 
@@ -71,7 +71,7 @@ impl Fleet {
             bench: Bench::new(properties, &[]),
             consumers: BTreeMap::new(),
             classics: BTreeMap::new(),
-            unheard: BTreeMap::new(),
+            responses: BTreeMap::new(),
             names: BTreeMap::new(),
         };
         fleet.bench.image.features.insert("group.version".into(), 1);
@@ -112,25 +112,25 @@ impl Fleet {
         self.beat(id)
     }
 
-    /// A consumer sends a heartbeat and does what the answer says.
+    /// A consumer sends a heartbeat and acts on the response.
     fn beat(&mut self, id: &str) -> ConsumerGroupHeartbeatResponse {
         let response = self.send(id);
         let consumer = self.consumers.get_mut(id).expect("a consumer");
-        consumer.hear(&response);
-        // A look at everybody after each answer takes too long for very many.
+        consumer.on_response(&response);
+        // Checking all owners after each response is too slow for large groups.
         if self.consumers.len() < 100 {
             self.check_owners();
         }
         response
     }
 
-    /// A consumer sends a heartbeat, and its connection ends before the answer comes.
-    fn beat_unheard(&mut self, id: &str) {
+    /// A consumer sends a heartbeat, and loses the response.
+    fn beat_and_lose_response(&mut self, id: &str) {
         self.send(id);
         self.consumers
             .get_mut(id)
             .expect("a consumer")
-            .missed_answer = true;
+            .missed_response = true;
         self.check_owners();
     }
 
@@ -141,7 +141,7 @@ impl Fleet {
         let response = self.heartbeat(request);
         let consumer = self.consumers.get_mut(id).expect("a consumer");
         if response.error_code == ErrorCode::NONE {
-            consumer.last_heard = now;
+            consumer.last_heartbeat = now;
         }
         response
     }
@@ -150,28 +150,42 @@ impl Fleet {
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
-        let waiter = self.ask(1, Request::ConsumerGroupHeartbeat(request));
-        match self.unheard.remove(&waiter) {
+        let waiter = self.submit(1, Request::ConsumerGroupHeartbeat(request));
+        match self.responses.remove(&waiter) {
             Some(Response::ConsumerGroupHeartbeat(response)) => response,
             other => panic!("{other:?}"),
         }
     }
 
-    fn ask(&mut self, version: i16, request: Request) -> Waiter {
-        let (waiter, answers) = self.bench.ask("client", version, request);
-        self.unheard.extend(answers);
+    fn submit(&mut self, version: i16, request: Request) -> Waiter {
+        let (waiter, responses) = self.bench.send("client", version, request);
+        self.responses.extend(responses);
         waiter
     }
 
-    /// No partition is ever owned by two: a consumer that died may still have had what it owned until its session timeout.
+    /// Checks that no partition has two owners. A dead consumer counts as an owner until its session timeout.
     fn check_owners(&self) {
         let mut owners = BTreeMap::new();
         let consumers = self.consumers.iter();
-        let consumers = consumers.map(|(id, own)| (id, &own.owned, own.is_dead, own.last_heard));
+        let consumers = consumers.map(|(id, consumer)| {
+            (
+                id,
+                &consumer.owned,
+                consumer.is_dead,
+                consumer.last_heartbeat,
+            )
+        });
         let classics = self.classics.iter();
-        let classics = classics.map(|(id, own)| (id, &own.owned, own.is_dead, own.last_heard));
-        for (id, owned, is_dead, last_heard) in consumers.chain(classics) {
-            if is_dead && self.bench.now.mono.since(last_heard) >= SESSION_TIMEOUT {
+        let classics = classics.map(|(id, consumer)| {
+            (
+                id,
+                &consumer.owned,
+                consumer.is_dead,
+                consumer.last_heartbeat,
+            )
+        });
+        for (id, owned, is_dead, last_heartbeat) in consumers.chain(classics) {
+            if is_dead && self.bench.now.mono.since(last_heartbeat) >= SESSION_TIMEOUT {
                 continue;
             }
             for partition in owned {
@@ -181,7 +195,7 @@ impl Fleet {
         }
     }
 
-    /// Everybody sends heartbeats until nothing is left to do.
+    /// Runs rounds of heartbeats until the group is stable.
     fn settle(&mut self) {
         for _ in 0..20 {
             self.round();
@@ -201,23 +215,26 @@ impl Fleet {
         for id in alive.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.beat(&id);
         }
-        let alive = self.classics.iter().filter(|(_, own)| !own.is_dead);
+        let alive = self
+            .classics
+            .iter()
+            .filter(|(_, consumer)| !consumer.is_dead);
         for name in alive.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.act(&name);
         }
     }
 
     fn pass(&mut self, time: Duration) {
-        let answers = self.bench.pass(time);
-        self.unheard.extend(answers);
+        let responses = self.bench.pass(time);
+        self.responses.extend(responses);
     }
 
-    /// The coordinator dies and another one loads what it wrote: nobody is answered any more.
+    /// A new coordinator loads the log. Pending requests get no response.
     fn restart(&mut self) {
         self.bench.restart();
-        self.unheard.clear();
+        self.responses.clear();
         for classic in self.classics.values_mut() {
-            classic.is_called |= classic.asked.take().is_some();
+            classic.must_join |= classic.pending.take().is_some();
         }
     }
 
@@ -229,12 +246,12 @@ impl Fleet {
         self.group().epoch
     }
 
-    /// What a consumer owns: `t:0,1 u:0`.
+    /// The partitions that a consumer owns: `t:0,1 u:0`.
     fn owned(&self, id: &str) -> String {
-        self.told(&self.consumers[id].owned)
+        self.format_partitions(&self.consumers[id].owned)
     }
 
-    fn told(&self, owned: &BTreeSet<TopicPartition>) -> String {
+    fn format_partitions(&self, owned: &BTreeSet<TopicPartition>) -> String {
         let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (topic, partition) in owned {
             let numbers = topics.entry(self.names[topic]).or_default();
@@ -245,12 +262,12 @@ impl Fleet {
         topics.collect::<Vec<_>>().join(" ")
     }
 
-    /// What everybody owns, by the order of their names.
+    /// The partitions of each consumer, in member id order.
     fn all_owned(&self) -> Vec<String> {
         self.consumers.keys().map(|id| self.owned(id)).collect()
     }
 
-    /// Topics come, grow to this many partitions, or (with none) go.
+    /// Creates topics or grows them to the given partition count. A count of 0 deletes the topic.
     fn change_topics(&mut self, changes: &[(&'static str, i32)]) {
         let (mut changed, mut removed) = (Vec::new(), Vec::new());
         for (name, partitions) in changes {
@@ -281,7 +298,7 @@ impl Fleet {
             }
         }
         self.bench
-            .turn(|groups, turn| groups.on_topics(turn, &changed, &removed));
+            .step(|groups, ctx| groups.on_topics(ctx, &changed, &removed));
     }
 
     fn apply(&mut self, record: impl Into<MetadataRecord>) {
@@ -307,7 +324,7 @@ impl Fleet {
     }
 
     /// How many partitions each living consumer owns.
-    fn shares(&self) -> Vec<usize> {
+    fn partition_counts(&self) -> Vec<usize> {
         let alive = self.consumers.values().filter(|consumer| !consumer.is_dead);
         alive.map(|consumer| consumer.owned.len()).collect()
     }
@@ -325,7 +342,7 @@ impl Fleet {
         self.heartbeat(request)
     }
 
-    /// A consumer dies without a word.
+    /// A consumer dies without leaving the group.
     fn kill(&mut self, id: &str) {
         self.consumers.get_mut(id).expect("a consumer").is_dead = true;
     }
@@ -335,18 +352,18 @@ impl Consumer {
     fn heartbeat(&mut self, id: &str) -> ConsumerGroupHeartbeatRequest {
         if !self.is_busy && !self.owned.is_subset(&self.assigned) {
             self.owned = &self.owned & &self.assigned;
-            self.has_told = false;
+            self.has_reported = false;
         }
-        let tells_all = self.epoch == 0 || std::mem::take(&mut self.missed_answer);
-        let tells = !std::mem::replace(&mut self.has_told, true) || tells_all;
+        let is_full = self.epoch == 0 || std::mem::take(&mut self.missed_response);
+        let reports_owned = !std::mem::replace(&mut self.has_reported, true) || is_full;
         let request = ConsumerGroupHeartbeatRequest {
             group_id: GROUP,
             member_id: id.to_owned().into(),
             member_epoch: self.epoch,
-            topic_partitions: tells.then(|| told(&self.owned)),
+            topic_partitions: reports_owned.then(|| to_wire(&self.owned)),
             ..Default::default()
         };
-        if !tells_all {
+        if !is_full {
             return request;
         }
         let names_topics = self.regex.is_none() || !self.topics.is_empty();
@@ -359,10 +376,10 @@ impl Consumer {
         }
     }
 
-    fn hear(&mut self, response: &ConsumerGroupHeartbeatResponse) {
+    fn on_response(&mut self, response: &ConsumerGroupHeartbeatResponse) {
         match response.error_code {
             ErrorCode::NONE => {}
-            // It gives up everything, and joins anew with its next heartbeat.
+            // It drops all partitions, and rejoins with its next heartbeat.
             ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::UNKNOWN_MEMBER_ID => {
                 self.epoch = 0;
                 self.owned.clear();
@@ -384,13 +401,13 @@ impl Consumer {
                 .collect();
             if !self.assigned.is_subset(&self.owned) {
                 self.owned.extend(&self.assigned);
-                self.has_told = false;
+                self.has_reported = false;
             }
         }
     }
 }
 
-fn told(owned: &BTreeSet<TopicPartition>) -> Vec<TopicPartitions> {
+fn to_wire(owned: &BTreeSet<TopicPartition>) -> Vec<TopicPartitions> {
     let topics = by_topic(owned.iter().copied()).into_iter();
     let topics = topics.map(|(topic_id, partitions)| TopicPartitions {
         topic_id,

@@ -1,4 +1,4 @@
-//! Requests that no group can take.
+//! Request validation.
 
 use super::*;
 
@@ -14,37 +14,39 @@ fn joining() -> ConsumerGroupHeartbeatRequest {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
-    let refused = |error: ErrorCode, change: fn(&mut ConsumerGroupHeartbeatRequest)| {
+fn invalid_requests_are_rejected() {
+    let assert_rejected = |error: ErrorCode, change: fn(&mut ConsumerGroupHeartbeatRequest)| {
         let mut fleet = Fleet::new(&[], &[("t", 1)]);
         let mut request = joining();
         change(&mut request);
-        let answer = fleet.heartbeat(request.clone());
-        assert_eq!(answer.error_code, error, "{request:?}");
-        assert!(answer.error_message.is_some(), "{request:?}");
+        let response = fleet.heartbeat(request.clone());
+        assert_eq!(response.error_code, error, "{request:?}");
+        assert!(response.error_message.is_some(), "{request:?}");
         assert!(fleet.bench.log.is_empty(), "{request:?}");
     };
     let invalid = ErrorCode::INVALID_REQUEST;
-    refused(invalid, |own| own.member_id = Str::EMPTY);
-    refused(invalid, |own| own.group_id = " ".into());
-    refused(invalid, |own| own.instance_id = Some(Str::EMPTY));
-    refused(invalid, |own| own.rack_id = Some(Str::EMPTY));
-    refused(invalid, |own| own.rebalance_timeout_ms = -1);
-    refused(invalid, |own| own.topic_partitions = None);
-    refused(invalid, |own| {
-        own.topic_partitions = Some(vec![TopicPartitions::default()])
+    assert_rejected(invalid, |request| request.member_id = Str::EMPTY);
+    assert_rejected(invalid, |request| request.group_id = " ".into());
+    assert_rejected(invalid, |request| request.instance_id = Some(Str::EMPTY));
+    assert_rejected(invalid, |request| request.rack_id = Some(Str::EMPTY));
+    assert_rejected(invalid, |request| request.rebalance_timeout_ms = -1);
+    assert_rejected(invalid, |request| request.topic_partitions = None);
+    assert_rejected(invalid, |request| {
+        request.topic_partitions = Some(vec![TopicPartitions::default()])
     });
-    refused(invalid, |own| own.subscribed_topic_names = None);
-    refused(invalid, |own| own.member_epoch = -2);
-    refused(invalid, |own| own.member_epoch = -3);
-    refused(invalid, |own| {
-        own.subscribed_topic_names = Some(vec!["t".repeat(30_000).into(); 40]);
+    assert_rejected(invalid, |request| request.subscribed_topic_names = None);
+    assert_rejected(invalid, |request| request.member_epoch = -2);
+    assert_rejected(invalid, |request| request.member_epoch = -3);
+    assert_rejected(invalid, |request| {
+        request.subscribed_topic_names = Some(vec!["t".repeat(30_000).into(); 40]);
     });
     let assignor = ErrorCode::UNSUPPORTED_ASSIGNOR;
-    refused(assignor, |own| own.server_assignor = Some("sticky".into()));
+    assert_rejected(assignor, |request| {
+        request.server_assignor = Some("sticky".into())
+    });
     let unknown = ErrorCode::GROUP_ID_NOT_FOUND;
-    refused(unknown, |own| own.member_epoch = 1);
-    refused(unknown, |own| own.member_epoch = -1);
+    assert_rejected(unknown, |request| request.member_epoch = 1);
+    assert_rejected(unknown, |request| request.member_epoch = -1);
 }
 
 #[test]
@@ -55,11 +57,11 @@ fn a_member_of_the_first_version_gets_its_id_from_the_coordinator() {
         ..joining()
     };
     let request = Request::ConsumerGroupHeartbeat(request);
-    let Response::ConsumerGroupHeartbeat(answer) = fleet.bench.answer("client", 0, request) else {
-        panic!("another answer");
+    let Response::ConsumerGroupHeartbeat(response) = fleet.bench.call("client", 0, request) else {
+        panic!("a response of another type");
     };
-    assert_eq!(answer.error_code, ErrorCode::NONE);
-    let id = answer.member_id.expect("an id");
+    assert_eq!(response.error_code, ErrorCode::NONE);
+    let id = response.member_id.expect("an id");
     assert!(id.parse::<Uuid>().is_ok() && fleet.group().members.contains_key(&id));
 }
 
@@ -67,15 +69,15 @@ fn a_member_of_the_first_version_gets_its_id_from_the_coordinator() {
 fn a_cluster_without_the_feature_has_no_consumer_groups() {
     let mut fleet = Fleet::new(&[], &[("t", 1)]);
     fleet.bench.image.features.clear();
-    let answer = fleet.heartbeat(joining());
-    assert_eq!(answer.error_code, ErrorCode::UNSUPPORTED_VERSION);
+    let response = fleet.heartbeat(joining());
+    assert_eq!(response.error_code, ErrorCode::UNSUPPORTED_VERSION);
 }
 
 #[test]
-fn a_full_group_takes_nobody_new() {
+fn a_full_group_rejects_new_members() {
     let mut fleet = Fleet::new(&[("group.consumer.max.size", "1")], &[("t", 1)]);
     fleet.join("a", &["t"]);
-    let answer = fleet.join("b", &["t"]);
-    assert_eq!(answer.error_code, ErrorCode::GROUP_MAX_SIZE_REACHED);
+    let response = fleet.join("b", &["t"]);
+    assert_eq!(response.error_code, ErrorCode::GROUP_MAX_SIZE_REACHED);
     assert_eq!(fleet.join("a", &["t"]).error_code, ErrorCode::NONE);
 }

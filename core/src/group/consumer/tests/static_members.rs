@@ -12,15 +12,15 @@ fn two_static_members() -> Fleet {
 }
 
 #[test]
-fn a_static_member_that_comes_back_gets_what_it_had_and_nobody_else_notices() {
+fn a_static_member_rejoins_with_its_partitions_and_without_a_rebalance() {
     let mut fleet = two_static_members();
     let epoch = fleet.epoch();
     assert_eq!(fleet.leave("a1", -2).member_epoch, -2);
     fleet.round();
     assert_eq!(fleet.owned("b1"), "t:2,3");
-    let answer = fleet.start("a2", Some("a"), &["t"]);
+    let response = fleet.start("a2", Some("a"), &["t"]);
     assert_eq!(
-        (answer.error_code, answer.member_epoch),
+        (response.error_code, response.member_epoch),
         (ErrorCode::NONE, epoch)
     );
     assert_eq!(fleet.all_owned(), ["t:0,1", "t:2,3"]);
@@ -28,7 +28,7 @@ fn a_static_member_that_comes_back_gets_what_it_had_and_nobody_else_notices() {
 }
 
 #[test]
-fn what_a_static_member_commits_after_it_left_does_not_count() {
+fn a_static_member_cannot_commit_after_it_left() {
     let mut fleet = two_static_members();
     let epoch = fleet.epoch();
     fleet.leave("a1", -2);
@@ -52,8 +52,8 @@ fn a_static_member_that_stays_away_loses_its_partitions_when_its_session_is_over
 #[test]
 fn an_instance_id_has_one_member_at_a_time() {
     let mut fleet = two_static_members();
-    let answer = fleet.start("a2", Some("a"), &["t"]);
-    assert_eq!(answer.error_code, ErrorCode::UNRELEASED_INSTANCE_ID);
+    let response = fleet.start("a2", Some("a"), &["t"]);
+    assert_eq!(response.error_code, ErrorCode::UNRELEASED_INSTANCE_ID);
     assert_eq!(fleet.beat("a1").error_code, ErrorCode::NONE);
 
     let before = fleet.consumers["a1"].clone();
@@ -73,7 +73,7 @@ fn an_instance_id_has_one_member_at_a_time() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_with_its_old_id_is_as_good_as_another() {
+fn a_static_member_can_rejoin_with_its_old_id() {
     let mut fleet = two_static_members();
     fleet.leave("a1", -2);
     fleet.start("a1", Some("a"), &["t"]);

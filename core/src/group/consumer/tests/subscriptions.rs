@@ -1,4 +1,4 @@
-//! What members read: by name, by regular expression, and with which assignor.
+//! Subscriptions by name and by regular expression, and the choice of the assignor.
 
 use super::*;
 
@@ -13,9 +13,12 @@ fn a_topic_that_a_member_unsubscribes_from_is_revoked_at_once() {
         subscribed_topic_names: Some(vec!["u".into()]),
         ..Default::default()
     };
-    // The last assignment stands for a second, and has both topics.
-    let answer = fleet.heartbeat(request);
-    assert_eq!(answer.assignment.expect("others").topic_partitions.len(), 1);
+    // The assignment interval has not passed, so the target still has both topics.
+    let response = fleet.heartbeat(request);
+    assert_eq!(
+        response.assignment.expect("others").topic_partitions.len(),
+        1
+    );
     assert_eq!(fleet.state(), "Assigning");
 }
 
@@ -25,28 +28,24 @@ fn members_with_different_topics_share_what_they_have_in_common() {
     fleet.join("a", &["t", "u"]);
     fleet.join("b", &["t"]);
     fleet.settle();
-    assert_eq!(fleet.shares(), [4, 4]);
+    assert_eq!(fleet.partition_counts(), [4, 4]);
     assert!(fleet.owned("a").ends_with("u:0,1"));
 }
 
 #[test]
 fn an_expression_has_the_topics_that_match_and_those_that_come_later() {
     let mut fleet = Fleet::new(&[], &[("logs-a", 1), ("logs-b", 1), ("other", 1)]);
-    let answer = fleet.join_matching("a", "logs-.*");
+    let response = fleet.join_matching("a", "logs-.*");
     assert_eq!(
-        (answer.error_code, answer.member_epoch),
+        (response.error_code, response.member_epoch),
         (ErrorCode::NONE, 2)
     );
     assert_eq!(fleet.owned("a"), "logs-a:0 logs-b:0");
-    assert!(fleet.group().reads("logs-a") && !fleet.group().reads("other"));
+    assert!(fleet.group().is_subscribed_to("logs-a") && !fleet.group().is_subscribed_to("other"));
 
     fleet.change_topics(&[("logs-c", 1)]);
     fleet.round();
-    assert_eq!(
-        fleet.epoch(),
-        2,
-        "ten seconds must have passed since somebody looked"
-    );
+    assert_eq!(fleet.epoch(), 2, "refreshes are at least ten seconds apart");
     fleet.round();
     assert_eq!(
         (fleet.owned("a"), fleet.epoch()),
@@ -59,7 +58,7 @@ fn an_expression_has_the_topics_that_match_and_those_that_come_later() {
     assert_eq!(fleet.bench.log.len(), written, "nothing is new");
 
     fleet.leave("a", -1);
-    assert!(!fleet.group().reads("logs-a"));
+    assert!(!fleet.group().is_subscribed_to("logs-a"));
 }
 
 #[test]
@@ -88,14 +87,17 @@ fn an_expression_with_many_topics_is_looked_up_in_steps() {
             fleet.names.insert(id, name);
         }
     }
-    let answer = fleet.join_matching("m", "[bc]1.");
-    assert_eq!((answer.member_epoch, fleet.owned("m")), (1, String::new()));
+    let response = fleet.join_matching("m", "[bc]1.");
+    assert_eq!(
+        (response.member_epoch, fleet.owned("m")),
+        (1, String::new())
+    );
     fleet.settle();
     assert_eq!(fleet.consumers["m"].owned.len(), 20);
 }
 
 #[test]
-fn few_topics_a_step_are_held_against_a_large_expression() {
+fn a_large_expression_matches_few_topics_per_step() {
     let mut fleet = Fleet::new(&[], &[]);
     for number in 0..20 {
         let name: &'static str = format!("t{number:02}").leak();
@@ -105,16 +107,16 @@ fn few_topics_a_step_are_held_against_a_large_expression() {
     assert_eq!(fleet.join_matching("small", "t.*").member_epoch, 2);
     fleet.leave("small", -1);
     fleet.join_matching("large", "(.{0,30}){30}");
-    assert_eq!(fleet.owned("large"), "", "the first five are looked at");
+    assert_eq!(fleet.owned("large"), "", "one step scans only five topics");
     fleet.settle();
     assert_eq!(fleet.consumers["large"].owned.len(), 20);
 }
 
 #[test]
-fn what_is_no_expression_is_refused_and_changes_nothing() {
+fn an_invalid_expression_is_rejected_and_changes_nothing() {
     let mut fleet = Fleet::new(&[], &[("t", 1)]);
-    let answer = fleet.join_matching("a", "(t");
-    assert_eq!(answer.error_code, ErrorCode::INVALID_REGULAR_EXPRESSION);
+    let response = fleet.join_matching("a", "(t");
+    assert_eq!(response.error_code, ErrorCode::INVALID_REGULAR_EXPRESSION);
     assert!(fleet.bench.log.is_empty());
 }
 
@@ -125,7 +127,7 @@ fn a_member_that_changes_its_expression_gives_up_what_does_not_match() {
     assert_eq!(fleet.owned("a"), "t:0 u:0");
     let consumer = fleet.consumers.get_mut("a").unwrap();
     consumer.regex = Some("u".into());
-    consumer.missed_answer = true;
+    consumer.missed_response = true;
     fleet.settle();
     assert_eq!(fleet.owned("a"), "u:0");
     let expressions = fleet
@@ -152,8 +154,12 @@ fn members_vote_for_an_assignor() {
             server_assignor: Some("range".into()),
             ..Default::default()
         };
-        let answer = fleet.heartbeat(request);
-        fleet.consumers.get_mut(id).expect("there").hear(&answer);
+        let response = fleet.heartbeat(request);
+        fleet
+            .consumers
+            .get_mut(id)
+            .expect("there")
+            .on_response(&response);
     }
     fleet.settle();
     assert_eq!(fleet.epoch(), 4, "one vote was enough");
@@ -161,7 +167,7 @@ fn members_vote_for_an_assignor() {
 }
 
 #[test]
-fn the_first_assignor_of_the_broker_is_taken_where_nobody_votes() {
+fn the_first_configured_assignor_is_the_default() {
     let properties = [("group.consumer.assignors", "range,uniform")];
     let mut fleet = Fleet::new(&properties, &[("t", 2), ("u", 2)]);
     fleet.join("a", &["t", "u"]);
@@ -182,7 +188,7 @@ fn partitions_move_when_a_slowly_resolved_expression_matches_nothing() {
     assert_eq!(fleet.consumers["by-name"].owned.len(), 1);
     let member = fleet.consumers.get_mut("by-regex").expect("a member");
     member.regex = Some("none".into());
-    member.missed_answer = true;
+    member.missed_response = true;
     fleet.beat("by-regex");
     fleet.settle();
     assert_eq!(fleet.consumers["by-name"].owned.len(), 2);

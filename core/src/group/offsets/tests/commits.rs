@@ -1,6 +1,6 @@
-//! Commits, fetches and deletions by clients that are members of nothing.
+//! Commits, fetches and deletions by clients that are not group members.
 
-use super::{VERSION, all, answers, bench, commit, commit_of, fetch, fetch_of};
+use super::{VERSION, all, bench, commit, commit_of, commit_results, fetch, fetch_of};
 use crate::group::testing::Bench;
 use crate::group::{Request, Response};
 use crate::ids::Uuid;
@@ -8,29 +8,37 @@ use crate::wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDel
 use crate::wire::{ErrorCode, OffsetDeleteRequest};
 
 #[test]
-fn what_a_client_commits_is_there_after_a_restart() {
+fn committed_offsets_survive_a_restart() {
     let mut bench = bench(&[]);
     let offsets = [("orders", 0, 5), ("orders", 2, 7), ("bills", 0, 1)];
     commit(&mut bench, "readers", &offsets);
     commit(&mut bench, "readers", &[("orders", 0, 6)]);
     for _ in 0..2 {
-        let own = all(&mut bench, "readers");
-        assert_eq!(own, ["bills-0 at 1", "orders-0 at 6", "orders-2 at 7"]);
+        let fetched = all(&mut bench, "readers");
+        assert_eq!(fetched, ["bills-0 at 1", "orders-0 at 6", "orders-2 at 7"]);
         assert!(all(&mut bench, "others").is_empty());
         bench.restart();
     }
 }
 
 #[test]
-fn a_fetch_of_partitions_answers_for_each_in_its_order() {
+fn a_fetch_returns_the_partitions_in_request_order() {
     let mut bench = bench(&[]);
     commit(&mut bench, "readers", &[("orders", 0, 5)]);
-    let asked: &[(_, &[i32])] = &[("nothing", &[3]), ("orders", &[1, 0])];
-    let told = fetch(&mut bench, 1, fetch_of("readers", Some(asked)), false);
-    assert_eq!(told, ["nothing-3 at -1", "orders-1 at -1", "orders-0 at 5"]);
+    let requested: &[(_, &[i32])] = &[("nothing", &[3]), ("orders", &[1, 0])];
+    let results = fetch(&mut bench, 1, fetch_of("readers", Some(requested)), false);
+    assert_eq!(
+        results,
+        ["nothing-3 at -1", "orders-1 at -1", "orders-0 at 5"]
+    );
     // A group that does not exist is one without offsets.
-    let told = fetch(&mut bench, 8, fetch_of("others", Some(&asked[1..])), true);
-    assert_eq!(told, ["orders-1 at -1", "orders-0 at -1"]);
+    let results = fetch(
+        &mut bench,
+        8,
+        fetch_of("others", Some(&requested[1..])),
+        true,
+    );
+    assert_eq!(results, ["orders-1 at -1", "orders-0 at -1"]);
 }
 
 #[test]
@@ -45,7 +53,7 @@ fn metadata_and_leader_epoch_come_back_as_they_were_committed() {
     request.topics[0].partitions[0].committed_leader_epoch = 3;
     request.topics[0].partitions[1].committed_metadata = Some("short".into());
     assert_eq!(
-        answers(&mut bench, 6, request),
+        commit_results(&mut bench, 6, request),
         [
             "orders-0 NONE",
             "orders-1 OFFSET_METADATA_TOO_LARGE",
@@ -57,19 +65,24 @@ fn metadata_and_leader_epoch_come_back_as_they_were_committed() {
         group: fetch_of("readers", None),
         require_stable: false,
     };
-    let Response::OffsetFetch(response) = bench.answer("client", VERSION, request) else {
-        panic!("another answer");
+    let Response::OffsetFetch(response) = bench.call("client", VERSION, request) else {
+        panic!("a response of another type");
     };
-    let told = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let told = told.map(|own| (own.committed_leader_epoch, own.metadata.as_deref()));
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let results = results.map(|partition| {
+        (
+            partition.committed_leader_epoch,
+            partition.metadata.as_deref(),
+        )
+    });
     assert_eq!(
-        told.collect::<Vec<_>>(),
+        results.collect::<Vec<_>>(),
         [(-1, Some("")), (3, Some("ⅠⅡⅢⅣ"))]
     );
 }
 
 #[test]
-fn what_does_not_exist_is_told_partition_by_partition_and_the_rest_is_committed() {
+fn unknown_partitions_fail_and_the_others_are_committed() {
     let mut bench = bench(&[]);
     let offsets = [
         ("bills", 0, 1),
@@ -78,7 +91,7 @@ fn what_does_not_exist_is_told_partition_by_partition_and_the_rest_is_committed(
         ("orders", 9, 5),
     ];
     assert_eq!(
-        answers(&mut bench, 2, commit_of("readers", &offsets)),
+        commit_results(&mut bench, 2, commit_of("readers", &offsets)),
         [
             "nothing-0 UNKNOWN_TOPIC_OR_PARTITION",
             "orders-9 UNKNOWN_TOPIC_OR_PARTITION",
@@ -93,63 +106,69 @@ fn what_does_not_exist_is_told_partition_by_partition_and_the_rest_is_committed(
 }
 
 #[test]
-fn a_member_of_no_group_is_refused_in_the_words_of_its_version() {
+fn the_error_for_an_unknown_group_depends_on_the_version() {
     let mut bench = bench(&[]);
     let mut request = commit_of("readers", &[("orders", 0, 5), ("nothing", 0, 5)]);
     request.generation_id_or_member_epoch = 1;
     request.member_id = "member".into();
-    let told = answers(&mut bench, 8, request.clone());
+    let results = commit_results(&mut bench, 8, request.clone());
     assert_eq!(
-        told,
+        results,
         [
             "nothing-0 UNKNOWN_TOPIC_OR_PARTITION",
             "orders-0 ILLEGAL_GENERATION"
         ]
     );
-    let told = answers(&mut bench, 9, request.clone());
+    let results = commit_results(&mut bench, 9, request.clone());
     assert_eq!(
-        told,
+        results,
         [
             "nothing-0 UNKNOWN_TOPIC_OR_PARTITION",
             "orders-0 GROUP_ID_NOT_FOUND"
         ]
     );
-    // Nobody asks the group if there is nothing to commit.
+    // The group is not validated if there is nothing to commit.
     request.topics.remove(0);
-    let told = answers(&mut bench, 9, request);
-    assert_eq!(told, ["nothing-0 UNKNOWN_TOPIC_OR_PARTITION"]);
+    let results = commit_results(&mut bench, 9, request);
+    assert_eq!(results, ["nothing-0 UNKNOWN_TOPIC_OR_PARTITION"]);
     assert!(bench.log.is_empty());
 }
 
-/// The group's name goes into the record of each partition, and a request may name one partition again and again.
+/// Each partition's record repeats the group id, and a request can repeat a partition many times.
 #[test]
-fn a_commit_that_would_take_many_times_its_size_is_refused() {
+fn a_commit_whose_records_are_too_large_is_rejected() {
     let mut bench = bench(&[]);
     let mut request = commit_of("readers", &[("orders", 0, 5)]);
     request.group_id = "g".repeat(30_000).into();
     let partitions = &mut request.topics[0].partitions;
     partitions.resize(1000, partitions[0].clone());
-    let told = answers(&mut bench, 8, request);
-    assert_eq!(told[999], "orders-0 UNKNOWN_SERVER_ERROR");
+    let results = commit_results(&mut bench, 8, request);
+    assert_eq!(results[999], "orders-0 UNKNOWN_SERVER_ERROR");
     assert!(bench.log.is_empty());
 }
 
 #[test]
-fn a_partition_that_is_asked_for_again_and_again_tells_its_metadata_once() {
+fn a_repeated_partition_returns_its_metadata_once() {
     let mut bench = bench(&[]);
     let mut request = commit_of("readers", &[("orders", 0, 5)]);
     request.topics[0].partitions[0].committed_metadata = Some("x".repeat(4000).into());
-    answers(&mut bench, VERSION, request);
+    commit_results(&mut bench, VERSION, request);
     let request = Request::OffsetFetch {
         group: fetch_of("readers", Some(&[("orders", &[0; 9]), ("orders", &[0])])),
         require_stable: false,
     };
-    let Response::OffsetFetch(response) = bench.answer("client", VERSION, request) else {
-        panic!("another answer");
+    let Response::OffsetFetch(response) = bench.call("client", VERSION, request) else {
+        panic!("a response of another type");
     };
-    let told = response.topics.iter().flat_map(|topic| &topic.partitions);
-    assert!(told.clone().all(|own| own.committed_offset == 5));
-    let metadata = told.flat_map(|own| &own.metadata).map(|own| own.len());
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    assert!(
+        results
+            .clone()
+            .all(|partition| partition.committed_offset == 5)
+    );
+    let metadata = results
+        .flat_map(|partition| &partition.metadata)
+        .map(|text| text.len());
     assert_eq!(metadata.sum::<usize>(), 4000);
 }
 
@@ -164,13 +183,13 @@ fn topics_have_ids_from_version_10_on() {
         topic.name = "".into();
     }
     let request = Request::OffsetCommit(request);
-    let Response::OffsetCommit(response) = bench.answer("client", 10, request) else {
-        panic!("another answer");
+    let Response::OffsetCommit(response) = bench.call("client", 10, request) else {
+        panic!("a response of another type");
     };
-    let told = response.topics.iter();
-    let told = told.map(|topic| (topic.topic_id, topic.partitions[0].error_code));
+    let results = response.topics.iter();
+    let results = results.map(|topic| (topic.topic_id, topic.partitions[0].error_code));
     assert_eq!(
-        told.collect::<Vec<_>>(),
+        results.collect::<Vec<_>>(),
         [
             (stranger, ErrorCode::UNKNOWN_TOPIC_ID),
             (orders, ErrorCode::NONE)
@@ -187,22 +206,26 @@ fn topics_have_ids_from_version_10_on() {
             group,
             require_stable: false,
         };
-        let Response::OffsetFetch(response) = bench.answer("client", 10, request) else {
-            panic!("another answer");
+        let Response::OffsetFetch(response) = bench.call("client", 10, request) else {
+            panic!("a response of another type");
         };
-        let told = response.topics.into_iter().map(|topic| {
-            let own = &topic.partitions[0];
-            (topic.topic_id, own.committed_offset, own.error_code)
+        let results = response.topics.into_iter().map(|topic| {
+            let partition = &topic.partitions[0];
+            (
+                topic.topic_id,
+                partition.committed_offset,
+                partition.error_code,
+            )
         });
-        told.collect::<Vec<_>>()
+        results.collect::<Vec<_>>()
     };
     bench.restart();
-    let own = (orders, 5, ErrorCode::NONE);
-    assert_eq!(ids(&mut bench, None), [own]);
+    let known = (orders, 5, ErrorCode::NONE);
+    assert_eq!(ids(&mut bench, None), [known]);
     let unknown = (stranger, -1, ErrorCode::UNKNOWN_TOPIC_ID);
     assert_eq!(
         ids(&mut bench, Some(&[("", &[0]), ("", &[0])])),
-        [own, unknown]
+        [known, unknown]
     );
 }
 
@@ -227,17 +250,20 @@ pub(super) fn delete(
         topics: topics.collect(),
         ..Default::default()
     });
-    let Response::OffsetDelete(response) = bench.answer("admin", 0, request) else {
-        panic!("another answer");
+    let Response::OffsetDelete(response) = bench.call("admin", 0, request) else {
+        panic!("a response of another type");
     };
     if response.error_code != ErrorCode::NONE {
         return vec![response.error_code.to_string()];
     }
-    let told = response.topics.iter().map(|topic| {
-        let own = &topic.partitions[0];
-        format!("{}-{} {}", topic.name, own.partition_index, own.error_code)
+    let results = response.topics.iter().map(|topic| {
+        let partition = &topic.partitions[0];
+        format!(
+            "{}-{} {}",
+            topic.name, partition.partition_index, partition.error_code
+        )
     });
-    told.collect()
+    results.collect()
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! When offsets go by themselves.
+//! Offset expiry, and the offsets of deleted topics.
 
 use std::time::Duration;
 
-use super::{all, answers, bench, commit, commit_of};
+use super::{all, bench, commit, commit_of, commit_results};
 use crate::group::testing::Bench;
 use crate::metadata::Delta;
 use crate::wire::{RemoveTopicRecord, Str};
@@ -10,7 +10,7 @@ use crate::wire::{RemoveTopicRecord, Str};
 const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
-/// Offsets are kept for a day; every ten minutes somebody looks.
+/// A loaded coordinator that keeps offsets for a day, and checks every ten minutes.
 fn served() -> Bench {
     let mut bench = bench(&[("offsets.retention.minutes", "1440")]);
     bench.restart();
@@ -52,10 +52,10 @@ fn clients_of_old_versions_choose_how_long_offsets_are_kept() {
     let mut bench = served();
     let mut request = commit_of("readers", &[("orders", 0, 5)]);
     request.retention_time_ms = 48 * 3_600_000;
-    assert_eq!(answers(&mut bench, 4, request), ["orders-0 NONE"]);
+    assert_eq!(commit_results(&mut bench, 4, request), ["orders-0 NONE"]);
     let mut request = commit_of("readers", &[("orders", 1, 5)]);
     request.retention_time_ms = 1000;
-    assert_eq!(answers(&mut bench, 2, request), ["orders-1 NONE"]);
+    assert_eq!(commit_results(&mut bench, 2, request), ["orders-1 NONE"]);
     bench.pass(11 * MINUTE);
     assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
     bench.restart();
@@ -66,7 +66,7 @@ fn clients_of_old_versions_choose_how_long_offsets_are_kept() {
 }
 
 #[test]
-fn after_a_long_silence_clients_have_time_to_come_back() {
+fn offsets_do_not_expire_right_after_a_long_downtime() {
     let mut bench = served();
     commit(&mut bench, "readers", &[("orders", 0, 5)]);
     bench.now.wall.0 += 72 * 3_600_000;
@@ -78,7 +78,7 @@ fn after_a_long_silence_clients_have_time_to_come_back() {
 }
 
 #[test]
-fn a_turn_drops_a_thousand_offsets_at_most() {
+fn a_step_deletes_at_most_a_thousand_offsets() {
     let mut bench = Bench::new(&[("offsets.retention.minutes", "1")], &[("orders", 3500)]);
     bench.restart();
     let offsets: Vec<_> = (0..3500)
@@ -86,16 +86,16 @@ fn a_turn_drops_a_thousand_offsets_at_most() {
         .collect();
     commit(&mut bench, "readers", &offsets);
     bench.move_to_next_timer();
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     while bench.next_expiry_in() == Some(Duration::ZERO) {
         let before = bench.log.len();
-        bench.turn(|groups, turn| {
-            groups.on_timer(turn);
+        bench.step(|groups, ctx| {
+            groups.on_timer(ctx);
         });
-        pieces.push(bench.log.len() - before);
+        chunks.push(bench.log.len() - before);
     }
-    // The last one is the group's.
-    assert_eq!(pieces, [1000, 1000, 1000, 501]);
+    // The last record is the group's tombstone.
+    assert_eq!(chunks, [1000, 1000, 1000, 501]);
     assert_eq!(bench.next_expiry_in(), Some(10 * MINUTE));
 }
 
@@ -110,7 +110,7 @@ fn a_deleted_topic_takes_its_offsets_along_but_not_those_of_its_successor() {
         );
     }
     remove_topic(&mut bench, "orders");
-    bench.turn(|groups, turn| groups.on_topics(turn, &[], &[Str::from_static("orders")]));
+    bench.step(|groups, ctx| groups.on_topics(ctx, &[], &[Str::from_static("orders")]));
     bench.create_topic("orders", 1);
     commit(&mut bench, "writers", &[("orders", 0, 2)]);
     bench.pass(MINUTE);

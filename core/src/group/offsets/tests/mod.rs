@@ -1,4 +1,4 @@
-//! Stories of offsets. Partitions are written as `orders-0`, what is told of them behind it.
+//! Scenario tests of offsets. Results are strings such as `orders-0 at 5`: the partition, then its offset or error code.
 
 mod commits;
 mod expiry;
@@ -18,7 +18,7 @@ use crate::wire::{
     Writer,
 };
 
-/// The version of requests where none is the point.
+/// The request version for tests in which the version does not matter.
 pub(in crate::group) const VERSION: i16 = 9;
 
 /// A coordinator with some topics.
@@ -26,7 +26,7 @@ pub(in crate::group) fn bench(properties: &[(&str, &str)]) -> Bench {
     Bench::new(properties, &[("orders", 3), ("bills", 1)])
 }
 
-/// A commit of these topics, partitions and offsets by a client that is a member of nothing.
+/// A commit of these topics, partitions and offsets by a client that is not a group member.
 pub(in crate::group) fn commit_of(
     group: &'static str,
     offsets: &[(&'static str, i32, i64)],
@@ -57,7 +57,7 @@ pub(in crate::group) fn commit_of(
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Member {
     pub(in crate::group) id: Str,
-    /// Of a member of a consumer group: its epoch.
+    /// The generation id, or the member epoch in a consumer group.
     pub(in crate::group) generation: i32,
 }
 
@@ -75,15 +75,15 @@ impl Member {
     }
 }
 
-/// Properties with which a member is silent for weeks before it is out.
-pub(in crate::group) const PATIENT: [(&str, &str); 3] = [
+/// Properties that allow session timeouts of several weeks.
+pub(in crate::group) const LONG_SESSIONS: [(&str, &str); 3] = [
     ("group.max.session.timeout.ms", "2000000000"),
     ("group.consumer.max.session.timeout.ms", "2000000000"),
     ("group.consumer.session.timeout.ms", "2000000000"),
 ];
 
-/// Asks to join a classic group, with `range` as its protocol, and waits until the first rebalance is over.
-fn ask_to_join(
+/// Sends a JoinGroup with the protocol `range`, and waits for the initial rebalance delay. Returns the response, if one was sent.
+fn try_join(
     bench: &mut Bench,
     group: &'static str,
     protocol_type: &'static str,
@@ -111,16 +111,16 @@ fn ask_to_join(
         ..Default::default()
     });
     // Members get their id at once in version 3.
-    let (waiter, mut replies) = bench.ask("client", 3, request);
+    let (waiter, mut replies) = bench.send("client", 3, request);
     replies.extend(bench.pass(Duration::from_secs(3)));
-    let own = replies.into_iter().find(|(to, _)| *to == waiter);
-    own.map(|(_, response)| match response {
+    let reply = replies.into_iter().find(|(to, _)| *to == waiter);
+    reply.map(|(_, response)| match response {
         Response::JoinGroup(response) => response,
         other => panic!("{other:?}"),
     })
 }
 
-/// The first member of a classic group joins and gets its share.
+/// The first member of a classic group joins and syncs.
 pub(in crate::group) fn join(
     bench: &mut Bench,
     group: &'static str,
@@ -128,15 +128,15 @@ pub(in crate::group) fn join(
     topic: &'static str,
     session: Duration,
 ) -> Member {
-    let joined = ask_to_join(bench, group, protocol_type, topic, session).expect("alone");
+    let joined = try_join(bench, group, protocol_type, topic, session).expect("alone");
     let request = Request::SyncGroup(SyncGroupRequest {
         group_id: group.into(),
         generation_id: joined.generation_id,
         member_id: joined.member_id.clone(),
         ..Default::default()
     });
-    let Response::SyncGroup(synced) = bench.answer("client", 2, request) else {
-        panic!("another answer");
+    let Response::SyncGroup(synced) = bench.call("client", 2, request) else {
+        panic!("a response of another type");
     };
     assert_eq!(synced.error_code, ErrorCode::NONE);
     Member {
@@ -152,13 +152,13 @@ pub(in crate::group) fn leave(bench: &mut Bench, group: &'static str, member: &M
         member_id: member.id.clone(),
         ..Default::default()
     });
-    let Response::LeaveGroup(left) = bench.answer("client", 1, request) else {
-        panic!("another answer");
+    let Response::LeaveGroup(left) = bench.call("client", 1, request) else {
+        panic!("a response of another type");
     };
     assert_eq!(left.error_code, ErrorCode::NONE);
 }
 
-/// A member of a consumer group tells that it lives, and since which epoch: 0 joins, -1 leaves.
+/// Sends a ConsumerGroupHeartbeat. Epoch 0 joins, and -1 leaves.
 pub(in crate::group) fn beat(
     bench: &mut Bench,
     group: &'static str,
@@ -176,41 +176,44 @@ pub(in crate::group) fn beat(
         topic_partitions: (epoch == 0).then(Vec::new),
         ..Default::default()
     });
-    let Response::ConsumerGroupHeartbeat(told) = bench.answer("client", 1, request) else {
-        panic!("another answer");
+    let Response::ConsumerGroupHeartbeat(response) = bench.call("client", 1, request) else {
+        panic!("a response of another type");
     };
-    assert_eq!(told.error_code, ErrorCode::NONE, "{told:?}");
+    assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
     Member {
         id: id.into(),
-        generation: told.member_epoch,
+        generation: response.member_epoch,
     }
 }
 
-/// What the coordinator says to each partition: `orders-0 NONE`.
-fn answers(bench: &mut Bench, version: i16, request: OffsetCommitRequest) -> Vec<String> {
+/// Sends a commit, and returns the result of each partition: `orders-0 NONE`.
+fn commit_results(bench: &mut Bench, version: i16, request: OffsetCommitRequest) -> Vec<String> {
     let request = Request::OffsetCommit(request);
-    let Response::OffsetCommit(response) = bench.answer("client", version, request) else {
-        panic!("another answer");
+    let Response::OffsetCommit(response) = bench.call("client", version, request) else {
+        panic!("a response of another type");
     };
-    let mut told = Vec::new();
+    let mut results = Vec::new();
     for topic in response.topics {
-        for own in topic.partitions {
-            let (index, error) = (own.partition_index, own.error_code);
-            told.push(format!("{}-{index} {error}", topic.name));
+        for partition in topic.partitions {
+            let (index, error) = (partition.partition_index, partition.error_code);
+            results.push(format!("{}-{index} {error}", topic.name));
         }
     }
-    told
+    results
 }
 
-/// Commits what nobody refuses.
+/// Commits offsets, and asserts that all are accepted.
 pub(in crate::group) fn commit(
     bench: &mut Bench,
     group: &'static str,
     offsets: &[(&'static str, i32, i64)],
 ) {
-    let told = answers(bench, VERSION, commit_of(group, offsets));
-    assert_eq!(told.len(), offsets.len());
-    assert!(told.iter().all(|own| own.ends_with(" NONE")), "{told:?}");
+    let results = commit_results(bench, VERSION, commit_of(group, offsets));
+    assert_eq!(results.len(), offsets.len());
+    assert!(
+        results.iter().all(|result| result.ends_with(" NONE")),
+        "{results:?}"
+    );
 }
 
 /// A fetch of these topics and partitions, or of all.
@@ -235,7 +238,7 @@ fn fetch_of(
     }
 }
 
-/// What the coordinator says to each partition: `orders-0 at 5`, or the error.
+/// Sends a fetch, and returns the result of each partition: `orders-0 at 5`, or the error.
 fn fetch(
     bench: &mut Bench,
     version: i16,
@@ -246,26 +249,26 @@ fn fetch(
         group,
         require_stable,
     };
-    let Response::OffsetFetch(response) = bench.answer("client", version, request) else {
-        panic!("another answer");
+    let Response::OffsetFetch(response) = bench.call("client", version, request) else {
+        panic!("a response of another type");
     };
     if response.error_code != ErrorCode::NONE {
         return vec![response.error_code.to_string()];
     }
-    let mut told = Vec::new();
+    let mut results = Vec::new();
     for topic in response.topics {
-        for own in topic.partitions {
-            let at = match own.error_code {
-                ErrorCode::NONE => format!("at {}", own.committed_offset),
+        for partition in topic.partitions {
+            let at = match partition.error_code {
+                ErrorCode::NONE => format!("at {}", partition.committed_offset),
                 error => error.to_string(),
             };
-            told.push(format!("{}-{} {at}", topic.name, own.partition_index));
+            results.push(format!("{}-{} {at}", topic.name, partition.partition_index));
         }
     }
-    told
+    results
 }
 
-/// Everything that the group has.
+/// Fetches all offsets of the group.
 fn all(bench: &mut Bench, group: &'static str) -> Vec<String> {
     fetch(bench, VERSION, fetch_of(group, None), false)
 }

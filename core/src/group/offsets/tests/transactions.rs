@@ -8,7 +8,12 @@ use crate::wire::{OffsetCommitKey, OffsetCommitValue};
 
 const PRODUCER: ProducerId = ProducerId(7);
 
-fn bring(bench: &mut Bench, producer: ProducerId, topic: &'static str, offset: i64) {
+fn commit_in_transaction(
+    bench: &mut Bench,
+    producer: ProducerId,
+    topic: &'static str,
+    offset: i64,
+) {
     let key = OffsetCommitKey {
         group: "readers".into(),
         topic: topic.into(),
@@ -28,7 +33,7 @@ fn end(bench: &mut Bench, producer: ProducerId, commit: bool) {
     bench.transact(Transactional::End { producer, commit });
 }
 
-/// What a consumer of committed transactions sees.
+/// Fetches with `require_stable`, as a `read_committed` consumer does.
 fn stable(bench: &mut Bench) -> Vec<String> {
     let orders = fetch_of("readers", Some(&[("orders", &[0])]));
     fetch(bench, VERSION, orders, true)
@@ -38,7 +43,7 @@ fn stable(bench: &mut Bench) -> Vec<String> {
 fn an_offset_of_a_transaction_counts_when_the_transaction_is_committed() {
     let mut bench = bench(&[]);
     commit(&mut bench, "readers", &[("orders", 0, 5)]);
-    bring(&mut bench, PRODUCER, "orders", 8);
+    commit_in_transaction(&mut bench, PRODUCER, "orders", 8);
     for _ in 0..2 {
         assert_eq!(all(&mut bench, "readers"), ["orders-0 at 5"]);
         assert_eq!(stable(&mut bench), ["orders-0 UNSTABLE_OFFSET_COMMIT"]);
@@ -55,8 +60,8 @@ fn an_offset_of_a_transaction_counts_when_the_transaction_is_committed() {
 #[test]
 fn nothing_is_left_of_an_aborted_transaction() {
     let mut bench = bench(&[]);
-    bring(&mut bench, PRODUCER, "orders", 8);
-    bring(&mut bench, ProducerId(8), "bills", 1);
+    commit_in_transaction(&mut bench, PRODUCER, "orders", 8);
+    commit_in_transaction(&mut bench, ProducerId(8), "bills", 1);
     end(&mut bench, PRODUCER, false);
     assert_eq!(stable(&mut bench), ["orders-0 at -1"]);
     end(&mut bench, ProducerId(8), true);
@@ -64,12 +69,12 @@ fn nothing_is_left_of_an_aborted_transaction() {
     assert_eq!(all(&mut bench, "readers"), ["bills-0 at 1"]);
 }
 
-/// Compaction keeps the record that was written last, so no other one may count. KAFKA-14505.
+/// Compaction keeps the record that was written last, so that one must win. KAFKA-14505.
 #[test]
 fn of_two_commits_the_one_that_was_written_last_counts() {
     let mut bench = bench(&[]);
-    bring(&mut bench, PRODUCER, "orders", 8);
-    bring(&mut bench, PRODUCER, "bills", 2);
+    commit_in_transaction(&mut bench, PRODUCER, "orders", 8);
+    commit_in_transaction(&mut bench, PRODUCER, "bills", 2);
     commit(&mut bench, "readers", &[("orders", 0, 5)]);
     end(&mut bench, PRODUCER, true);
     for _ in 0..2 {

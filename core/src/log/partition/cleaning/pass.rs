@@ -14,7 +14,7 @@ use crate::mutant::Mutant;
 use crate::rng::Purpose;
 use crate::time::Instant;
 use crate::work::clean::{Clean, InvalidBatch, KeyMap};
-use crate::work::{Facts, Job};
+use crate::work::{Job, JobResult};
 
 use super::dirty::DirtySection;
 use super::input::Input;
@@ -62,10 +62,10 @@ enum Waiting {
     Swap,
 }
 
-/// What advances a pass.
+/// An input that advances a pass.
 pub enum CleaningInput {
     Disk(DiskResult),
-    Job(Facts),
+    Job(JobResult),
     /// A plan of the pass has ended. The error is a message for the operator.
     Plan(Result<(), String>),
     /// The same for a sync that runs beside the writes.
@@ -283,26 +283,26 @@ impl Pass {
         self.output.as_mut().expect("a segment is being written")
     }
 
-    fn on_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, result: Facts) -> Step {
+    fn on_job(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, result: JobResult) -> Step {
         let invalid = |InvalidBatch { offset, reason }| {
             Outcome::Failed(format!("the batch at offset {offset} is invalid: {reason}"))
         };
         match result {
-            Facts::Scanned(scanned) => {
+            JobResult::Scanned(scanned) => {
                 self.input().on_scanned(scanned).map_err(Outcome::Corrupt)?
             }
-            Facts::Mapped(mapped) => {
+            JobResult::Mapped(mapped) => {
                 self.job = None;
                 self.mapper.on_mapped(cx, mapped.map_err(invalid)?);
             }
-            Facts::Cleaned(cleaned) => {
+            JobResult::Cleaned(cleaned) => {
                 self.job = None;
                 let cleaned = cleaned.map_err(invalid)?;
                 let rate = io.config.cleaner.bytes_per_second;
                 io.throttle.charge(cx.now.mono, cleaned.data.len(), rate);
                 (self.output().append(cx, data, cleaned)).map_err(Outcome::Failed)?;
             }
-            Facts::Validated(_) | Facts::Found(_) | Facts::Unpacked(_) => {}
+            JobResult::Validated(_) | JobResult::Found(_) | JobResult::Unpacked(_) => {}
         }
         Ok(())
     }

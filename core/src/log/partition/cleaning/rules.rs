@@ -32,7 +32,7 @@ pub(super) struct Rules {
     pub(super) removed_marker: bool,
 }
 
-/// What the delete horizon of a batch allows.
+/// The state of a batch's delete horizon.
 enum Horizon {
     /// The batch needs a horizon, at this time.
     Set(i64),
@@ -73,7 +73,7 @@ impl Rules {
             if previous_end >= self.mapped.end {
                 return rule(Retain::All, true, None);
             }
-            // With its last batch, a segment ends where the next begins, and recovery can tell which segments it replaces.
+            // With its last batch, a segment ends where the next begins, so recovery can identify the segments that it replaces.
             let keep_header = (ends_segment && index + 1 == block.batches.len())
                 // A new replica learns from the batches where each epoch starts, and later uses that to find where others diverge.
                 || (header.leader_epoch != previous_epoch

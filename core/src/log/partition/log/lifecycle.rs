@@ -68,7 +68,7 @@ impl Log {
     pub fn on_created(&mut self, io: &mut Io) {
         if matches!(self.state, State::Creating { .. }) {
             self.data.active().entry_synced = true;
-            self.go_online(io);
+            self.set_online(io);
         }
     }
 
@@ -114,7 +114,7 @@ impl Log {
         }
     }
 
-    pub(super) fn go_online(&mut self, io: &mut Io) {
+    pub(super) fn set_online(&mut self, io: &mut Io) {
         self.state = State::Online;
         if self.data.identity.is_metadata() {
             io.notify(LogEvent::MetadataLogOpened(self.data.id()));

@@ -54,7 +54,7 @@ impl Log {
         if self.state == State::Opening {
             recovery.report_opened(cx, &self.data);
             self.end_recovery(io);
-            self.go_online(io);
+            self.set_online(io);
         } else {
             self.end_recovery(io);
             self.finish_truncation(cx, io);

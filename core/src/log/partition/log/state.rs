@@ -72,7 +72,7 @@ pub(super) enum State {
     },
 }
 
-/// What happens to the files of a deleted log.
+/// How the files of a deleted log are disposed of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
     Remove,
@@ -97,7 +97,7 @@ pub(super) enum Maintenance {
     Held,
 }
 
-/// What may be deleted.
+/// Which segments may be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cleanup {
     /// Nothing, because the topic's configuration is not known yet.

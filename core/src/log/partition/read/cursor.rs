@@ -14,7 +14,7 @@ use crate::log::format::names::{LOG, OFFSET_INDEX, TIME_INDEX, file_name};
 use crate::log::partition::contents::Contents;
 use crate::log::types::{FoundTimestamp, Read, ReadError, ReadId, Records};
 use crate::mutant::Mutant;
-use crate::work::{Facts, Job, ScanRest, Scanned, TimestampTarget};
+use crate::work::{Job, JobResult, ScanRest, Scanned, TimestampTarget};
 
 use super::lookup::Search;
 use super::rebuild::Rebuild;
@@ -303,12 +303,16 @@ impl Cursor {
                 .issue_for_log(cx, data.id(), LogOp::OpenSegment(self.id, new_file), open);
             return Status::Waiting;
         };
-        let wanted = if let Goal::Records(read) = self.goal {
+        let read_ahead = if let Goal::Records(read) = self.goal {
             u64::from(read.max_bytes) * READ_AHEAD_FACTOR as u64
         } else {
             0
         };
-        self.requested = remaining.min(wanted.clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX).max(len_min));
+        self.requested = remaining.min(
+            read_ahead
+                .clamp(BLOCK_BYTES_MIN, BLOCK_BYTES_MAX)
+                .max(len_min),
+        );
         let op = DiskOp::Read {
             file,
             at: position,
@@ -371,12 +375,12 @@ impl Cursor {
         cx: &mut Cx<'_>,
         io: &mut Io,
         data: &Contents,
-        result: Facts,
+        result: JobResult,
     ) -> Status {
         self.job = None;
         match (result, &self.goal) {
-            (Facts::Scanned(scanned), _) => self.on_scanned(cx, io, data, &scanned),
-            (Facts::Found(found), &Goal::Timestamp(search)) => match found {
+            (JobResult::Scanned(scanned), _) => self.on_scanned(cx, io, data, &scanned),
+            (JobResult::Found(found), &Goal::Timestamp(search)) => match found {
                 Ok(Some((timestamp, offset))) => {
                     let epoch = search
                         .examined
@@ -395,11 +399,11 @@ impl Cursor {
                 Err(fault) => Status::Failed(ReadError::Damaged(fault.message)),
             },
             (
-                Facts::Found(_)
-                | Facts::Validated(_)
-                | Facts::Unpacked(_)
-                | Facts::Mapped(_)
-                | Facts::Cleaned(_),
+                JobResult::Found(_)
+                | JobResult::Validated(_)
+                | JobResult::Unpacked(_)
+                | JobResult::Mapped(_)
+                | JobResult::Cleaned(_),
                 _,
             ) => Status::Waiting,
         }

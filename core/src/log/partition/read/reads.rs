@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::ids::{FileId, Offset};
-use crate::io::{Cx, DiskDone, DiskError, Room};
+use crate::io::{Component, Cx, DiskDone, DiskError};
 use crate::log::disk::{DiskResult, FileError, FileResult, Io, Signal};
 use crate::log::format::names::{LOG, file_name};
 use crate::log::partition::contents::Contents;
 use crate::log::types::{LogEvent, ReadError, ReadId};
 use crate::mark::Mark;
-use crate::work::Facts;
+use crate::work::JobResult;
 
 use super::cursor::{Cursor, Goal, Status};
 use super::rebuild::Rebuild;
@@ -21,7 +21,7 @@ use super::rebuild::Rebuild;
 #[derive(Clone, Debug, Default)]
 pub struct Reads(BTreeMap<ReadId, Cursor>);
 
-/// What advances a read.
+/// An input that advances a read.
 pub enum ReadInput {
     Start,
     Unpark,
@@ -30,12 +30,12 @@ pub enum ReadInput {
     IndexFile(&'static str, FileResult),
     /// A segment was opened, or a block was read.
     Disk(DiskResult),
-    Job(Facts),
-    /// Nobody waits for the result. A read that is using a file still runs to its end.
+    Job(JobResult),
+    /// The result is no longer needed. A read that is using a file still runs to its end.
     Cancel,
 }
 
-/// What the log must do after a read has advanced.
+/// The log's next action after a read has advanced.
 pub enum Progress {
     Nothing,
     /// The read no longer uses the log's files.
@@ -93,14 +93,14 @@ impl Reads {
         segment: Offset,
         parked: bool,
     ) -> ReadId {
-        let room = match goal {
-            Goal::Records(read) => read.room,
-            Goal::Timestamp(_) => Room::Api,
-            Goal::MaxTimestamp | Goal::Rebuild(_) => Room::Log,
+        let component = match goal {
+            Goal::Records(read) => read.component,
+            Goal::Timestamp(_) => Component::Api,
+            Goal::MaxTimestamp | Goal::Rebuild(_) => Component::Log,
         };
         let id = ReadId {
             nth: io.ops.new_id(),
-            room,
+            component,
             log: Some(data.id()),
         };
         self.0.insert(id, Cursor::new(id, goal, segment, parked));
@@ -245,14 +245,14 @@ impl Reads {
         defect: &str,
     ) -> Progress {
         let base = self.0[&id].segment;
-        let wanted = if let Goal::Records(read) = self.0[&id].goal {
+        let first_needed = if let Goal::Records(read) = self.0[&id].goal {
             read.from.max(base)
         } else {
             base
         };
         let offset = self
             .rebuild_of(base)
-            .map_or(wanted, |rebuild| rebuild.expected);
+            .map_or(first_needed, |rebuild| rebuild.expected);
         let (path, file) = (data.identity.path(io), file_name(base, LOG));
         let message = format!(
             "{path}/{file} is damaged at byte {position}, at or after offset {offset}: {defect}. Check the disk. The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup and restart, or discard the records: move it away and recreate the topic"

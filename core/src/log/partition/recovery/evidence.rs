@@ -1,4 +1,4 @@
-//! What recovery knows about a log before it reads any batch. This separates corruption from a torn tail.
+//! The evidence that recovery has about a log before it reads any batch. This separates corruption from a torn tail.
 
 use crate::ids::Offset;
 use crate::log::format::frontier;

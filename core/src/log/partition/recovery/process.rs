@@ -55,7 +55,7 @@ enum Phase {
     CorrectingCheckpoints,
 }
 
-/// What advances a recovery.
+/// An input that advances a recovery.
 pub enum RecoveryInput {
     Disk(DiskResult),
     File(Name, FileResult),
@@ -612,7 +612,7 @@ impl Recovery {
         let (log, start, end) = (data.identity.name(), data.offsets.start, data.offsets.end);
         if self.removed_bytes > 0 {
             cx.out.mark(Mark::TornTailCut);
-            cx.out.event(Event::TailCut {
+            cx.out.event(Event::TailTruncated {
                 log: log.clone(),
                 end,
                 bytes: self.removed_bytes,

@@ -518,7 +518,7 @@ impl Scanner {
     }
 }
 
-/// What happens to a log that has lost records.
+/// The advice in the error message of a log that has lost records.
 pub(super) const REMEDY: &str = "The broker replicates the partition again once another in-sync replica leads it. If there is none, restore the directory from a backup, or discard the records: move it away and recreate the topic";
 
 fn issue(cx: &mut Cx<'_>, io: &mut Io, data: &Contents, op: DiskOp) -> ScanStatus {

@@ -64,7 +64,7 @@ impl LogStore {
         };
         let current = self.moves.get(number);
         if current.is_caught_up && !std::mem::replace(&mut current.is_committed, true) {
-            if let Phase::Resting(until) = &mut current.phase {
+            if let Phase::BackingOff(until) = &mut current.phase {
                 *until = cx.now.mono;
             }
             self.advance_move(cx, number);
@@ -215,9 +215,9 @@ impl LogStore {
         }
         match current.phase {
             Phase::Holding(deadline, hold) => self.advance_hold(cx, number, deadline, hold),
-            Phase::Resting(until) if until > cx.now.mono => self.wake_move(cx, number, until),
-            Phase::Resting(_) if log.can_be_copied() => self.start_pass(cx, number),
-            Phase::Resting(_) => self.rest(cx, number, PASS_INTERVAL),
+            Phase::BackingOff(until) if until > cx.now.mono => self.wake_move(cx, number, until),
+            Phase::BackingOff(_) if log.can_be_copied() => self.start_pass(cx, number),
+            Phase::BackingOff(_) => self.back_off(cx, number, PASS_INTERVAL),
             _ if current.copier.is_busy() => {}
             Phase::Copying if current.must_interrupt || !log.can_be_copied() => {
                 current.copier.interrupt(cx, &mut self.io);
@@ -225,12 +225,12 @@ impl LogStore {
                 current.must_interrupt = !current.copier.is_done();
                 match current.must_interrupt {
                     true => self.issue_copy(cx, number),
-                    false => self.rest(cx, number, PASS_INTERVAL),
+                    false => self.back_off(cx, number, PASS_INTERVAL),
                 }
             }
             _ if !current.copier.is_done() => self.issue_copy(cx, number),
             Phase::Copying => self.on_pass_ended(cx, number),
-            _ => self.rest(cx, number, Duration::ZERO),
+            _ => self.back_off(cx, number, Duration::ZERO),
         }
     }
 
@@ -281,25 +281,25 @@ impl LogStore {
         let size = (self.logs.get(current.log)).map_or(0, |log| log.view().size_bytes());
         let backlog = size.saturating_sub(current.copier.segment_bytes);
         if backlog > BACKLOG_BYTES_MAX.min(rate.unwrap_or(u64::MAX)) {
-            return self.rest(cx, number, Duration::ZERO);
+            return self.back_off(cx, number, Duration::ZERO);
         }
         if !std::mem::replace(&mut current.is_caught_up, true) {
             self.io.notify(LogEvent::StorageChanged(current.log));
         }
         let may_swap = current.is_committed || cx.mutants.has(Mutant::SwapBeforeAssignment);
         if !(may_swap && self.start_hold(cx, number)) {
-            self.rest(cx, number, PASS_INTERVAL);
+            self.back_off(cx, number, PASS_INTERVAL);
         }
     }
 
-    fn rest(&mut self, cx: &Cx<'_>, number: u64, pause: Duration) {
-        self.moves.get(number).phase = Phase::Resting(cx.now.mono + pause);
-        self.yield_turn(cx, number);
+    fn back_off(&mut self, cx: &Cx<'_>, number: u64, pause: Duration) {
+        self.moves.get(number).phase = Phase::BackingOff(cx.now.mono + pause);
+        self.yield_slot(cx, number);
         self.wake_move(cx, number, cx.now.mono + pause);
     }
 
     /// Lets a waiting move copy in place of this one.
-    fn yield_turn(&mut self, cx: &Cx<'_>, number: u64) {
+    fn yield_slot(&mut self, cx: &Cx<'_>, number: u64) {
         self.moves.waiting.remove(&number);
         if self.moves.running.remove(&number)
             && let Some(next) = self.moves.waiting.pop_first()
@@ -332,7 +332,7 @@ impl LogStore {
     /// `removes`: the future directory is removed, whatever the metadata says.
     fn drop_move(&mut self, cx: &mut Cx<'_>, number: u64, removes: bool) {
         self.unpin(number);
-        self.yield_turn(cx, number);
+        self.yield_slot(cx, number);
         let current = self.moves.get(number);
         current.phase = Phase::Abandoned(removes);
         let id = current.log;

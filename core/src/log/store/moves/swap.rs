@@ -38,7 +38,7 @@ impl LogStore {
             return false;
         }
         current.phase = Phase::Holding(cx.now.mono + HOLD_TIMEOUT, Hold::Draining);
-        self.yield_turn(cx, number);
+        self.yield_slot(cx, number);
         self.advance_move(cx, number);
         true
     }
@@ -144,7 +144,7 @@ impl LogStore {
         succeeded: bool,
     ) {
         let current = self.moves.all.get_mut(&number);
-        let Some(current) = current.filter(|own| matches!(own.phase, Phase::Promoting)) else {
+        let Some(current) = current.filter(|entry| matches!(entry.phase, Phase::Promoting)) else {
             return;
         };
         let (id, log) = (current.log, current.log_name());

@@ -6,7 +6,7 @@ use super::*;
 fn three_nodes_elect_a_controller_and_a_topic_survives_its_death() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let first = cluster.leader().expect("somebody decides");
+    let first = cluster.leader().expect("an active controller");
     let other = (first + 1) % 3;
     cluster.create(other, "t", 6);
     let leaders = &cluster.topics(other)["t"];
@@ -21,7 +21,7 @@ fn three_nodes_elect_a_controller_and_a_topic_survives_its_death() {
     let elected = cluster.until(Duration::from_secs(10), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(elected, "{}", cluster.tell());
+    assert!(elected, "{}", cluster.summary());
     let second = cluster.leader().expect("elected");
     assert_ne!(first, second);
     cluster.create(other, "u", 1);
@@ -38,14 +38,14 @@ fn three_nodes_elect_a_controller_and_a_topic_survives_its_death() {
 fn a_request_that_waits_for_a_dead_controller_goes_to_the_next() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let first = cluster.leader().expect("somebody decides");
+    let first = cluster.leader().expect("an active controller");
     let other = (first + 1) % 3;
     cluster.kill(first);
-    // The broker has heard that the connection is gone, and still takes the dead node for the controller.
+    // The broker has seen the connection close, but still considers the dead node the controller.
     cluster.until(MESSAGE * 5, |_| false);
-    let asked = cluster.now.mono;
+    let started_at = cluster.now.mono;
     cluster.create(other, "t", 1);
-    let took = cluster.now.mono.since(asked);
+    let took = cluster.now.mono.since(started_at);
     assert!(took < Duration::from_secs(8), "{took:?}");
 }
 
@@ -71,29 +71,29 @@ fn committed_metadata_survives_a_power_cut_of_all() {
 }
 
 #[test]
-fn a_controller_that_is_cut_off_decides_nothing_and_gives_way() {
+fn an_isolated_controller_decides_nothing_and_resigns() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let old = cluster.leader().expect("somebody decides");
+    let old = cluster.leader().expect("an active controller");
     let other = (old + 1) % 3;
     cluster.create(other, "before", 1);
-    cluster.cut_off(old);
+    cluster.isolate(old);
     let elected = cluster.until(Duration::from_secs(20), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(elected, "{}", cluster.tell());
+    assert!(elected, "{}", cluster.summary());
     cluster.create(other, "meanwhile", 1);
     let resigned = cluster.until(Duration::from_secs(3), |cluster| {
         let node = cluster.members[old].node.as_ref().expect("it runs");
         !node.controller.is_active()
     });
-    assert!(resigned, "a majority does not ask it any more");
-    cluster.cut.clear();
+    assert!(resigned, "a majority has stopped fetching from it");
+    cluster.isolated.clear();
     let caught_up = cluster.until(Duration::from_secs(20), |cluster| {
         let node = cluster.members[old].node.as_ref().expect("it runs");
         node.image().topics.by_name("meanwhile").is_some()
     });
-    assert!(caught_up, "{}", cluster.tell());
+    assert!(caught_up, "{}", cluster.summary());
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_request_that_is_lost_on_its_way_to_the_controller_is_sent_again() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
     cluster.create(0, "t", 1);
-    let leader = cluster.leader().expect("somebody decides");
+    let leader = cluster.leader().expect("an active controller");
     let other = (leader + 1) % 3;
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
@@ -112,22 +112,22 @@ fn a_request_that_is_lost_on_its_way_to_the_controller_is_sent_again() {
         ..Default::default()
     };
     let conn = cluster.send_request(other, 6, &request);
-    cluster.cut_off(leader);
+    cluster.isolate(leader);
     cluster.until(Duration::from_millis(10), |_| false);
-    cluster.cut.clear();
+    cluster.isolated.clear();
     let sent = cluster.now.mono;
-    let response = cluster.answer::<DeleteTopicsRequest>(other, 6, conn);
+    let response = cluster.receive::<DeleteTopicsRequest>(other, 6, conn);
     assert_eq!(response.responses[0].error_code, ErrorCode::NONE);
     assert!(cluster.now.mono.since(sent) < Duration::from_secs(15));
 }
 
-/// The client may have asked again elsewhere, and undone by now what it asked for.
+/// The client may have retried elsewhere, and undone its change since.
 #[test]
 fn a_request_whose_client_is_gone_waits_for_no_other_controller() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let old = cluster.leader().expect("somebody decides");
-    cluster.cut_off(old);
+    let old = cluster.leader().expect("an active controller");
+    cluster.isolate(old);
     for other in [(old + 1) % 3, (old + 2) % 3] {
         let topic = CreatableTopic {
             name: "late".into(),
@@ -148,28 +148,28 @@ fn a_request_whose_client_is_gone_waits_for_no_other_controller() {
     let elected = cluster.until(Duration::from_secs(20), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(elected, "{}", cluster.tell());
+    assert!(elected, "{}", cluster.summary());
     cluster.until(Duration::from_secs(15), |_| false);
     let topics = cluster.topics((old + 1) % 3);
     assert!(topics.is_empty(), "{topics:?}");
 }
 
-/// Two followers must not convince each other in turns that a controller leads which has started anew.
+/// Two followers must not keep convincing each other that a restarted controller still leads.
 #[test]
-fn nobody_waits_for_a_controller_that_has_forgotten_its_epoch() {
+fn no_voter_waits_for_a_controller_that_has_forgotten_its_epoch() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let old = cluster.leader().expect("somebody decides");
-    // One of them has heard from it for longer than the other.
-    cluster.cut_off((old + 1) % 3);
+    let old = cluster.leader().expect("an active controller");
+    // One follower stays in contact with it for longer than the other.
+    cluster.isolate((old + 1) % 3);
     cluster.until(Duration::from_secs(1), |_| false);
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.kill(old);
     cluster.start(old);
     let elected = cluster.until(Duration::from_secs(10), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(elected, "{}", cluster.tell());
+    assert!(elected, "{}", cluster.summary());
 }
 
 #[test]
@@ -182,14 +182,14 @@ fn records_and_producer_ids_go_through_every_node() {
     for (partition, leader) in leaders.iter().enumerate() {
         let at = usize::try_from(*leader).expect("led") - 1;
         let partition = i32::try_from(partition).expect("few");
-        let request = crate::node::tests::stories::produce(-1, topic, partition, &["a", "b"]);
-        let answer = cluster.ask(at, 13, &request);
-        assert_eq!(produced(&answer).error_code, ErrorCode::NONE);
+        let request = crate::node::tests::clients::produce(-1, topic, partition, &["a", "b"]);
+        let response = cluster.call(at, 13, &request);
+        assert_eq!(produced(&response).error_code, ErrorCode::NONE);
         let mut request = fetch(topic, 0);
         request.topics[0].partitions[0].partition = partition;
-        let answer = cluster.ask(at, 13, &request);
+        let response = cluster.call(at, 13, &request);
         assert_eq!(
-            crate::node::tests::stories::bytes(fetched(&answer)),
+            crate::node::tests::clients::bytes(fetched(&response)),
             batch(&["a", "b"]).len()
         );
         let request = InitProducerIdRequest {
@@ -198,7 +198,7 @@ fn records_and_producer_ids_go_through_every_node() {
             producer_epoch: -1,
             ..Default::default()
         };
-        ids.push(cluster.ask(at, 4, &request).producer_id);
+        ids.push(cluster.call(at, 4, &request).producer_id);
     }
     ids.sort_unstable();
     ids.dedup();
@@ -209,7 +209,7 @@ fn records_and_producer_ids_go_through_every_node() {
 fn tools_see_the_quorum_through_every_node() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let leader = cluster.leader().expect("somebody decides") as i32 + 1;
+    let leader = cluster.leader().expect("an active controller") as i32 + 1;
     let request = DescribeQuorumRequest {
         topics: vec![describe_quorum_request::TopicData {
             topic_name: "__cluster_metadata".into(),
@@ -219,13 +219,16 @@ fn tools_see_the_quorum_through_every_node() {
         ..Default::default()
     };
     for at in 0..3 {
-        let response = cluster.ask(at, 2, &request);
-        let told = &response.topics[0].partitions[0];
-        assert_eq!((told.error_code, told.leader_id), (ErrorCode::NONE, leader));
-        let voters: Vec<i32> = told
+        let response = cluster.call(at, 2, &request);
+        let partition = &response.topics[0].partitions[0];
+        assert_eq!(
+            (partition.error_code, partition.leader_id),
+            (ErrorCode::NONE, leader)
+        );
+        let voters: Vec<i32> = partition
             .current_voters
             .iter()
-            .map(|own| own.replica_id)
+            .map(|voter| voter.replica_id)
             .collect();
         assert_eq!(voters, [1, 2, 3]);
         assert_eq!(response.nodes.len(), 3);
@@ -233,7 +236,7 @@ fn tools_see_the_quorum_through_every_node() {
 }
 
 #[test]
-fn a_controller_that_is_far_behind_begins_anew_from_a_snapshot() {
+fn a_controller_that_is_far_behind_fetches_a_snapshot() {
     let small = [
         ("metadata.log.max.record.bytes.between.snapshots", "400"),
         ("metadata.max.retention.bytes", "400"),
@@ -243,7 +246,7 @@ fn a_controller_that_is_far_behind_begins_anew_from_a_snapshot() {
     cluster.all_ready();
     cluster.create(0, "kept", 2);
     cluster.create(0, "gone", 2);
-    let behind = (cluster.leader().expect("somebody decides") + 1) % 3;
+    let behind = (cluster.leader().expect("an active controller") + 1) % 3;
     let other = (behind + 1) % 3;
     cluster.kill(behind);
     for name in ["a", "b", "c", "d", "e", "f"] {
@@ -279,7 +282,7 @@ fn a_node_that_stops_leaves_no_gap() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
     cluster.create(0, "t", 3);
-    let leader = cluster.leader().expect("somebody decides");
+    let leader = cluster.leader().expect("an active controller");
     let other = (leader + 1) % 3;
     for at in [other, leader] {
         cluster.step(at, Input::Shutdown);
@@ -292,7 +295,7 @@ fn a_node_that_stops_leaves_no_gap() {
             cluster.members[at].node.is_none()
                 && (at == leader || controller.is_some_and(is_fenced))
         });
-        assert!(known, "{}", cluster.tell());
+        assert!(known, "{}", cluster.summary());
         cluster.start(at);
         cluster.all_ready();
         cluster.all_led();
@@ -304,7 +307,7 @@ fn a_node_that_stops_leaves_no_gap() {
 fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
-    let full = cluster.leader().expect("somebody decides");
+    let full = cluster.leader().expect("an active controller");
     let (behind, wiped) = ((full + 1) % 3, (full + 2) % 3);
     cluster.kill(behind);
     cluster.create(full, "t", 1);
@@ -317,7 +320,7 @@ fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     let elected = cluster.until(Duration::from_secs(30), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(!elected, "{}", cluster.tell());
+    assert!(!elected, "{}", cluster.summary());
     cluster.start(full);
     cluster.all_ready();
     cluster.all_led();
@@ -326,7 +329,7 @@ fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
     let elected = cluster.until(Duration::from_secs(30), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(elected, "{}", cluster.tell());
+    assert!(elected, "{}", cluster.summary());
     assert_eq!(cluster.topics(wiped).into_keys().collect::<Vec<_>>(), ["t"]);
 }
 
@@ -335,20 +338,20 @@ fn a_controller_whose_disk_was_replaced_copies_before_it_votes() {
 fn one_node_becomes_three_by_copies_of_its_metadata_log() {
     let mut cluster = Cluster::alone();
     let ready = cluster.until(Duration::from_secs(10), |cluster| cluster.ready(0));
-    assert!(ready, "{}", cluster.tell());
+    assert!(ready, "{}", cluster.summary());
     cluster.create(0, "t", 1);
     cluster.kill(0);
     let grown = Cluster::new();
-    for (own, new) in cluster.members.iter_mut().zip(grown.members) {
-        own.config = new.config;
+    for (member, new) in cluster.members.iter_mut().zip(grown.members) {
+        member.config = new.config;
     }
     (0..3).for_each(|at| cluster.start(at));
     let elected = cluster.until(Duration::from_secs(30), |cluster| {
         cluster.leader().is_some()
     });
-    assert!(!elected, "{}", cluster.tell());
-    let told = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("cluster add-controller"));
-    assert!((1..3).any(|at| cluster.members[at].events.iter().any(told)));
+    assert!(!elected, "{}", cluster.summary());
+    let is_warning = |event: &Event| matches!(event, Event::Note { message, .. } if message.contains("cluster add-controller"));
+    assert!((1..3).any(|at| cluster.members[at].events.iter().any(is_warning)));
 
     (0..3).for_each(|at| cluster.kill(at));
     for at in 1..3 {
@@ -370,7 +373,7 @@ fn one_node_becomes_three_by_copies_of_its_metadata_log() {
 fn a_start_goes_on_from_a_snapshot_beyond_the_end_of_the_log() {
     let mut cluster = Cluster::with(&[("metadata.log.max.record.bytes.between.snapshots", "400")]);
     cluster.all_ready();
-    let behind = (cluster.leader().expect("somebody decides") + 1) % 3;
+    let behind = (cluster.leader().expect("an active controller") + 1) % 3;
     let other = (behind + 1) % 3;
     cluster.kill(behind);
     for name in ["a", "b", "c", "d"] {
@@ -388,7 +391,7 @@ fn a_start_goes_on_from_a_snapshot_beyond_the_end_of_the_log() {
     assert_eq!(cluster.topics(behind).len(), 4);
 }
 
-/// Redpanda 9ff1818afd: whoever votes twice in an epoch elects two leaders.
+/// Redpanda 9ff1818afd: a voter that votes twice in an epoch elects two leaders.
 #[test]
 fn a_controller_votes_once_in_an_epoch() {
     let mut cluster = Cluster::new();
@@ -414,7 +417,7 @@ fn a_controller_votes_once_in_an_epoch() {
             ..Default::default()
         };
         let conn = cluster.send_to((2, ListenerId(1)), 2, &request);
-        let response = cluster.answer::<VoteRequest>(2, 2, conn);
+        let response = cluster.receive::<VoteRequest>(2, 2, conn);
         response.topics[0].partitions[0].vote_granted
     };
     assert!(votes(1, 50));

@@ -1,4 +1,4 @@
-//! What operators, and leaders of partitions, ask of the controller about replicas, through every node.
+//! The requests of operators and partition leaders to the controller about replicas, sent through every node.
 
 use super::*;
 use crate::wire::alter_partition_reassignments_request::{
@@ -29,7 +29,7 @@ impl Cluster {
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let response = self.ask(0, 7, &request);
+        let response = self.call(0, 7, &request);
         assert_eq!(response.topics[0].error_code, ErrorCode::NONE);
         self.all_led();
         response.topics[0].topic_id
@@ -62,10 +62,10 @@ fn operators_order_replicas_and_elect_leaders_through_every_node() {
             }],
             ..Default::default()
         };
-        let answer = cluster.ask(at, 1, &reassign);
-        let told = &answer.responses[0].partitions[0];
-        assert_eq!(told.error_code, ErrorCode::NONE, "{told:?}");
-        let listed = cluster.ask(at, 0, &ListPartitionReassignmentsRequest::default());
+        let response = cluster.call(at, 1, &reassign);
+        let result = &response.responses[0].partitions[0];
+        assert_eq!(result.error_code, ErrorCode::NONE, "{result:?}");
+        let listed = cluster.call(at, 0, &ListPartitionReassignmentsRequest::default());
         assert_eq!(
             (listed.error_code, listed.topics.len()),
             (ErrorCode::NONE, 0)
@@ -79,9 +79,9 @@ fn operators_order_replicas_and_elect_leaders_through_every_node() {
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let answer = cluster.ask(at, 2, &elect);
-        let told = &answer.replica_election_results[0].partition_result[0];
-        assert_eq!(told.error_code, ErrorCode::NONE, "{told:?}");
+        let response = cluster.call(at, 2, &elect);
+        let result = &response.replica_election_results[0].partition_result[0];
+        assert_eq!(result.error_code, ErrorCode::NONE, "{result:?}");
         cluster.all_led();
         let now = cluster.partition(id);
         assert_eq!(
@@ -122,39 +122,39 @@ fn the_active_controller_alone_alters_an_isr() {
             ..Default::default()
         };
         let conn = cluster.send_to((at, CONTROLLER), 3, &request);
-        let answer = cluster.answer::<AlterPartitionRequest>(at, 3, conn);
+        let response = cluster.receive::<AlterPartitionRequest>(at, 3, conn);
         if at != active {
-            assert_eq!(answer.error_code, ErrorCode::NOT_CONTROLLER);
+            assert_eq!(response.error_code, ErrorCode::NOT_CONTROLLER);
             continue;
         }
-        let told = &answer.topics[0].partitions[0];
+        let result = &response.topics[0].partitions[0];
         assert_eq!(
-            (told.error_code, &told.isr),
+            (result.error_code, &result.isr),
             (ErrorCode::NONE, &vec![leader])
         );
-        assert_eq!(told.partition_epoch, now.partition_epoch + 1);
+        assert_eq!(result.partition_epoch, now.partition_epoch + 1);
         let node = cluster.members[at].node.as_ref().expect("it runs");
         let committed = node.image().topics.partition(id, 0).expect("created");
         assert!(
-            committed.partition_epoch >= told.partition_epoch,
-            "what was told is committed"
+            committed.partition_epoch >= result.partition_epoch,
+            "an acknowledged change is committed"
         );
     }
 }
 
 #[test]
-fn a_node_tells_where_its_replicas_lie() {
+fn a_node_describes_the_log_directories_of_its_replicas() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
     cluster.replicated();
-    let asked = DescribeLogDirsRequest {
+    let request = DescribeLogDirsRequest {
         topics: None,
         ..Default::default()
     };
     for at in 0..3 {
-        let answer = cluster.ask(at, 5, &asked);
-        let [directory] = answer.results.as_slice() else {
-            panic!("{answer:?}");
+        let response = cluster.call(at, 5, &request);
+        let [directory] = response.results.as_slice() else {
+            panic!("{response:?}");
         };
         assert_eq!(
             (&*directory.log_dir, directory.error_code),
@@ -165,13 +165,13 @@ fn a_node_tells_where_its_replicas_lie() {
     }
 }
 
-/// Topics and numbers of partitions, over as many answers as it takes.
-fn partitions_told(
+/// The topics and partition indexes in each page of DescribeTopicPartitions.
+fn describe_partitions(
     cluster: &mut Cluster,
     topics: &[&'static str],
     response_partition_limit: i32,
 ) -> Vec<Vec<(String, Vec<i32>)>> {
-    let mut answers = Vec::new();
+    let mut pages = Vec::new();
     let mut cursor = None;
     loop {
         let topics = topics.iter().map(|name| TopicRequest {
@@ -184,14 +184,17 @@ fn partitions_told(
             cursor,
             ..Default::default()
         };
-        let answer = cluster.ask(1, 0, &request);
-        let topics = answer.topics.into_iter().map(|topic| {
-            let indexes = topic.partitions.iter().map(|own| own.partition_index);
+        let response = cluster.call(1, 0, &request);
+        let topics = response.topics.into_iter().map(|topic| {
+            let indexes = topic
+                .partitions
+                .iter()
+                .map(|partition| partition.partition_index);
             (topic.name.expect("a name").to_string(), indexes.collect())
         });
-        answers.push(topics.collect());
-        let Some(next) = answer.next_cursor else {
-            return answers;
+        pages.push(topics.collect());
+        let Some(next) = response.next_cursor else {
+            return pages;
         };
         cursor = Some(Cursor {
             topic_name: next.topic_name,
@@ -202,7 +205,7 @@ fn partitions_told(
 }
 
 #[test]
-fn partitions_are_told_in_answers_of_bounded_size() {
+fn partitions_are_described_in_pages_of_bounded_size() {
     let mut cluster = Cluster::new();
     cluster.all_ready();
     cluster.create(0, "a", 3);
@@ -213,11 +216,11 @@ fn partitions_are_told_in_answers_of_bounded_size() {
         vec![topic("a", &[2]), topic("b", &[0])],
         vec![topic("b", &[1])],
     ];
-    assert_eq!(partitions_told(&mut cluster, &[], 2), expected);
+    assert_eq!(describe_partitions(&mut cluster, &[], 2), expected);
     let all = [vec![topic("a", &[0, 1, 2]), topic("b", &[0, 1])]];
-    assert_eq!(partitions_told(&mut cluster, &[], 2000), all);
+    assert_eq!(describe_partitions(&mut cluster, &[], 2000), all);
     let named = [vec![topic("b", &[0, 1])], vec![topic("c", &[])]];
-    assert_eq!(partitions_told(&mut cluster, &["c", "b"], 2), named);
+    assert_eq!(describe_partitions(&mut cluster, &["c", "b"], 2), named);
 
     let foreign = DescribeTopicPartitionsRequest {
         topics: vec![TopicRequest {
@@ -230,12 +233,12 @@ fn partitions_are_told_in_answers_of_bounded_size() {
         }),
         ..Default::default()
     };
-    let answer = cluster.ask(0, 0, &foreign);
-    assert_eq!(answer.topics[0].error_code, ErrorCode::INVALID_REQUEST);
+    let response = cluster.call(0, 0, &foreign);
+    assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_REQUEST);
 }
 
 #[test]
-fn a_broker_refuses_properties_that_it_cannot_go_by_whoever_the_controller_is() {
+fn a_broker_rejects_invalid_properties_whichever_node_is_the_controller() {
     use crate::wire::IncrementalAlterConfigsRequest;
     use crate::wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let mut cluster = Cluster::new();
@@ -257,9 +260,9 @@ fn a_broker_refuses_properties_that_it_cannot_go_by_whoever_the_controller_is() 
                 }],
                 ..Default::default()
             };
-            let answer = cluster.ask(at, 1, &request);
-            let told = &answer.responses[0];
-            assert_eq!(told.error_code, expected, "{name} at {at}: {told:?}");
+            let response = cluster.call(at, 1, &request);
+            let result = &response.responses[0];
+            assert_eq!(result.error_code, expected, "{name} at {at}: {result:?}");
         }
     }
 }

@@ -54,7 +54,7 @@ impl Cluster {
         let member = &mut self.members[at];
         member.disk = Disk::default();
         member.disk.add_root(ROOT);
-        let directories = [Uuid([100 + 10 * member.life + at as u8; 16])];
+        let directories = [Uuid([100 + 10 * member.incarnation + at as u8; 16])];
         let format = Format {
             voters,
             ..Format::new(&member.config, "AAAAAAAAQACAAAAAAAAAAQ", &directories)
@@ -66,7 +66,7 @@ impl Cluster {
         &self.members[at].node.as_ref().expect("running").quorum
     }
 
-    /// Asks node `via` to add node `at`.
+    /// Sends node `via` a request to add node `at`.
     fn add(&mut self, via: usize, at: usize) -> ErrorCode {
         let key = self.quorum(at).replica_key();
         let request = AddRaftVoterRequest {
@@ -81,7 +81,7 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        self.ask(via, 1, &request).error_code
+        self.call(via, 1, &request).error_code
     }
 
     fn removal(&self, via: usize, at: usize) -> RemoveRaftVoterRequest {
@@ -99,14 +99,16 @@ impl Cluster {
     }
 
     fn remove(&mut self, via: usize, at: usize) -> ErrorCode {
-        self.ask(via, 0, &self.removal(via, at)).error_code
+        self.call(via, 0, &self.removal(via, at)).error_code
     }
 
     /// Waits until one of `ids` is the active controller, and every reachable node has committed that set with the nodes' current disks.
     fn await_voters(&mut self, ids: &[i32]) {
         let is_done = self.until(TIMEOUT, |cluster| {
             let running = (0..3).filter(|at| cluster.members[*at].node.is_some());
-            let running: Vec<usize> = running.filter(|at| !cluster.cut.contains(at)).collect();
+            let running: Vec<usize> = running
+                .filter(|at| !cluster.isolated.contains(at))
+                .collect();
             cluster
                 .leader()
                 .is_some_and(|at| ids.contains(&(at as i32 + 1)))
@@ -118,7 +120,7 @@ impl Cluster {
                         && quorum.is_voter() == ids.contains(&(at as i32 + 1))
                 })
         });
-        assert!(is_done, "{}", self.tell());
+        assert!(is_done, "{}", self.summary());
     }
 
     fn upgrade(&mut self, via: usize, feature: &'static str) -> Option<String> {
@@ -130,7 +132,7 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        let response = self.ask(via, 2, &request);
+        let response = self.call(via, 2, &request);
         let message = response.error_message.unwrap_or_default();
         (response.error_code != ErrorCode::NONE).then(|| message.to_string())
     }
@@ -170,20 +172,20 @@ fn leaders_remove_themselves_until_one_voter_is_left() {
 #[test]
 fn an_uncommitted_change_blocks_the_next_and_can_be_truncated() {
     let mut cluster = Cluster::grown();
-    cluster.cut_off(0);
+    cluster.isolate(0);
     for at in [2, 1] {
         let request = cluster.removal(0, at);
         cluster.send_request(0, 0, &request);
     }
     assert_eq!(cluster.quorum(0).voters().len(), 2);
     assert!(cluster.until(TIMEOUT, |cluster| cluster.leader().is_some()));
-    cluster.cut.clear();
+    cluster.isolated.clear();
     cluster.await_voters(&[1, 2, 3]);
 }
 
 /// Node 2 needs the vote of node 1, whose log is longer. So node 1 must stand although it is no voter by that log.
 #[test]
-fn a_leader_completes_its_own_removal_after_a_crash() {
+fn a_leader_completes_its_removal_after_a_crash() {
     let mut cluster = Cluster::standalone(&[]);
     assert_eq!(cluster.add(0, 1), ErrorCode::NONE);
     cluster.kill(1);
@@ -253,10 +255,10 @@ fn a_static_quorum_is_upgraded_once_every_voter_has_reported() {
     assert_eq!(cluster.upgrade(via, "kraft.version"), None);
     cluster.pass(1);
     assert_eq!(cluster.remove(via, first), ErrorCode::NONE);
-    let rest: Vec<i32> = (1..=3).filter(|id| *id != first as i32 + 1).collect();
+    let others: Vec<i32> = (1..=3).filter(|id| *id != first as i32 + 1).collect();
     (0..3).for_each(|at| cluster.kill(at));
     (0..3).for_each(|at| cluster.start(at));
-    cluster.await_voters(&rest);
+    cluster.await_voters(&others);
 }
 
 #[test]
@@ -269,7 +271,7 @@ fn a_feature_changes_only_if_every_voter_is_registered() {
         ..Default::default()
     };
     for expected in [ErrorCode::NONE, ErrorCode::CONTROLLER_ID_NOT_REGISTERED] {
-        assert_eq!(cluster.ask(1, 0, &request).error_code, expected);
+        assert_eq!(cluster.call(1, 0, &request).error_code, expected);
     }
     let error = cluster.upgrade(1, "group.version").expect("rejected");
     assert!(error.contains("controller 3 has not registered"), "{error}");

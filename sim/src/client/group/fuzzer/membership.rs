@@ -11,7 +11,7 @@ use trialog_core::wire::{
 };
 
 use super::{GroupFuzzer, Identity, decode, one_in, pick, pick_instance, pick_version};
-use crate::check::{TopicNo, Tp};
+use crate::check::{TopicNo, TopicPartition};
 use crate::client::group::assignor::{self, Strategy, Subscription};
 use crate::client::{Cx, SECOND, topic_name};
 
@@ -63,7 +63,7 @@ struct ClassicState {
     offer: &'static [&'static str],
     /// A cooperative member keeps its partitions when it joins again.
     is_cooperative: bool,
-    owned: Vec<Tp>,
+    owned: Vec<TopicPartition>,
     joined: JoinGroupResponse,
 }
 
@@ -208,12 +208,13 @@ impl GroupFuzzer {
             .topics
             .iter()
             .map(|(topic, (_, count))| (*topic, *count));
-        let shares = assignor::assign(Strategy::RoundRobin, &members.collect(), &counts.collect());
-        let assignments = shares
+        let assignment_by_member =
+            assignor::assign(Strategy::RoundRobin, &members.collect(), &counts.collect());
+        let assignments = assignment_by_member
             .into_iter()
-            .map(|(member_id, share)| SyncGroupRequestAssignment {
+            .map(|(member_id, partitions)| SyncGroupRequestAssignment {
                 member_id,
-                assignment: assignor::encoded(&share),
+                assignment: assignor::encoded(&partitions),
                 ..Default::default()
             });
         let mut request = SyncGroupRequest {

@@ -18,8 +18,8 @@ use trialog_core::wire::{
 };
 
 use crate::check::{GroupNo, Invariant, TopicNo};
-use crate::client::session::{Happened, Profile, Session};
-use crate::client::{Cx, MILLISECOND, SECOND, group_name, number_in};
+use crate::client::session::{Profile, Session, SessionEvent};
+use crate::client::{Cx, MILLISECOND, SECOND, group_name, topic_number};
 use crate::net::ToClient;
 pub use admin::METADATA_MAX_BYTES;
 use membership::Membership;
@@ -35,11 +35,11 @@ const PERIOD: u64 = 20 * SECOND;
 pub struct Settings {
     /// Its client id in the plan.
     pub id: usize,
-    /// Of four incarnations, so many use the classic protocol on average.
+    /// The average number of incarnations, out of four, that use the classic protocol.
     pub classic_share: u64,
     /// The usual subscription.
     pub topics: Vec<TopicNo>,
-    /// Each kind of misbehaviour affects about one request in so many.
+    /// Each kind of misbehaviour affects about one in this many requests.
     pub rarity: u64,
     /// How it connects.
     pub connection: Profile,
@@ -142,12 +142,12 @@ impl GroupFuzzer {
         }
     }
 
-    pub(in crate::client) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        for happened in self.session.happens(cx, event) {
-            match happened {
-                Happened::Up => {}
-                Happened::Lost(_) => self.coordinator = None,
-                Happened::Answer {
+    pub(in crate::client) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        for session_event in self.session.on_event(cx, event) {
+            match session_event {
+                SessionEvent::Up => {}
+                SessionEvent::Lost(_) => self.coordinator = None,
+                SessionEvent::Response {
                     tag,
                     version,
                     frame,
@@ -209,7 +209,7 @@ impl GroupFuzzer {
             }
             return self.send(cx, version, &request);
         };
-        if cx.nodes > 1 && self.session.go_to(cx, coordinator) {
+        if cx.nodes > 1 && self.session.connect_to(cx, coordinator) {
             return;
         }
         let is_break = cx.now % PERIOD >= PERIOD / 5 * 4;
@@ -225,7 +225,7 @@ impl GroupFuzzer {
         }
     }
 
-    /// Returns the error code, if it may be about the coordinator.
+    /// Returns the error code, if it may come from the coordinator.
     fn on_response(
         &mut self,
         cx: &mut Cx<'_>,
@@ -240,7 +240,7 @@ impl GroupFuzzer {
                     .into_iter();
                 let topics = topics.filter_map(|topic| {
                     Some((
-                        number_in(&topic.name?)?,
+                        topic_number(&topic.name?)?,
                         (topic.topic_id, i32::try_from(topic.partitions.len()).ok()?),
                     ))
                 });

@@ -29,7 +29,7 @@ pub(in crate::world::inject) fn arm(world: &mut World, mut fault: Active) {
         return;
     };
     let files = disk
-        .lasting(root, &dir)
+        .durable_files(root, &dir)
         .into_iter()
         .map(|(name, content)| (name.to_owned(), content.to_vec()))
         .collect();
@@ -51,7 +51,8 @@ impl Targeted for Duplicate {
             self.dir.as_str(),
             1 - self.root,
         );
-        let is_free = disk.list(other, &[dir]).is_none() && disk.lasting(other, dir).is_empty();
+        let is_free =
+            disk.list(other, &[dir]).is_none() && disk.durable_files(other, dir).is_empty();
         // During a move the metadata may name the other directory.
         if is_free
             && !has_future(disk, dir)

@@ -59,7 +59,7 @@ impl Targeted for Leftover {
         ));
         world.machines[machine]
             .disk
-            .spoil(root, &[from.as_str()], PARTITION_METADATA, 0);
+            .make_unreadable(root, &[from.as_str()], PARTITION_METADATA, 0);
         world.emit_fault(machine, || Injection::Corruption {
             fault: fault.name(),
             path: format!("{from}/{PARTITION_METADATA}"),

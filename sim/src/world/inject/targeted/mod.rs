@@ -17,7 +17,7 @@ use trialog_core::ids::ConnId;
 use trialog_core::io::{DiskOp, Parts};
 
 use super::Active;
-use crate::disk::Subject;
+use crate::disk::OpSubject;
 use crate::net::MachineId;
 use crate::world::World;
 
@@ -41,7 +41,7 @@ pub(in crate::world) enum Signal<'a> {
     DiskRequest(&'a DiskOp),
     /// The disk has accepted an operation, which takes `delay` nanoseconds.
     DiskOperation {
-        subject: &'a Subject,
+        subject: &'a OpSubject,
         delay: u64,
         fails: bool,
     },

@@ -89,7 +89,7 @@ impl Targeted for Overlapping {
     }
 }
 
-/// Sends the leader a change other than `first`. For a second it receives nothing, except from a node that it is asked to add.
+/// Sends the leader a change other than `first`. For a second it receives nothing, except from a node that the change adds.
 fn request_while_stalled(
     world: &mut World,
     fault: &mut Active,

@@ -1,4 +1,4 @@
-//! What a member does with its partitions: it goes on where the group has committed to be, reads, and commits how far it is.
+//! A member's work on its partitions: it resumes at the group's committed offsets, fetches, and commits.
 
 use std::collections::BTreeMap;
 
@@ -17,57 +17,61 @@ use trialog_core::wire::{
     Str,
 };
 
-use super::{Asked, Cx, GroupConsumer, Invariant, MILLISECOND, Protocol, SECOND, Session, What};
-use crate::check::{Bounds, CommitEnd, CommitNo, Poll, TopicNo, Tp};
-use crate::client::{idle_pause, number_in, records, topic_name};
+use super::{
+    Cx, GroupConsumer, Invariant, MILLISECOND, Protocol, RequestKind, SECOND, SentRequest, Session,
+};
+use crate::check::{Bounds, CommitEnd, CommitNo, Poll, TopicNo, TopicPartition};
+use crate::client::{idle_pause, records, topic_name, topic_number};
 
 /// `ListOffsets`: the first offset.
 const EARLIEST: i64 = -2;
 
-/// Where the member is in one of its partitions.
+/// The member's fetch offset in one of its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Place {
-    /// It must ask how far the group is.
+pub(super) enum FetchOffset {
+    /// The group's committed offset must be fetched.
     #[default]
     Unknown,
-    /// Nothing is committed: it must ask for the first record.
-    First,
+    /// No usable offset is committed: it must be reset to the earliest one.
+    Earliest,
     At(i64),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
-    place: Place,
-    /// What it knows to be committed.
+    offset: FetchOffset,
+    /// The last offset that it knows to be committed.
     committed: Option<i64>,
-    /// It was answered for the partition since the faults ended.
-    pub(super) heard: bool,
+    /// Whether a fetch of the partition has succeeded since the faults ended.
+    pub(super) has_response: bool,
 }
 
 impl Position {
-    pub(super) fn is_committed_to(&self, promised: i64) -> bool {
-        matches!(self.place, Place::At(at) if at >= promised && self.committed == Some(at))
+    pub(super) fn is_committed_to(&self, end: i64) -> bool {
+        matches!(self.offset, FetchOffset::At(at) if at >= end && self.committed == Some(at))
     }
 
-    /// It will commit where it is, once more.
+    /// Makes the next commit include this position again.
     pub(super) fn forget_committed(&mut self) {
         self.committed = None;
     }
 
-    /// What is to be committed.
-    fn news(&self) -> Option<i64> {
-        match self.place {
-            Place::At(at) if self.committed != Some(at) => Some(at),
-            Place::At(_) | Place::Unknown | Place::First => None,
+    /// The offset to commit, if it differs from the committed one.
+    fn uncommitted(&self) -> Option<i64> {
+        match self.offset {
+            FetchOffset::At(at) if self.committed != Some(at) => Some(at),
+            FetchOffset::At(_) | FetchOffset::Unknown | FetchOffset::Earliest => None,
         }
     }
 }
 
 /// Partitions by topic, in order.
-fn by_topic<T>(all: impl IntoIterator<Item = (Tp, T)>) -> BTreeMap<TopicNo, Vec<(i32, T)>> {
+fn by_topic<T>(
+    all: impl IntoIterator<Item = (TopicPartition, T)>,
+) -> BTreeMap<TopicNo, Vec<(i32, T)>> {
     let mut topics: BTreeMap<TopicNo, Vec<(i32, T)>> = BTreeMap::new();
-    for (tp, own) in all {
-        topics.entry(tp.topic).or_default().push((tp.index, own));
+    for (tp, value) in all {
+        topics.entry(tp.topic).or_default().push((tp.index, value));
     }
     topics
 }
@@ -77,109 +81,120 @@ impl GroupConsumer {
         self.topics.get(&topic).map_or(Uuid::ZERO, |(id, _)| *id)
     }
 
-    /// Which topic an answer is about.
+    /// The topic that a response identifies by id or by name.
     fn topic_of(&self, name: &str, id: Uuid) -> Option<TopicNo> {
         let mut known = self.topics.iter();
-        let by_id = known.find(|(_, (own, _))| *own == id && id != Uuid::ZERO);
-        by_id.map(|(topic, _)| *topic).or_else(|| number_in(name))
+        let by_id = known.find(|(_, (known_id, _))| *known_id == id && id != Uuid::ZERO);
+        by_id
+            .map(|(topic, _)| *topic)
+            .or_else(|| topic_number(name))
     }
 
-    fn placed(&self, place: Place) -> BTreeMap<TopicNo, Vec<(i32, ())>> {
+    fn partitions_at(&self, offset: FetchOffset) -> BTreeMap<TopicNo, Vec<(i32, ())>> {
         let owned = self.owned.iter();
-        by_topic(owned.filter_map(|(tp, own)| (own.place == place).then_some((*tp, ()))))
+        by_topic(
+            owned.filter_map(|(tp, position)| (position.offset == offset).then_some((*tp, ()))),
+        )
     }
 
-    /// Must it ask how far the group is somewhere?
-    pub(super) fn is_unplaced(&self) -> bool {
-        self.owned.values().any(|own| own.place == Place::Unknown)
+    /// Whether any owned partition still needs the group's committed offset.
+    pub(super) fn needs_committed_offsets(&self) -> bool {
+        self.owned
+            .values()
+            .any(|position| position.offset == FetchOffset::Unknown)
     }
 
-    /// Keeps the partitions that the node leads to which the reader is connected; `None` if it goes elsewhere first, or nobody leads any of them.
-    fn led_here<T>(&mut self, cx: &mut Cx<'_>, wanted: Vec<(Tp, T)>) -> Option<Vec<(Tp, T)>> {
+    /// Keeps the partitions that the reader's node leads. `None` if the reader first moves to another node, or if this one leads none of them.
+    fn led_here<T>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        partitions: Vec<(TopicPartition, T)>,
+    ) -> Option<Vec<(TopicPartition, T)>> {
         if cx.nodes == 1 {
-            return Some(wanted);
+            return Some(partitions);
         }
-        if !std::mem::take(&mut self.reads_here) {
-            let all = wanted.iter().map(|(tp, _)| *tp);
-            if self.leaders.go_round(cx, &mut self.reader, all) {
-                self.reads_here = true;
+        if !std::mem::take(&mut self.has_moved_reader) {
+            let all = partitions.iter().map(|(tp, _)| *tp);
+            if self.leaders.rotate(cx, &mut self.reader, all) {
+                self.has_moved_reader = true;
                 self.next_poll = cx.now;
                 return None;
             }
         }
         let (leaders, session) = (&self.leaders, &self.reader);
-        let here = wanted.into_iter();
+        let here = partitions.into_iter();
         let here: Vec<_> = here
-            .filter(|(tp, _)| leaders.are_at(cx, session, *tp))
+            .filter(|(tp, _)| leaders.is_at(cx, session, *tp))
             .collect();
         if here.is_empty() {
-            self.ask_metadata_at = self.ask_metadata_at.min(cx.now + 200 * MILLISECOND);
+            self.next_metadata_at = self.next_metadata_at.min(cx.now + 200 * MILLISECOND);
         }
         (!here.is_empty()).then_some(here)
     }
 
-    /// When it commits next; never if it has nothing new.
+    /// The time of the next commit; never if there is nothing to commit.
     pub(super) fn next_commit_due(&self) -> u64 {
         let mut owned = self.owned.values();
-        match owned.any(|own| own.news().is_some()) {
+        match owned.any(|position| position.uncommitted().is_some()) {
             true => self.next_commit,
             false => u64::MAX,
         }
     }
 
-    /// Commits how far it is, or asks where to begin: whatever is due.
-    pub(super) fn go_on(&mut self, cx: &mut Cx<'_>) -> bool {
+    /// Sends OffsetCommit or OffsetFetch, if one is due.
+    pub(super) fn commit_or_fetch_offsets(&mut self, cx: &mut Cx<'_>) -> bool {
         if self.next_commit_due() <= cx.now {
             return self.commit(cx);
         }
-        let unknown = self.placed(Place::Unknown);
+        let unknown = self.partitions_at(FetchOffset::Unknown);
         if unknown.is_empty() || self.next_poll > cx.now {
             return false;
         }
         self.next_poll = cx.now + self.settings.poll_interval;
-        self.ask_committed(cx, &unknown)
+        self.request_committed(cx, &unknown)
     }
 
-    /// Reads on where it is, or asks where the first record is.
+    /// Fetches from the current positions, or looks up the earliest offsets.
     pub(super) fn read(&mut self, cx: &mut Cx<'_>) -> bool {
         self.next_poll = cx.now + self.settings.poll_interval;
         let first = self
             .owned
             .iter()
-            .filter(|(_, own)| own.place == Place::First);
-        let first: Vec<(Tp, ())> = first.map(|(tp, _)| (*tp, ())).collect();
+            .filter(|(_, position)| position.offset == FetchOffset::Earliest);
+        let first: Vec<(TopicPartition, ())> = first.map(|(tp, _)| (*tp, ())).collect();
         // A partition without a leader does not keep the member from reading the others.
         let is_led = first.iter().any(|(tp, ())| self.leaders.knows(cx, *tp));
         if !first.is_empty() && !is_led {
-            self.ask_metadata_at = self.ask_metadata_at.min(cx.now + 200 * MILLISECOND);
+            self.next_metadata_at = self.next_metadata_at.min(cx.now + 200 * MILLISECOND);
         }
         match is_led && self.next_reset <= cx.now {
-            true => self.ask_earliest(cx, first),
+            true => self.request_earliest(cx, first),
             false => self.fetch(cx),
         }
     }
 
-    fn ask_committed(
+    fn request_committed(
         &mut self,
         cx: &mut Cx<'_>,
         topics: &BTreeMap<TopicNo, Vec<(i32, ())>>,
     ) -> bool {
         let version = self.session.version(ApiKey::OffsetFetch).unwrap_or(0);
-        let indexes = |own: &[(i32, ())]| own.iter().map(|(index, ())| *index).collect();
+        let indexes =
+            |partitions: &[(i32, ())]| partitions.iter().map(|(index, ())| *index).collect();
         let mut body = OffsetFetchRequest::default();
         if version >= 8 {
-            let modern = *self.protocol() == Protocol::Modern;
+            let is_consumer_protocol = *self.protocol() == Protocol::Consumer;
             body.groups.push(OffsetFetchRequestGroup {
                 group_id: self.group_id(),
-                member_id: modern.then(|| self.member_id.clone()),
-                member_epoch: if modern { self.epoch } else { -1 },
+                member_id: is_consumer_protocol.then(|| self.member_id.clone()),
+                member_epoch: if is_consumer_protocol { self.epoch } else { -1 },
                 topics: Some(
                     topics
                         .iter()
-                        .map(|(topic, own)| OffsetFetchRequestTopics {
+                        .map(|(topic, partitions)| OffsetFetchRequestTopics {
                             name: topic_name(*topic).into(),
                             topic_id: self.id_of(*topic),
-                            partition_indexes: indexes(own),
+                            partition_indexes: indexes(partitions),
                             ..Default::default()
                         })
                         .collect(),
@@ -191,94 +206,98 @@ impl GroupConsumer {
             body.topics = Some(
                 topics
                     .iter()
-                    .map(|(topic, own)| OffsetFetchRequestTopic {
+                    .map(|(topic, partitions)| OffsetFetchRequestTopic {
                         name: topic_name(*topic).into(),
-                        partition_indexes: indexes(own),
+                        partition_indexes: indexes(partitions),
                         ..Default::default()
                     })
                     .collect(),
             );
         }
-        self.request(cx, &body, What::Committed)
+        self.request(cx, &body, RequestKind::Committed)
     }
 
-    pub(super) fn committed_told(
+    pub(super) fn on_committed(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: u64,
+        sent_at: u64,
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Asked>::decode::<OffsetFetchRequest>(cx, version, frame);
-        let Some(mut answer) = answer else { return };
-        let mut told: Vec<(Option<TopicNo>, i32, i64, ErrorCode)> = Vec::new();
-        let mut error = answer.error_code;
-        for topic in &answer.topics {
+        let response = Session::<SentRequest>::decode::<OffsetFetchRequest>(cx, version, frame);
+        let Some(mut response) = response else { return };
+        let mut results: Vec<(Option<TopicNo>, i32, i64, ErrorCode)> = Vec::new();
+        let mut error = response.error_code;
+        for topic in &response.topics {
             let number = self.topic_of(&topic.name, Uuid::ZERO);
-            let own = topic.partitions.iter();
-            told.extend(own.map(|p| (number, p.partition_index, p.committed_offset, p.error_code)));
+            let partitions = topic.partitions.iter();
+            results.extend(
+                partitions.map(|p| (number, p.partition_index, p.committed_offset, p.error_code)),
+            );
         }
-        if let Some(group) = answer.groups.pop() {
+        if let Some(group) = response.groups.pop() {
             error = group.error_code;
             for topic in &group.topics {
                 let number = self.topic_of(&topic.name, topic.topic_id);
-                let own = topic.partitions.iter();
-                told.extend(
-                    own.map(|p| (number, p.partition_index, p.committed_offset, p.error_code)),
+                let partitions = topic.partitions.iter();
+                results.extend(
+                    partitions
+                        .map(|p| (number, p.partition_index, p.committed_offset, p.error_code)),
                 );
             }
         }
         if error != ErrorCode::NONE {
-            return self.refused(cx, error);
+            return self.on_error(cx, error);
         }
-        for (topic, index, offset, error) in told {
+        for (topic, index, offset, error) in results {
             let Some(topic) = topic else { continue };
             if error != ErrorCode::NONE {
-                return self.refused(cx, error);
+                return self.on_error(cx, error);
             }
-            self.placed_at(cx, Tp { topic, index }, offset, asked);
+            self.resume_at(cx, TopicPartition { topic, index }, offset, sent_at);
         }
     }
 
-    fn placed_at(&mut self, cx: &mut Cx<'_>, tp: Tp, offset: i64, asked: u64) {
+    fn resume_at(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, offset: i64, sent_at: u64) {
         let Some(position) = self.owned.get_mut(&tp) else {
             return;
         };
         let group = self.settings.group;
         let known = (offset >= 0).then_some(offset);
-        cx.checker.committed_told(group, tp, known, asked);
+        cx.checker
+            .committed_offset_fetched(group, tp, known, sent_at);
         position.committed = known;
-        position.place = match known {
+        position.offset = match known {
             Some(offset) => {
                 cx.checker.resumes(group, tp, offset);
-                Place::At(offset)
+                FetchOffset::At(offset)
             }
-            None => Place::First,
+            None => FetchOffset::Earliest,
         };
         self.next_poll = cx.now;
     }
 
-    fn ask_earliest(&mut self, cx: &mut Cx<'_>, first: Vec<(Tp, ())>) -> bool {
+    fn request_earliest(&mut self, cx: &mut Cx<'_>, first: Vec<(TopicPartition, ())>) -> bool {
         let Some(first) = self.led_here(cx, first) else {
             return false;
         };
         self.next_reset = cx.now + SECOND;
         let topics = by_topic(first);
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         let body = ListOffsetsRequest {
             replica_id: -1,
             topics: topics
                 .iter()
-                .map(|(topic, own)| ListOffsetsTopic {
+                .map(|(topic, partitions)| ListOffsetsTopic {
                     name: topic_name(*topic).into(),
-                    partitions: own
+                    partitions: partitions
                         .iter()
                         .map(|(index, ())| {
-                            let tp = Tp {
+                            let tp = TopicPartition {
                                 topic: *topic,
                                 index: *index,
                             };
-                            asked.push((tp, cx.checker.bounds_at(tp, self.reader.node())));
+                            requested.push((tp, cx.checker.bounds_at(tp, self.reader.node())));
                             ListOffsetsPartition {
                                 partition_index: *index,
                                 timestamp: EARLIEST,
@@ -291,34 +310,39 @@ impl GroupConsumer {
                 .collect(),
             ..Default::default()
         };
-        self.request_to_read(cx, &body, What::Earliest(asked))
+        self.request_to_read(cx, &body, RequestKind::Earliest(requested))
     }
 
-    pub(super) fn earliest_told(
+    pub(super) fn on_earliest(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: &[(Tp, Bounds)],
+        requested: &[(TopicPartition, Bounds)],
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Asked>::decode::<ListOffsetsRequest>(cx, version, frame);
+        let response = Session::<SentRequest>::decode::<ListOffsetsRequest>(cx, version, frame);
         let name = self.name();
-        for topic in answer.map(|answer| answer.topics).unwrap_or_default() {
+        for topic in response.map(|response| response.topics).unwrap_or_default() {
             let number = self.topic_of(&topic.name, Uuid::ZERO);
-            for told in topic.partitions {
-                let same = |tp: &Tp| Some(tp.topic) == number && tp.index == told.partition_index;
-                let Some((tp, bounds)) = asked.iter().find(|(tp, _)| same(tp)) else {
+            for result in topic.partitions {
+                let same = |tp: &TopicPartition| {
+                    Some(tp.topic) == number && tp.index == result.partition_index
+                };
+                let Some((tp, bounds)) = requested.iter().find(|(tp, _)| same(tp)) else {
                     continue;
                 };
-                if told.error_code != ErrorCode::NONE {
-                    self.refused(cx, told.error_code);
+                if result.error_code != ErrorCode::NONE {
+                    self.on_error(cx, result.error_code);
                     continue;
                 }
-                cx.checker.begins(&name, *tp, told.offset, *bounds);
+                cx.checker
+                    .check_log_start(&name, *tp, result.offset, *bounds);
                 let position = self.owned.get_mut(tp);
-                if let Some(position) = position.filter(|own| own.place == Place::First) {
-                    position.place = Place::At(told.offset);
-                    cx.checker.resets(self.settings.group, *tp, told.offset);
+                if let Some(position) =
+                    position.filter(|position| position.offset == FetchOffset::Earliest)
+                {
+                    position.offset = FetchOffset::At(result.offset);
+                    cx.checker.resets(self.settings.group, *tp, result.offset);
                 }
             }
         }
@@ -329,15 +353,15 @@ impl GroupConsumer {
     pub(super) fn commit(&mut self, cx: &mut Cx<'_>) -> bool {
         self.next_commit = cx.now + self.settings.commit_interval;
         let group = self.settings.group;
-        let news = self.owned.iter();
-        let news: Vec<(Tp, i64, CommitNo)> = news
-            .filter_map(|(tp, own)| Some((*tp, own.news()?)))
+        let owned = self.owned.iter();
+        let commits: Vec<(TopicPartition, i64, CommitNo)> = owned
+            .filter_map(|(tp, position)| Some((*tp, position.uncommitted()?)))
             .map(|(tp, offset)| (tp, offset, cx.checker.commits(group, tp, offset)))
             .collect();
-        if news.is_empty() {
+        if commits.is_empty() {
             return false;
         }
-        let topics = by_topic(news.iter().map(|(tp, offset, _)| (*tp, *offset)));
+        let topics = by_topic(commits.iter().map(|(tp, offset, _)| (*tp, *offset)));
         let body = OffsetCommitRequest {
             group_id: self.group_id(),
             generation_id_or_member_epoch: self.epoch,
@@ -345,10 +369,10 @@ impl GroupConsumer {
             group_instance_id: self.instance(),
             topics: topics
                 .into_iter()
-                .map(|(topic, own)| OffsetCommitRequestTopic {
+                .map(|(topic, offsets)| OffsetCommitRequestTopic {
                     name: topic_name(topic).into(),
                     topic_id: self.id_of(topic),
-                    partitions: own
+                    partitions: offsets
                         .into_iter()
                         .map(
                             |(partition_index, committed_offset)| OffsetCommitRequestPartition {
@@ -364,27 +388,29 @@ impl GroupConsumer {
                 .collect(),
             ..Default::default()
         };
-        self.request(cx, &body, What::Commit(news))
+        self.request(cx, &body, RequestKind::Commit(commits))
     }
 
-    pub(super) fn commit_told(
+    pub(super) fn on_commit(
         &mut self,
         cx: &mut Cx<'_>,
-        commits: &[(Tp, i64, CommitNo)],
+        commits: &[(TopicPartition, i64, CommitNo)],
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Asked>::decode::<OffsetCommitRequest>(cx, version, frame);
+        let response = Session::<SentRequest>::decode::<OffsetCommitRequest>(cx, version, frame);
         let member = self.member(cx);
         let mut failed = None;
-        for topic in answer.map(|answer| answer.topics).unwrap_or_default() {
+        for topic in response.map(|response| response.topics).unwrap_or_default() {
             let number = self.topic_of(&topic.name, topic.topic_id);
-            for told in topic.partitions {
-                let same = |tp: &Tp| Some(tp.topic) == number && tp.index == told.partition_index;
+            for result in topic.partitions {
+                let same = |tp: &TopicPartition| {
+                    Some(tp.topic) == number && tp.index == result.partition_index
+                };
                 let Some((tp, offset, no)) = commits.iter().find(|(tp, ..)| same(tp)) else {
                     continue;
                 };
-                match told.error_code {
+                match result.error_code {
                     ErrorCode::NONE => {
                         cx.checker.commit_ended(member, *tp, *no, CommitEnd::Acked);
                         if let Some(position) = self.owned.get_mut(tp) {
@@ -392,10 +418,10 @@ impl GroupConsumer {
                         }
                     }
                     error => {
-                        // Where the coordinator has lost its log, nobody knows what the next one finds in it.
+                        // After a retriable error the outcome is unknown: the next coordinator may find the commit in the log.
                         if !error.is_retriable() {
                             cx.checker
-                                .commit_ended(member, *tp, *no, CommitEnd::Refused);
+                                .commit_ended(member, *tp, *no, CommitEnd::Rejected);
                         }
                         failed = Some(error);
                     }
@@ -403,7 +429,7 @@ impl GroupConsumer {
             }
         }
         match failed {
-            Some(error) => self.refused(cx, error),
+            Some(error) => self.on_error(cx, error),
             None => {
                 self.has_loaded = true;
                 cx.checker.acknowledged();
@@ -412,40 +438,43 @@ impl GroupConsumer {
     }
 
     fn fetch(&mut self, cx: &mut Cx<'_>) -> bool {
-        let places = self.owned.iter().filter_map(|(tp, own)| match own.place {
-            Place::At(at) => Some((*tp, at)),
-            Place::Unknown | Place::First => None,
-        });
-        let places: Vec<(Tp, i64)> = places.collect();
-        if places.is_empty() {
+        let offsets = self
+            .owned
+            .iter()
+            .filter_map(|(tp, position)| match position.offset {
+                FetchOffset::At(at) => Some((*tp, at)),
+                FetchOffset::Unknown | FetchOffset::Earliest => None,
+            });
+        let offsets: Vec<(TopicPartition, i64)> = offsets.collect();
+        if offsets.is_empty() {
             return false;
         }
-        let Some(places) = self.led_here(cx, places) else {
+        let Some(offsets) = self.led_here(cx, offsets) else {
             return false;
         };
         let node = self.reader.node();
-        let asked = places.iter();
-        let asked = asked.map(|(tp, at)| (*tp, *at, cx.checker.bounds_at(*tp, node)));
-        let asked = asked.collect();
+        let requested = offsets.iter();
+        let requested = requested.map(|(tp, at)| (*tp, *at, cx.checker.bounds_at(*tp, node)));
+        let requested = requested.collect();
         let body = FetchRequest {
             replica_id: -1,
             max_wait_ms: 0,
             min_bytes: 1,
             max_bytes: 50 << 20,
             session_epoch: -1,
-            topics: by_topic(places)
+            topics: by_topic(offsets)
                 .into_iter()
-                .map(|(topic, own)| FetchTopic {
+                .map(|(topic, partitions)| FetchTopic {
                     topic: topic_name(topic).into(),
                     topic_id: self.id_of(topic),
-                    partitions: own
+                    partitions: partitions
                         .into_iter()
                         .map(|(partition, fetch_offset)| FetchPartition {
                             partition,
                             fetch_offset,
                             current_leader_epoch: self.leaders.epoch_of(
                                 cx,
-                                Tp {
+                                TopicPartition {
                                     topic,
                                     index: partition,
                                 },
@@ -459,45 +488,49 @@ impl GroupConsumer {
                 .collect(),
             ..Default::default()
         };
-        self.request_to_read(cx, &body, What::Fetch(asked))
+        self.request_to_read(cx, &body, RequestKind::Fetch(requested))
     }
 
-    pub(super) fn fetched(
+    pub(super) fn on_fetch(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: &[(Tp, i64, Bounds)],
+        requested: &[(TopicPartition, i64, Bounds)],
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Asked>::decode::<FetchRequest>(cx, version, frame);
-        let Some(answer) = answer else { return };
-        if answer.error_code != ErrorCode::NONE {
-            return self.refused(cx, answer.error_code);
+        let response = Session::<SentRequest>::decode::<FetchRequest>(cx, version, frame);
+        let Some(response) = response else { return };
+        if response.error_code != ErrorCode::NONE {
+            return self.on_error(cx, response.error_code);
         }
-        let mut brought = false;
-        for topic in answer.responses {
+        let mut has_records = false;
+        for topic in response.responses {
             let number = self.topic_of(&topic.topic, topic.topic_id);
-            for told in topic.partitions {
-                let same = |tp: &Tp| Some(tp.topic) == number && tp.index == told.partition_index;
-                let Some((tp, from, bounds)) = asked.iter().find(|(tp, ..)| same(tp)) else {
+            for result in topic.partitions {
+                let same = |tp: &TopicPartition| {
+                    Some(tp.topic) == number && tp.index == result.partition_index
+                };
+                let Some((tp, from, bounds)) = requested.iter().find(|(tp, ..)| same(tp)) else {
                     continue;
                 };
-                match told.error_code {
+                match result.error_code {
                     ErrorCode::NONE => {}
                     ErrorCode::OFFSET_OUT_OF_RANGE => {
                         self.out_of_range(cx, *tp, *from, *bounds);
                         continue;
                     }
-                    // In the end a partition that has rotted must not slow down the reading of the others.
-                    ErrorCode::KAFKA_STORAGE_ERROR if self.stopped && cx.checker.is_rotten(*tp) => {
+                    // After the faults, a corrupt partition must not slow down the reading of the others.
+                    ErrorCode::KAFKA_STORAGE_ERROR
+                        if self.stopped && cx.checker.is_corrupt(*tp) =>
+                    {
                         continue;
                     }
                     error => {
-                        self.refused(cx, error);
+                        self.on_error(cx, error);
                         continue;
                     }
                 }
-                let block = told.records.as_ref().map(|records| records.to_bytes());
+                let block = result.records.as_ref().map(|records| records.to_bytes());
                 let block = block.unwrap_or_default();
                 match records::read(&block, *from) {
                     Ok(records) => {
@@ -505,11 +538,11 @@ impl GroupConsumer {
                             tp: *tp,
                             from: *from,
                             bounds: *bounds,
-                            high_watermark: told.high_watermark,
+                            high_watermark: result.high_watermark,
                             records,
                         };
                         let next = records::next_offset(&block, *from);
-                        brought |= next > *from;
+                        has_records |= next > *from;
                         self.polled(cx, &poll, next);
                     }
                     Err(why) => {
@@ -520,8 +553,8 @@ impl GroupConsumer {
             }
         }
         if self.stopped {
-            self.leaders.reads_to_end(cx, brought);
-            self.empty_polls = if brought { 0 } else { self.empty_polls + 1 };
+            self.leaders.on_final_fetch(cx, has_records);
+            self.empty_polls = if has_records { 0 } else { self.empty_polls + 1 };
             self.next_poll = self.next_poll.max(cx.now + idle_pause(self.empty_polls));
         }
     }
@@ -529,33 +562,36 @@ impl GroupConsumer {
     fn polled(&mut self, cx: &mut Cx<'_>, poll: &Poll, next: i64) {
         let name = self.name();
         cx.checker.polled_up_to(&name, poll, next);
-        // What it had asked for before the partition was given to somebody else, and back, is no news.
+        // Ignore the response to a fetch from before the partition was revoked and assigned again.
         let position = self.owned.get_mut(&poll.tp);
-        let Some(position) = position.filter(|own| own.place == Place::At(poll.from)) else {
+        let Some(position) =
+            position.filter(|position| position.offset == FetchOffset::At(poll.from))
+        else {
             return;
         };
-        position.heard = true;
+        position.has_response = true;
         if next > poll.from {
-            position.place = Place::At(next);
+            position.offset = FetchOffset::At(next);
             cx.checker
                 .count_redeliveries(self.settings.group, poll.tp, poll.from..next);
-            cx.checker.reads_on(self.settings.group, poll.tp, next);
+            cx.checker.read_up_to(self.settings.group, poll.tp, next);
         }
     }
 
-    /// Records up to its place are deleted: it goes on at the first one that is left.
-    fn out_of_range(&mut self, cx: &mut Cx<'_>, tp: Tp, from: i64, bounds: Bounds) {
+    /// The records at its position are deleted: it resets to the earliest offset.
+    fn out_of_range(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, from: i64, bounds: Bounds) {
         let kept = cx.checker.kept_from(tp);
-        if (kept..=bounds.promised).contains(&from) && !cx.checker.retains(tp) {
-            let (name, promised) = (self.name(), bounds.promised);
+        if (kept..=bounds.committed).contains(&from) && !cx.checker.has_retention(tp) {
+            let (name, committed) = (self.name(), bounds.committed);
             let message = format!(
-                "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {promised}"
+                "{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {committed}"
             );
             cx.checker.violate_of(tp, Invariant::Lost, message);
         }
         let position = self.owned.get_mut(&tp);
-        if let Some(position) = position.filter(|own| own.place == Place::At(from)) {
-            position.place = Place::First;
+        if let Some(position) = position.filter(|position| position.offset == FetchOffset::At(from))
+        {
+            position.offset = FetchOffset::Earliest;
         }
         self.next_poll = cx.now + 100 * MILLISECOND;
     }

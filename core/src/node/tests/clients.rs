@@ -1,4 +1,4 @@
-//! What clients see.
+//! The behaviour that clients see.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub fn topic_request(name: &str, partitions: i32) -> CreateTopicsRequest {
 }
 
 pub fn create_topic(world: &mut World, conn: ConnId, name: &str, partitions: i32) -> Uuid {
-    let response = world.ask(conn, 7, &topic_request(name, partitions));
+    let response = world.call(conn, 7, &topic_request(name, partitions));
     assert_eq!(
         response.topics[0].error_code,
         ErrorCode::NONE,
@@ -106,7 +106,7 @@ fn what_is_produced_is_fetched() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     for (acks, base) in [(-1, 0), (1, 2)] {
-        let response = world.ask(conn, 13, &produce(acks, topic, 0, &["a", "b"]));
+        let response = world.call(conn, 13, &produce(acks, topic, 0, &["a", "b"]));
         let partition = produced(&response);
         assert_eq!(
             (partition.error_code, partition.base_offset),
@@ -114,14 +114,14 @@ fn what_is_produced_is_fetched() {
         );
         assert_eq!(partition.log_start_offset, 0);
     }
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    let response = world.call(conn, 17, &fetch(topic, 0));
     let partition = fetched(&response);
     assert_eq!(
         (partition.high_watermark, partition.last_stable_offset),
         (4, 4)
     );
     assert_eq!(bytes(partition), 2 * batch(&["a", "b"]).len());
-    let response = world.ask(conn, 17, &fetch(topic, 5));
+    let response = world.call(conn, 17, &fetch(topic, 5));
     assert_eq!(
         fetched(&response).error_code,
         ErrorCode::OFFSET_OUT_OF_RANGE
@@ -135,17 +135,17 @@ fn a_long_poll_is_woken_by_an_append_and_ends_in_time() {
     let topic = create_topic(&mut world, producer, "t", 1);
     let id = world.send(consumer, 17, &fetch(topic, 0));
     world.settle();
-    assert!(!world.has_answer(consumer));
-    world.ask(producer, 13, &produce(-1, topic, 0, &["a"]));
-    let response = world.answer::<FetchRequest>(consumer, id);
+    assert!(!world.has_response(consumer));
+    world.call(producer, 13, &produce(-1, topic, 0, &["a"]));
+    let response = world.receive::<FetchRequest>(consumer, id);
     assert_eq!(bytes(fetched(&response)), batch(&["a"]).len());
     assert!(world.marked(Mark::FetchWokenByAppend));
 
     let id = world.send(consumer, 17, &fetch(topic, 1));
     world.pass(Duration::from_millis(499));
-    assert!(!world.has_answer(consumer));
+    assert!(!world.has_response(consumer));
     world.pass(Duration::from_millis(1));
-    let response = world.answer::<FetchRequest>(consumer, id);
+    let response = world.receive::<FetchRequest>(consumer, id);
     assert_eq!(
         (fetched(&response).error_code, bytes(fetched(&response))),
         (ErrorCode::NONE, 0)
@@ -154,14 +154,14 @@ fn a_long_poll_is_woken_by_an_append_and_ends_in_time() {
 }
 
 #[test]
-fn an_acks_zero_produce_is_never_answered_and_its_failure_closes() {
+fn an_acks_zero_produce_gets_no_response_and_its_failure_closes() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     world.send(conn, 13, &produce(0, topic, 0, &["a"]));
     world.settle();
-    assert!(!world.has_answer(conn) && world.closed(conn).is_none());
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    assert!(!world.has_response(conn) && world.closed(conn).is_none());
+    let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 1);
     world.send(conn, 13, &produce(0, topic, 1, &["a"]));
     world.settle();
@@ -177,31 +177,34 @@ fn a_node_without_a_pause_between_checkpoints_serves() {
 }
 
 #[test]
-fn a_produce_that_cannot_be_is_told_why() {
+fn an_invalid_produce_gets_the_right_error() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    let mut told = |version: i16, request: &ProduceRequest| {
-        produced(&world.ask(conn, version, request)).error_code
+    let mut error_code = |version: i16, request: &ProduceRequest| {
+        produced(&world.call(conn, version, request)).error_code
     };
     let unknown = Uuid([5; 16]);
     assert_eq!(
-        told(13, &produce(-1, unknown, 0, &["a"])),
+        error_code(13, &produce(-1, unknown, 0, &["a"])),
         ErrorCode::UNKNOWN_TOPIC_ID
     );
     assert_eq!(
-        told(13, &produce(-1, topic, 1, &["a"])),
+        error_code(13, &produce(-1, topic, 1, &["a"])),
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     );
     assert_eq!(
-        told(13, &produce(2, topic, 0, &["a"])),
+        error_code(13, &produce(2, topic, 0, &["a"])),
         ErrorCode::INVALID_REQUIRED_ACKS
     );
     let mut by_name = produce(-1, topic, 0, &["a"]);
     by_name.topic_data[0].name = "nowhere".into();
-    assert_eq!(told(12, &by_name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(
+        error_code(12, &by_name),
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    );
     by_name.topic_data[0].name = "t".into();
-    assert_eq!(told(3, &by_name), ErrorCode::NONE);
+    assert_eq!(error_code(3, &by_name), ErrorCode::NONE);
     let mut damaged = produce(-1, topic, 0, &["a"]);
     let records = damaged.topic_data[0].partition_data[0]
         .records
@@ -210,9 +213,9 @@ fn a_produce_that_cannot_be_is_told_why() {
     let mut bytes = records.to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     *records = bytes.into();
-    assert_eq!(told(13, &damaged), ErrorCode::CORRUPT_MESSAGE);
+    assert_eq!(error_code(13, &damaged), ErrorCode::CORRUPT_MESSAGE);
     damaged.topic_data[0].partition_data[0].records = None;
-    assert_eq!(told(13, &damaged), ErrorCode::INVALID_RECORD);
+    assert_eq!(error_code(13, &damaged), ErrorCode::INVALID_RECORD);
 }
 
 #[test]
@@ -226,21 +229,21 @@ fn of_a_partition_that_is_named_twice_the_last_records_count() {
     request.topic_data[0].partition_data.extend(more);
     request.topic_data.push(data(1, &["f"]));
     request.topic_data.push(data(0, &["g"]));
-    let answer = world.ask(conn, 13, &request);
-    assert_eq!(answer.responses.len(), 1);
-    let mut told: Vec<_> = answer.responses[0]
+    let response = world.call(conn, 13, &request);
+    assert_eq!(response.responses.len(), 1);
+    let mut results: Vec<_> = response.responses[0]
         .partition_responses
         .iter()
-        .map(|told| (told.index, told.error_code, told.base_offset))
+        .map(|result| (result.index, result.error_code, result.base_offset))
         .collect();
-    told.sort_unstable_by_key(|told| told.0);
-    assert_eq!(told, [(0, ErrorCode::NONE, 0), (1, ErrorCode::NONE, 0)]);
-    let next = world.ask(conn, 13, &produce(-1, topic, 0, &["h"]));
+    results.sort_unstable_by_key(|result| result.0);
+    assert_eq!(results, [(0, ErrorCode::NONE, 0), (1, ErrorCode::NONE, 0)]);
+    let next = world.call(conn, 13, &produce(-1, topic, 0, &["h"]));
     assert_eq!(produced(&next).base_offset, 1);
 }
 
 #[test]
-fn answers_come_in_the_order_of_requests_though_checks_do_not() {
+fn responses_keep_request_order_though_validations_do_not() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -266,15 +269,15 @@ fn answers_come_in_the_order_of_requests_though_checks_do_not() {
     }
     world.settle();
     for (base, id) in ids.into_iter().enumerate() {
-        let response = world.answer::<ProduceRequest>(conn, id);
+        let response = world.receive::<ProduceRequest>(conn, id);
         assert_eq!(produced(&response).base_offset, base as i64);
     }
-    let response = world.answer::<FetchRequest>(conn, last);
+    let response = world.receive::<FetchRequest>(conn, last);
     assert_eq!(fetched(&response).high_watermark, 3);
 }
 
 #[test]
-fn a_session_tells_only_what_changed() {
+fn a_session_returns_only_changed_partitions() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 2);
@@ -284,7 +287,7 @@ fn a_session_tells_only_what_changed() {
     let mut second = request.topics[0].partitions[0].clone();
     second.partition = 1;
     request.topics[0].partitions.push(second);
-    let response = world.ask(conn, 17, &request);
+    let response = world.call(conn, 17, &request);
     let session_id = response.session_id;
     assert!(session_id > 0);
     assert_eq!(response.responses[0].partitions.len(), 2);
@@ -295,18 +298,18 @@ fn a_session_tells_only_what_changed() {
         min_bytes: 1,
         ..Default::default()
     };
-    assert_eq!(world.ask(conn, 17, &next(1)).responses, vec![]);
+    assert_eq!(world.call(conn, 17, &next(1)).responses, vec![]);
     assert!(world.marked(Mark::IncrementalFetch));
-    world.ask(conn, 13, &produce(-1, topic, 1, &["a"]));
-    let response = world.ask(conn, 17, &next(2));
+    world.call(conn, 13, &produce(-1, topic, 1, &["a"]));
+    let response = world.call(conn, 17, &next(2));
     assert_eq!(response.responses[0].partitions.len(), 1);
     assert_eq!(fetched(&response).partition_index, 1);
     assert_eq!(
-        world.ask(conn, 17, &next(2)).error_code,
+        world.call(conn, 17, &next(2)).error_code,
         ErrorCode::INVALID_FETCH_SESSION_EPOCH
     );
     assert_eq!(
-        world.ask(conn, 12, &next(3)).error_code,
+        world.call(conn, 12, &next(3)).error_code,
         ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR
     );
     let mut forget = next(3);
@@ -315,13 +318,13 @@ fn a_session_tells_only_what_changed() {
         partitions: vec![0, 1],
         ..Default::default()
     }];
-    let response = world.ask(conn, 17, &forget);
+    let response = world.call(conn, 17, &forget);
     assert_eq!(
         (response.session_id, response.error_code),
         (0, ErrorCode::NONE)
     );
     assert_eq!(
-        world.ask(conn, 17, &next(4)).error_code,
+        world.call(conn, 17, &next(4)).error_code,
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND
     );
 }
@@ -348,7 +351,7 @@ fn hostile_frames_close_their_connection_and_nothing_else() {
         assert!(world.closed(conn).is_some(), "{frame:?} is let through");
     }
     assert!(world.marked(Mark::FrameRejected));
-    let response = world.ask(good, 13, &produce(1, topic, 0, &["a"]));
+    let response = world.call(good, 13, &produce(1, topic, 0, &["a"]));
     assert_eq!(produced(&response).error_code, ErrorCode::NONE);
 }
 
@@ -359,18 +362,18 @@ fn an_idle_connection_is_closed_even_if_a_request_waits() {
     let topic = create_topic(&mut world, busy, "t", 1);
     let mut request = fetch(topic, 0);
     request.max_wait_ms = 900;
-    world.ask_after(busy, &request, Duration::from_millis(900));
-    // More than a connection may have unanswered: it is paused, and nobody would see its peer go.
+    world.call_after(busy, &request, Duration::from_millis(900));
+    // More requests than a connection may have in flight: it is paused, so the node would not see its peer close.
     request.max_wait_ms = i32::MAX;
     for _ in 0..300 {
         world.send(waits, 17, &request);
     }
     assert!(world.paused(waits));
     request.max_wait_ms = 900;
-    world.ask_after(busy, &request, Duration::from_millis(900));
+    world.call_after(busy, &request, Duration::from_millis(900));
     assert_eq!(world.closed(idle), Some(&CloseWhy::Idle));
     assert_eq!(world.closed(waits), None);
-    world.ask_after(busy, &request, Duration::from_millis(900));
+    world.call_after(busy, &request, Duration::from_millis(900));
     assert_eq!(world.closed(waits), Some(&CloseWhy::Idle));
     assert_eq!(world.closed(busy), None);
 }
@@ -386,14 +389,14 @@ fn a_flood_is_paused_and_goes_on() {
     assert!(world.paused(conn));
     world.settle();
     for (base, id) in ids.into_iter().enumerate() {
-        let response = world.answer::<ProduceRequest>(conn, id);
+        let response = world.receive::<ProduceRequest>(conn, id);
         assert_eq!(produced(&response).base_offset, base as i64);
     }
     assert!(!world.paused(conn));
 }
 
 #[test]
-fn what_a_client_asked_for_is_done_though_it_hung_up() {
+fn a_request_is_executed_though_its_client_hung_up() {
     let mut world = World::ready();
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 1);
@@ -402,22 +405,22 @@ fn what_a_client_asked_for_is_done_though_it_hung_up() {
     world.hang_up(conn);
     world.settle();
     world.pass(ROUND_PAUSE);
-    let response = world.ask(other, 17, &fetch(topic, 0));
+    let response = world.call(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
-    // Kafka takes the next request when the answer to the one before it is sent, and this one cannot be sent.
+    // Kafka reads the next request once the previous response is sent, and this one cannot be sent.
     let conn = world.connect();
     for value in ["c", "d"] {
         world.send(conn, 13, &produce(1, topic, 0, &[value]));
     }
     world.hang_up(conn);
     world.settle();
-    let response = world.ask(other, 17, &fetch(topic, 0));
+    let response = world.call(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 3);
 }
 
-/// A produce that wants no answer may be written before the one that came before it: that is no answer that was lost.
+/// An `acks=0` produce may be written before the previous one. That does not count as a lost response.
 #[test]
-fn what_wants_no_answer_is_done_in_any_order_though_the_client_hung_up() {
+fn acks_zero_produces_complete_in_any_order_though_the_client_hung_up() {
     let mut world = World::ready();
     let (conn, other) = (world.connect(), world.connect());
     let topic = create_topic(&mut world, conn, "t", 2);
@@ -435,7 +438,7 @@ fn what_wants_no_answer_is_done_in_any_order_though_the_client_hung_up() {
     world.hang_up(conn);
     world.settle();
     world.pass(ROUND_PAUSE);
-    let response = world.ask(other, 17, &fetch(topic, 0));
+    let response = world.call(other, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).high_watermark, 2);
 }
 
@@ -444,7 +447,7 @@ fn the_ends_of_a_log_are_listed() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
     let mut listed = |version: i16, timestamp: i64| {
         let request = ListOffsetsRequest {
             replica_id: -1,
@@ -458,7 +461,7 @@ fn the_ends_of_a_log_are_listed() {
             }],
             ..Default::default()
         };
-        let response = world.ask(conn, version, &request);
+        let response = world.call(conn, version, &request);
         let partition = &response.topics[0].partitions[0];
         (
             partition.error_code,
@@ -485,7 +488,7 @@ fn an_epoch_ends_where_the_log_does() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
     let mut end = |current_leader_epoch: i32, leader_epoch: i32| {
         let request = OffsetForLeaderEpochRequest {
             replica_id: -1,
@@ -500,7 +503,7 @@ fn an_epoch_ends_where_the_log_does() {
             }],
             ..Default::default()
         };
-        let response = world.ask(conn, 4, &request);
+        let response = world.call(conn, 4, &request);
         let partition = &response.topics[0].partitions[0];
         (
             partition.error_code,
@@ -519,8 +522,8 @@ fn records_are_deleted_up_to_the_high_watermark() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    world.ask(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
-    world.ask(conn, 13, &produce(-1, topic, 0, &["c"]));
+    world.call(conn, 13, &produce(-1, topic, 0, &["a", "b"]));
+    world.call(conn, 13, &produce(-1, topic, 0, &["c"]));
     let mut deleted = |offset: i64| {
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {
@@ -534,7 +537,7 @@ fn records_are_deleted_up_to_the_high_watermark() {
             timeout_ms: 0, // That of replicas, and there are none.
             ..Default::default()
         };
-        let response = world.ask(conn, 2, &request);
+        let response = world.call(conn, 2, &request);
         let partition = &response.topics[0].partitions[0];
         (partition.error_code, partition.low_watermark)
     };
@@ -547,7 +550,7 @@ fn records_are_deleted_up_to_the_high_watermark() {
     assert_eq!(deleted(4), (ErrorCode::OFFSET_OUT_OF_RANGE, -1));
     assert_eq!(deleted(-2), (ErrorCode::OFFSET_OUT_OF_RANGE, -1));
     assert_eq!(deleted(-1), (ErrorCode::NONE, 3));
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(
         fetched(&response).error_code,
         ErrorCode::OFFSET_OUT_OF_RANGE
@@ -570,15 +573,15 @@ fn a_deleted_topic_ends_the_fetches_that_wait_for_it() {
         ..Default::default()
     };
     assert_eq!(
-        world.ask(admin, 6, &request).responses[0].error_code,
+        world.call(admin, 6, &request).responses[0].error_code,
         ErrorCode::NONE
     );
-    let response = world.answer::<FetchRequest>(conn, id);
+    let response = world.receive::<FetchRequest>(conn, id);
     assert_eq!(
         fetched(&response).error_code,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     );
-    let response = world.ask(conn, 17, &fetch(topic, 0));
+    let response = world.call(conn, 17, &fetch(topic, 0));
     assert_eq!(fetched(&response).error_code, ErrorCode::UNKNOWN_TOPIC_ID);
 }
 
@@ -589,7 +592,7 @@ fn a_fetch_of_another_epoch_is_fenced() {
     let topic = create_topic(&mut world, conn, "t", 1);
     let mut request = fetch(topic, 0);
     request.topics[0].partitions[0].current_leader_epoch = 7;
-    let response = world.ask(conn, 17, &request);
+    let response = world.call(conn, 17, &request);
     assert_eq!(
         fetched(&response).error_code,
         ErrorCode::UNKNOWN_LEADER_EPOCH
@@ -602,19 +605,19 @@ fn a_fetch_does_not_wait_for_more_than_it_can_hold() {
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     for _ in 0..3 {
-        world.ask(conn, 13, &produce(-1, topic, 0, &["a"]));
+        world.call(conn, 13, &produce(-1, topic, 0, &["a"]));
     }
     let size = i32::try_from(batch(&["a"]).len()).unwrap();
     let mut request = fetch(topic, 0);
-    // One batch fits and two do not, but as many bytes as are wanted are there.
+    // One batch fits and two do not, but the log has at least `min_bytes`.
     request.min_bytes = size + 1;
     request.topics[0].partitions[0].partition_max_bytes = size + 1;
-    let response = world.ask(conn, 17, &request);
+    let response = world.call(conn, 17, &request);
     assert_eq!(bytes(fetched(&response)), batch(&["a"]).len());
-    // Nor for more than the whole answer may hold.
+    // Nor does it wait for more than the entire response may hold.
     let mut request = fetch(topic, 0);
     (request.min_bytes, request.max_bytes) = (10 * size, size);
-    let response = world.ask(conn, 17, &request);
+    let response = world.call(conn, 17, &request);
     assert_eq!(bytes(fetched(&response)), batch(&["a"]).len());
 }
 
@@ -625,7 +628,7 @@ fn a_fetch_takes_what_fits_and_at_least_one_batch() {
     let topic = create_topic(&mut world, conn, "t", 2);
     let size = batch(&["a"]).len();
     for partition in [0, 0, 0, 1] {
-        world.ask(conn, 13, &produce(-1, topic, partition, &["a"]));
+        world.call(conn, 13, &produce(-1, topic, partition, &["a"]));
     }
     let mut sizes = |max_bytes: i32, partition_max_bytes: i32| {
         let mut request = fetch(topic, 0);
@@ -634,7 +637,7 @@ fn a_fetch_takes_what_fits_and_at_least_one_batch() {
         let mut second = request.topics[0].partitions[0].clone();
         second.partition = 1;
         request.topics[0].partitions.push(second);
-        let response = world.ask(conn, 17, &request);
+        let response = world.call(conn, 17, &request);
         let partitions = &response.responses[0].partitions;
         (bytes(&partitions[0]) / size, bytes(&partitions[1]) / size)
     };
@@ -655,7 +658,7 @@ fn a_client_finds_out_what_is_served_and_where() {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    let response = world.ask(conn, 4, &request);
+    let response = world.call(conn, 4, &request);
     assert_eq!(response.error_code, ErrorCode::NONE);
     let produce = response
         .api_keys
@@ -667,13 +670,13 @@ fn a_client_finds_out_what_is_served_and_where() {
         response.api_keys.iter().all(|api| api.api_key != 4),
         "LeaderAndIsr is not served"
     );
-    // ApiVersions 99, correlation id 7: answered in version 0.
+    // ApiVersions 99, correlation id 7. The response has version 0.
     world.send_raw(conn, b"\0\x12\0\x63\0\0\0\x07\xff\xff\0".to_vec());
-    let frame = world.raw_answer(conn);
+    let frame = world.receive_raw(conn);
     assert_eq!(&frame[..6], b"\0\0\0\x07\0\x23", "UNSUPPORTED_VERSION");
 
     create_topic(&mut world, conn, "t", 3);
-    let response = world.ask(
+    let response = world.call(
         conn,
         13,
         &MetadataRequest {
@@ -699,7 +702,7 @@ fn a_client_finds_out_what_is_served_and_where() {
 }
 
 #[test]
-fn topics_are_created_for_clients_that_ask_for_them() {
+fn a_metadata_request_creates_missing_topics() {
     let mut world = World::ready();
     let conn = world.connect();
     let request = MetadataRequest {
@@ -710,9 +713,9 @@ fn topics_are_created_for_clients_that_ask_for_them() {
         allow_auto_topic_creation: true,
         ..Default::default()
     };
-    let first = world.ask(conn, 12, &request);
+    let first = world.call(conn, 12, &request);
     assert!(first.topics[0].error_code.is_retriable());
-    let second = world.ask(conn, 12, &request);
+    let second = world.call(conn, 12, &request);
     assert_eq!(second.topics[0].error_code, ErrorCode::NONE);
     assert_eq!(second.topics[0].partitions[0].leader_id, 1);
 }
@@ -728,13 +731,13 @@ fn producer_ids_differ() {
         ..Default::default()
     };
     let ids: Vec<i64> = (0..3)
-        .map(|_| world.ask(conn, 5, &request).producer_id)
+        .map(|_| world.call(conn, 5, &request).producer_id)
         .collect();
     assert_eq!(ids, [0, 1, 2]);
 }
 
 #[test]
-fn whoever_sends_when_the_budget_is_spent_is_paused() {
+fn a_sender_is_paused_when_the_budget_is_spent() {
     let mut world = World::with(&[
         ("socket.request.max.bytes", "200"),
         ("queued.max.request.bytes", "200"),
@@ -747,25 +750,25 @@ fn whoever_sends_when_the_budget_is_spent_is_paused() {
     assert!(world.paused(second), "the budget is spent");
     assert!(!world.paused(third), "who sends nothing is left alone");
     world.settle();
-    world.answer::<ProduceRequest>(first, one);
-    world.answer::<ProduceRequest>(second, two);
+    world.receive::<ProduceRequest>(first, one);
+    world.receive::<ProduceRequest>(second, two);
     assert!(!world.paused(second));
     assert!(world.marked(Mark::ConnectionPaused));
 }
 
 #[test]
-fn who_does_not_read_its_answers_gets_no_further_ones_and_is_closed() {
+fn a_client_that_does_not_read_gets_no_further_responses_and_is_closed() {
     let mut world = World::with(&[("connections.max.idle.ms", "1000")]);
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
     let large = "x".repeat(600_000).leak();
-    world.ask(conn, 13, &produce(-1, topic, 0, &[large]));
+    world.call(conn, 13, &produce(-1, topic, 0, &[large]));
     for _ in 0..5 {
         world.send(conn, 17, &fetch(topic, 0));
         world.settle();
     }
     assert_eq!(
-        world.answers(conn),
+        world.response_count(conn),
         2,
         "a mebibyte is unsent: the others wait"
     );
@@ -779,7 +782,7 @@ fn a_time_is_looked_up_above_the_start_of_the_log_only() {
     let mut world = World::ready();
     let conn = world.connect();
     let topic = create_topic(&mut world, conn, "t", 1);
-    // The first batch has the record that was asked for twice: below the start, and not above.
+    // The first batch matches the requested timestamp only below the log start offset.
     let record = |timestamp: i64| RecordToWrite {
         timestamp,
         value: Some(b"v".to_vec().into()),
@@ -791,7 +794,7 @@ fn a_time_is_looked_up_above_the_start_of_the_log_only() {
         let records = timestamps.map(record);
         let records = encode_batch(BatchOptions::default(), &records);
         request.topic_data[0].partition_data[0].records = Some(records);
-        let response = world.ask(conn, 13, &request);
+        let response = world.call(conn, 13, &request);
         assert_eq!(produced(&response).error_code, ErrorCode::NONE);
     }
     let deletion = DeleteRecordsRequest {
@@ -806,7 +809,7 @@ fn a_time_is_looked_up_above_the_start_of_the_log_only() {
         timeout_ms: 1000,
         ..Default::default()
     };
-    world.ask(conn, 2, &deletion);
+    world.call(conn, 2, &deletion);
     let request = ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic {
@@ -819,7 +822,7 @@ fn a_time_is_looked_up_above_the_start_of_the_log_only() {
         }],
         ..Default::default()
     };
-    let response = world.ask(conn, 11, &request);
+    let response = world.call(conn, 11, &request);
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.offset, partition.timestamp), (3, at + 6));
 }

@@ -11,13 +11,13 @@ use trialog_tests::client::{Client, PLAIN, batch};
 use crate::Line;
 
 /// Apache Kafka opens its logs one after the other.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const TOPICS: i32 = 6;
 /// Partitions of a topic.
 const A_TOPIC: i32 = 1000;
 
-/// Moments of a life with many partitions, in the order in which [`life`] tells them.
-const MOMENTS: [&str; 5] = [
+/// The phases that are measured with many partitions, in the order in which [`time_phases`] returns them.
+const PHASES: [&str; 5] = [
     "create them",
     "stop after a record in each of 1,000",
     "start",
@@ -25,7 +25,7 @@ const MOMENTS: [&str; 5] = [
     "stop, nothing written",
 ];
 
-/// `trialog dev`, and lives with many partitions.
+/// Measures `trialog dev`, and a broker with many partitions.
 pub fn measure() -> Vec<Line> {
     let dev = (0..5)
         .map(|_| first_produce())
@@ -35,12 +35,12 @@ pub fn measure() -> Vec<Line> {
         "s",
         dev,
     )];
-    let lives = MOMENTS
+    let phases = PHASES
         .iter()
-        .zip(life(Kind::Trialog))
-        .zip(life(Kind::Kafka));
-    lines.extend(lives.map(|((moment, ours), kafka)| {
-        let what = format!("{} partitions: {moment}", TOPICS * A_TOPIC);
+        .zip(time_phases(Kind::Trialog))
+        .zip(time_phases(Kind::Kafka));
+    lines.extend(phases.map(|((phase, ours), kafka)| {
+        let what = format!("{} partitions: {phase}", TOPICS * A_TOPIC);
         Line::beside(what, "s", ours, kafka)
     }));
     lines
@@ -67,13 +67,13 @@ fn first_produce() -> f64 {
     took
 }
 
-fn life(kind: Kind) -> [f64; 5] {
+fn time_phases(kind: Kind) -> [f64; 5] {
     let home = tempfile::tempdir().expect("a home");
     let setup = Setup::new(kind, home.path(), &home.path().join("data")).measured();
     setup.format();
     let start = || {
         setup
-            .try_start(PATIENCE)
+            .try_start(TIMEOUT)
             .unwrap_or_else(|why| panic!("{why}"))
     };
     let mut running = start();

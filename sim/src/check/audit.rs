@@ -1,21 +1,23 @@
-//! What is judged over everything that is known: at any moment, and for the last time.
+//! Checks over the complete history: those that can run at any time, and those at the end of a run.
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Invariant, Lookup, PartitionModel, RecordId, SendState, Target, Tp};
+use super::{
+    Checker, Invariant, Lookup, PartitionModel, RecordId, SendState, Target, TopicPartition,
+};
 
 impl Checker {
-    /// Judges everything that is known, at any moment.
+    /// Checks record order and timestamp lookups against everything that is known. Can run at any time.
     pub fn audit(&mut self) {
-        let orders: Vec<(Tp, String)> = self
+        let orders: Vec<(TopicPartition, String)> = self
             .partitions
             .iter()
-            .filter_map(|(tp, partition)| Some((*tp, self.disorder(*tp, partition)?)))
+            .filter_map(|(tp, partition)| Some((*tp, self.order_violation(*tp, partition)?)))
             .collect();
         if let Some((tp, message)) = orders.into_iter().next() {
             self.violate_of(tp, Invariant::Order, message);
         }
-        let lookups: Vec<(Tp, String)> = self
+        let lookups: Vec<(TopicPartition, String)> = self
             .partitions
             .values()
             .flat_map(|partition| &partition.lookups)
@@ -26,16 +28,16 @@ impl Checker {
         }
     }
 
-    /// First places of a producer's records ascend with their numbers.
-    fn disorder(&self, tp: Tp, partition: &PartitionModel) -> Option<String> {
+    /// The first offsets of a producer's records must ascend in the order of their sends.
+    fn order_violation(&self, tp: TopicPartition, partition: &PartitionModel) -> Option<String> {
         let mut last: BTreeMap<u32, (u32, i64)> = BTreeMap::new();
         for (offset, id) in partition.known() {
             let producer = &self.producers[id.producer as usize];
             let send = &producer.sends[id.nth as usize];
-            // Whoever has several requests in flight keeps the order of what was right at the first attempt.
+            // A plain producer with several requests in flight keeps the order only of records acknowledged at their first attempt.
             let settled = matches!(send.state, SendState::Acked { acks, .. } if acks != 0);
             let in_order = producer.ordered || (settled && send.attempts == 1);
-            if !in_order || send.to != tp || send.place != Some(offset) {
+            if !in_order || send.to != tp || send.first_offset != Some(offset) {
                 continue;
             }
             match last.insert(id.producer, (id.nth, offset)) {
@@ -55,9 +57,9 @@ impl Checker {
         let partition = self
             .partitions
             .get(&lookup.tp)
-            .filter(|_| !self.is_mistimed(lookup.tp))?;
+            .filter(|_| !self.has_corrupt_time_index(lookup.tp))?;
         // An empty batch keeps its maximum timestamp. Kafka's `UnifiedLog.fetchOffsetByTimestamp` then finds no record either.
-        if (lookup.target, lookup.answer) == (Target::Greatest, None)
+        if (lookup.target, lookup.response) == (Target::Greatest, None)
             && (partition.known()).any(|(offset, id)| self.may_be_compacted(lookup.tp, offset, id))
         {
             return None;
@@ -66,37 +68,37 @@ impl Checker {
             .known()
             .filter(|(offset, id)| !self.may_be_compacted(lookup.tp, *offset, *id))
             .filter_map(|(offset, id)| Some((offset, self.timestamp(lookup.tp, id)?)));
-        lookup.fault(known)
+        lookup.violation(known)
     }
 
-    /// Partitions that something is known of and that must be readable in the end.
+    /// The known partitions that must be readable at the end of the run.
     #[must_use]
-    pub fn final_partitions(&self) -> Vec<Tp> {
+    pub fn final_partitions(&self) -> Vec<TopicPartition> {
         self.partitions
             .keys()
-            .filter(|tp| self.topic_lives(tp.topic) && !self.is_rotten(**tp))
+            .filter(|tp| self.topic_exists(tp.topic) && !self.is_corrupt(**tp))
             .copied()
             .collect()
     }
 
-    /// A fresh consumer has read one partition from its first offset to its end.
-    pub fn read_to_end(&mut self, tp: Tp, start: i64, end: i64) {
-        self.begins("the final consumer", tp, start, self.bounds(tp));
+    /// The final consumer has read one partition from its log start offset to its end.
+    pub fn read_to_end(&mut self, tp: TopicPartition, start: i64, end: i64) {
+        self.check_log_start("the final consumer", tp, start, self.bounds(tp));
         let partition = self.partitions.entry(tp).or_default();
-        let promised = partition.promised_end;
+        let committed = partition.committed_end;
         partition.final_range = Some((start, end));
-        if end < promised {
+        if end < committed {
             self.violate_of(
-                tp.at_both(end, promised - 1),
+                tp.at_both(end, committed - 1),
                 Invariant::Lost,
                 format!(
-                    "the final end offset of {tp} is {end}, but everything below {promised} was committed"
+                    "the final end offset of {tp} is {end}, but everything below {committed} was committed"
                 ),
             );
         }
     }
 
-    /// The last word: every acknowledged record was read by the fresh consumer (or was deleted).
+    /// The final check: the final consumer has read every acknowledged record that was not deleted.
     pub fn finish(&mut self) {
         self.audit();
         let mut unseen = Vec::new();
@@ -105,7 +107,7 @@ impl Checker {
                 let SendState::Acked { offset, acks } = send.state else {
                     continue;
                 };
-                if acks == 0 || !self.topic_lives(send.to.topic) {
+                if acks == 0 || !self.topic_exists(send.to.topic) {
                     continue;
                 }
                 let range = self
@@ -115,8 +117,8 @@ impl Checker {
                 let Some((start, end)) = range else {
                     continue;
                 };
-                let seen = match offset.or(send.place) {
-                    Some(place) => place < start || place < end,
+                let seen = match offset.or(send.first_offset) {
+                    Some(position) => position < start || position < end,
                     // Acknowledged as a duplicate without an offset: it may have been deleted unseen.
                     None => start > 0,
                 };
@@ -125,20 +127,20 @@ impl Checker {
                         producer: number,
                         nth,
                     };
-                    let place = offset.or(send.place);
-                    let at = place.map_or(String::new(), |place| format!(" at {place}"));
-                    let about = place.map_or(send.to.into(), |place| send.to.at(place));
+                    let position = offset.or(send.first_offset);
+                    let at = position.map_or(String::new(), |position| format!(" at {position}"));
+                    let subject = position.map_or(send.to.into(), |position| send.to.at(position));
                     let message = format!(
                         "{id} was acknowledged (acks={acks}) in {}{at}, but the final consumer found only {start}..{end}",
                         send.to
                     );
-                    unseen.push((about, message));
+                    unseen.push((subject, message));
                 }
             }
         }
-        if let Some((about, first)) = unseen.first() {
+        if let Some((subject, first)) = unseen.first() {
             let message = format!("{first}; {} records in all", unseen.len());
-            self.violate_of(*about, Invariant::Lost, message);
+            self.violate_of(*subject, Invariant::Lost, message);
         }
     }
 }

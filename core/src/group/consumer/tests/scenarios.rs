@@ -1,14 +1,14 @@
-//! One rule a story.
+//! Scenarios that each test one rule of the protocol.
 
 use super::*;
 
 #[test]
 fn one_member_gets_everything_at_once() {
     let mut fleet = Fleet::new(&[], &[("t", 3), ("u", 1)]);
-    let answer = fleet.join("a", &["t", "u"]);
-    assert_eq!(answer.error_code, ErrorCode::NONE);
-    assert_eq!(answer.member_epoch, 2);
-    assert_eq!(answer.heartbeat_interval_ms, 5000);
+    let response = fleet.join("a", &["t", "u"]);
+    assert_eq!(response.error_code, ErrorCode::NONE);
+    assert_eq!(response.member_epoch, 2);
+    assert_eq!(response.heartbeat_interval_ms, 5000);
     assert_eq!(fleet.owned("a"), "t:0,1,2 u:0");
     assert_eq!(fleet.state(), "Stable");
 }
@@ -19,8 +19,8 @@ fn a_heartbeat_that_changes_nothing_writes_nothing() {
     fleet.join("a", &["t"]);
     fleet.beat("a");
     let written = fleet.bench.log.len();
-    let answer = fleet.beat("a");
-    assert_eq!((answer.member_epoch, answer.assignment), (2, None));
+    let response = fleet.beat("a");
+    assert_eq!((response.member_epoch, response.assignment), (2, None));
     assert_eq!(fleet.bench.log.len(), written);
 }
 
@@ -32,7 +32,7 @@ fn two_members_share_and_a_third_takes_over_step_by_step() {
     assert_eq!(
         fleet.owned("b"),
         "",
-        "the last assignment stands for a second"
+        "the assignment interval is one second"
     );
     fleet.settle();
     assert_eq!(
@@ -41,15 +41,15 @@ fn two_members_share_and_a_third_takes_over_step_by_step() {
     );
 
     fleet.pass(HEARTBEAT_INTERVAL);
-    let answer = fleet.join("c", &["t"]);
-    assert_eq!((answer.member_epoch, fleet.state()), (4, "Reconciling"));
-    assert_eq!(fleet.owned("c"), "", "nobody has given up anything");
+    let response = fleet.join("c", &["t"]);
+    assert_eq!((response.member_epoch, fleet.state()), (4, "Reconciling"));
+    assert_eq!(fleet.owned("c"), "", "no member has revoked anything");
     fleet.beat("a");
     fleet.beat("c");
     assert_eq!(
         fleet.owned("c"),
         "",
-        "a was told to, and has not said that it did"
+        "a has not acknowledged the revocation"
     );
     fleet.beat("a");
     fleet.beat("c");
@@ -60,28 +60,31 @@ fn two_members_share_and_a_third_takes_over_step_by_step() {
 
     fleet.leave("a", -1);
     fleet.settle();
-    assert_eq!(fleet.shares(), [3, 3]);
+    assert_eq!(fleet.partition_counts(), [3, 3]);
 }
 
 /// KAFKA-16147.
 #[test]
-fn a_member_that_joins_anew_while_it_is_to_give_up_partitions_has_given_them_up() {
+fn a_rejoin_completes_a_pending_revocation() {
     let mut fleet = Fleet::new(&[], &[("t", 4)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
     fleet.join("b", &["t"]);
     fleet.beat("a");
-    assert_eq!(fleet.group().members["a"].position.revoking.len(), 2);
-    // The process ends and comes back with the same id before it could say anything.
-    let answer = fleet.join("a", &["t"]);
-    assert_eq!((answer.member_epoch, fleet.owned("a")), (3, "t:0,1".into()));
+    assert_eq!(fleet.group().members["a"].current.revoking.len(), 2);
+    // The process restarts with the same member id before it acknowledges the revocation.
+    let response = fleet.join("a", &["t"]);
+    assert_eq!(
+        (response.member_epoch, fleet.owned("a")),
+        (3, "t:0,1".into())
+    );
     fleet.beat("b");
     assert_eq!(fleet.owned("b"), "t:2,3");
     assert_eq!(fleet.state(), "Stable");
 }
 
 #[test]
-fn a_partition_that_comes_back_before_it_was_given_up_stays() {
+fn a_member_keeps_a_partition_that_is_reassigned_to_it_during_revocation() {
     let mut fleet = Fleet::new(&[], &[("t", 4)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
@@ -96,7 +99,7 @@ fn a_partition_that_comes_back_before_it_was_given_up_stays() {
 }
 
 #[test]
-fn a_coordinator_that_restarts_knows_who_has_yet_to_give_up_what() {
+fn pending_revocations_survive_a_coordinator_restart() {
     let mut fleet = Fleet::new(&[], &[("t", 4)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
@@ -133,21 +136,21 @@ fn new_partitions_and_deleted_topics_lead_to_another_assignment() {
     );
     fleet.change_topics(&[("other", 2)]);
     fleet.settle();
-    assert_eq!(fleet.epoch(), 4, "nobody reads it");
+    assert_eq!(fleet.epoch(), 4, "no member subscribes to it");
 }
 
 #[test]
-fn what_is_described_is_what_members_answer_for() {
+fn the_described_assignment_includes_partitions_pending_revocation() {
     let mut fleet = Fleet::new(&[], &[("t", 2)]);
     fleet.join("a", &["t"]);
     fleet.pass(HEARTBEAT_INTERVAL);
     fleet.join("b", &["t"]);
     fleet.beat("a");
-    let answer = fleet
+    let response = fleet
         .bench
-        .answer("admin", 1, Request::ConsumerGroupDescribe(GROUP));
-    let Response::ConsumerGroupDescribe(group) = answer else {
-        panic!("{answer:?}");
+        .call("admin", 1, Request::ConsumerGroupDescribe(GROUP));
+    let Response::ConsumerGroupDescribe(group) = response else {
+        panic!("{response:?}");
     };
     assert_eq!(
         (group.group_state.as_str(), group.assignor_name.as_str()),
@@ -171,11 +174,11 @@ fn what_is_described_is_what_members_answer_for() {
     assert_eq!(a.target_assignment.topic_partitions[0].topic_name, "t");
     assert!(b.assignment.topic_partitions.is_empty());
 
-    let answer = fleet
+    let response = fleet
         .bench
-        .answer("admin", 1, Request::ConsumerGroupDescribe("other".into()));
-    let Response::ConsumerGroupDescribe(group) = answer else {
-        panic!("{answer:?}");
+        .call("admin", 1, Request::ConsumerGroupDescribe("other".into()));
+    let Response::ConsumerGroupDescribe(group) = response else {
+        panic!("{response:?}");
     };
     assert_eq!(group.error_code, ErrorCode::GROUP_ID_NOT_FOUND);
 }

@@ -1,4 +1,5 @@
-//! What a node asks another: requests as data, so that they can wait for a connection and be written in the version that both know.
+//! Requests to other nodes and their responses. A request stays unencoded while it waits for a connection, and is then encoded in a version
+//! that both nodes support.
 
 use bytes::Bytes;
 
@@ -12,25 +13,25 @@ use crate::wire::{
     UpdateRaftVoterRequest, VoteRequest, WriteTxnMarkersRequest, decode_response, request_frame,
 };
 
-macro_rules! asks {
+macro_rules! peer_requests {
     ($($name:ident($request:ty)),+ $(,)?) => {
         /// A request to another node.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[allow(missing_docs)]
-        pub enum Ask {
+        pub enum PeerRequest {
             $($name($request)),+
         }
 
-        impl Ask {
-            /// What is asked.
+        impl PeerRequest {
+            /// The request's API key.
             #[must_use]
             pub fn api(&self) -> ApiKey {
                 match self {
-                    $(Ask::$name(_) => <$request as Request>::API),+
+                    $(PeerRequest::$name(_) => <$request as Request>::API),+
                 }
             }
 
-            /// The whole frame, in a version.
+            /// Encodes the complete frame in `version`.
             pub(super) fn frame(
                 &self,
                 version: i16,
@@ -38,22 +39,22 @@ macro_rules! asks {
                 client_id: Str,
             ) -> Result<Parts, EncodeError> {
                 match self {
-                    $(Ask::$name(request) => {
+                    $(PeerRequest::$name(request) => {
                         request_frame(version, correlation_id, Some(client_id), request)
                     }),+
                 }
             }
         }
 
-        $(impl From<$request> for Ask {
-            fn from(request: $request) -> Ask {
-                Ask::$name(request)
+        $(impl From<$request> for PeerRequest {
+            fn from(request: $request) -> PeerRequest {
+                PeerRequest::$name(request)
             }
         })+
     };
 }
 
-asks! {
+peer_requests! {
     ApiVersions(ApiVersionsRequest),
     SaslHandshake(SaslHandshakeRequest),
     SaslAuthenticate(SaslAuthenticateRequest),
@@ -78,17 +79,17 @@ asks! {
     WriteTxnMarkers(WriteTxnMarkersRequest),
 }
 
-/// What a node answered.
+/// Another node's response, not yet decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// The version of the request, and so of the answer.
+pub struct PeerResponse {
+    /// The version of the request, and so of the response.
     pub version: i16,
     /// Header and body.
     pub frame: Bytes,
 }
 
-impl Answer {
-    /// Reads it as the answer to a request `R`; `None` if it is none.
+impl PeerResponse {
+    /// Decodes the response to a request `R`; `None` if it is malformed.
     #[must_use]
     pub fn read<R: Request>(&self) -> Option<R::Response> {
         let decoded = decode_response::<R>(self.frame.clone(), self.version).ok();

@@ -1,4 +1,4 @@
-//! Java's VerifiableProducer and VerifiableConsumer as processes, and what they tell, event by event.
+//! Java's VerifiableProducer and VerifiableConsumer as processes, and the events that they report.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,46 +10,48 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use trialog_tests::broker::java;
 
-/// Where a record stands: partition and offset.
-pub type Place = (i32, i64);
+/// The position of a record: partition and offset.
+pub type Position = (i32, i64);
 
-/// Settings of both: a node that hangs is given up quickly, and a new leader is soon heard of.
-const PATIENCE: &str = "request.timeout.ms=3000\nmetadata.max.age.ms=1000\n";
+/// Settings of both: they time out quickly on a node that hangs, and discover a new leader soon.
+const TIMEOUTS: &str = "request.timeout.ms=3000\nmetadata.max.age.ms=1000\n";
 
 /// A Java program that writes a line of JSON for each event.
-struct Teller {
+struct Tool {
     process: Child,
     path: PathBuf,
-    told: File,
+    output: File,
     /// The last line may still be in the making.
     partial: Vec<u8>,
 }
 
-impl Teller {
-    fn start(home: &Path, name: &str, class: &str, settings: &str, arguments: &[&str]) -> Teller {
+impl Tool {
+    fn start(home: &Path, name: &str, class: &str, settings: &str, arguments: &[&str]) -> Tool {
         let config = home.join(format!("{name}.properties"));
-        fs::write(&config, format!("{PATIENCE}{settings}")).expect("written");
-        let told = home.join(format!("{name}.json"));
+        fs::write(&config, format!("{TIMEOUTS}{settings}")).expect("written");
+        let output_path = home.join(format!("{name}.json"));
         let mut command = java(&format!("org.apache.kafka.tools.{class}"));
         command.args(["--topic", "t"]).args(arguments);
         command.arg("--command-config").arg(config);
-        command.stdout(File::create(&told).expect("a file"));
+        command.stdout(File::create(&output_path).expect("a file"));
         command.stderr(File::create(home.join(format!("{name}.log"))).expect("a file"));
-        Teller {
+        Tool {
             process: command.spawn().expect("java"),
-            told: File::open(&told).expect("the file"),
-            path: told,
+            output: File::open(&output_path).expect("the file"),
+            path: output_path,
             partial: Vec::new(),
         }
     }
 
-    /// What it has told since this was last asked.
-    fn news(&mut self) -> Vec<Value> {
-        self.told.read_to_end(&mut self.partial).expect("readable");
+    /// The events since the last call.
+    fn new_events(&mut self) -> Vec<Value> {
+        self.output
+            .read_to_end(&mut self.partial)
+            .expect("readable");
         let end = self.partial.iter().rposition(|byte| *byte == b'\n');
         let rest = self.partial.split_off(end.map_or(0, |end| end + 1));
-        let whole = std::mem::replace(&mut self.partial, rest);
-        let lines = whole.split(|byte| *byte == b'\n');
+        let complete = std::mem::replace(&mut self.partial, rest);
+        let lines = complete.split(|byte| *byte == b'\n');
         // Java's log goes the same way.
         let lines = lines.filter(|line| line.starts_with(b"{"));
         let events = lines.map(|line| serde_json::from_slice(line).expect("JSON"));
@@ -63,13 +65,13 @@ impl Teller {
     }
 }
 
-impl Drop for Teller {
+impl Drop for Tool {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
         if std::thread::panicking() {
-            let told = fs::read_to_string(&self.path).unwrap_or_default();
-            let lines: Vec<&str> = told.lines().collect();
+            let output = fs::read_to_string(&self.path).unwrap_or_default();
+            let lines: Vec<&str> = output.lines().collect();
             let last = lines[lines.len().saturating_sub(20)..].join("\n");
             eprintln!("--- the end of {}\n{last}\n---", self.path.display());
         }
@@ -85,7 +87,7 @@ fn partition(event: &Value) -> i32 {
     i32::try_from(number(event, "partition")).expect("a partition")
 }
 
-fn place(event: &Value) -> Place {
+fn position_of(event: &Value) -> Position {
     (partition(event), number(event, "offset"))
 }
 
@@ -96,9 +98,9 @@ fn value(event: &Value) -> u64 {
 
 /// An idempotent producer that gives nothing up. Its values are numbers that grow.
 pub struct Producer {
-    teller: Teller,
-    /// The value at each place, as it was acknowledged.
-    pub acknowledged: BTreeMap<Place, u64>,
+    tool: Tool,
+    /// The acknowledged value at each position.
+    pub acknowledged: BTreeMap<Position, u64>,
 }
 
 impl Producer {
@@ -109,14 +111,14 @@ impl Producer {
         let load = ["--throughput", "300", "--repeating-keys", "100"];
         let arguments = [&arguments[..], &load].concat();
         Producer {
-            teller: Teller::start(home, "producer", "VerifiableProducer", settings, &arguments),
+            tool: Tool::start(home, "producer", "VerifiableProducer", settings, &arguments),
             acknowledged: BTreeMap::new(),
         }
     }
 
-    /// Reads what it has told since.
+    /// Processes its new events.
     pub fn listen(&mut self) {
-        for event in self.teller.news() {
+        for event in self.tool.new_events() {
             // On SIGTERM the tool closes its producer under its own sending thread. That record never left the client.
             if event["message"] == "Producer closed while send in progress"
                 || event["message"] == "Cannot perform operation after producer has been closed"
@@ -125,30 +127,30 @@ impl Producer {
             }
             assert_ne!(event["name"], "producer_send_error", "{event}");
             if event["name"] == "producer_send_success" {
-                self.acknowledged.insert(place(&event), value(&event));
+                self.acknowledged.insert(position_of(&event), value(&event));
             }
         }
     }
 
     /// Lets it finish what it has sent.
     pub fn stop(&mut self) {
-        self.teller.stop();
+        self.tool.stop();
         self.listen();
     }
 }
 
 /// A member of the group `g`, which commits after each poll.
 pub struct Member {
-    teller: Teller,
+    tool: Tool,
     /// Where it is in each of its partitions: the next offset, none before its first record, and when it was assigned.
     positions: BTreeMap<i32, (Option<i64>, i64)>,
 }
 
-/// What the members of a group have told together.
+/// The combined events of a group's members.
 #[derive(Default)]
 pub struct Group {
-    /// The value at each place, as it was delivered.
-    pub delivered: BTreeMap<Place, u64>,
+    /// The delivered value at each position.
+    pub delivered: BTreeMap<Position, u64>,
     /// Acknowledged commits: partition, time and offset.
     commits: Vec<(i32, i64, i64)>,
     /// The first offset after each assignment: partition, time of the assignment and offset.
@@ -162,23 +164,23 @@ impl Member {
         let arguments = [&arguments[..], &how].concat();
         let settings = "max.poll.records=100\n";
         Member {
-            teller: Teller::start(home, name, "VerifiableConsumer", settings, &arguments),
+            tool: Tool::start(home, name, "VerifiableConsumer", settings, &arguments),
             positions: BTreeMap::new(),
         }
     }
 
-    /// Reads what it has told since: within an assignment it was delivered one record after the other.
+    /// Processes its new events, and checks that offsets are consecutive within an assignment.
     pub fn listen(&mut self, group: &mut Group) {
-        for event in self.teller.news() {
+        for event in self.tool.new_events() {
             match event["name"].as_str() {
                 Some("partitions_assigned") => {
                     let time = number(&event, "timestamp");
-                    for own in event["partitions"].as_array().expect("partitions") {
-                        self.positions.insert(partition(own), (None, time));
+                    for assigned in event["partitions"].as_array().expect("partitions") {
+                        self.positions.insert(partition(assigned), (None, time));
                     }
                 }
                 Some("record_data") => {
-                    let (partition, offset) = place(&event);
+                    let (partition, offset) = position_of(&event);
                     let position = self.positions.get_mut(&partition).expect("its own");
                     match position {
                         (Some(due), _) => assert_eq!(*due, offset, "{event}"),
@@ -186,12 +188,15 @@ impl Member {
                     }
                     position.0 = Some(offset + 1);
                     let before = group.delivered.insert((partition, offset), value(&event));
-                    assert!(before.is_none_or(|own| own == value(&event)), "{event}");
+                    assert!(
+                        before.is_none_or(|delivered| delivered == value(&event)),
+                        "{event}"
+                    );
                 }
                 Some("offsets_committed") if event["success"] == true => {
                     let time = number(&event, "timestamp");
-                    for own in event["offsets"].as_array().expect("offsets") {
-                        let (partition, offset) = place(own);
+                    for committed in event["offsets"].as_array().expect("offsets") {
+                        let (partition, offset) = position_of(committed);
                         group.commits.push((partition, time, offset));
                     }
                 }
@@ -203,20 +208,20 @@ impl Member {
 
     /// It leaves the group.
     pub fn stop(&mut self, group: &mut Group) {
-        self.teller.stop();
+        self.tool.stop();
         self.listen(group);
     }
 }
 
 impl Group {
-    /// Whoever was assigned a partition began no earlier than at the last commit that was acknowledged before.
+    /// Checks that every assignment began at or after the last commit that was acknowledged before it.
     pub fn assert_commits_were_kept(&self) {
         assert!(!self.commits.is_empty(), "nobody committed");
         for (partition, since, first) in &self.beginnings {
             let before = self
                 .commits
                 .iter()
-                .filter(|(own, time, _)| own == partition && time < since);
+                .filter(|(other, time, _)| other == partition && time < since);
             let committed = before.map(|(.., offset)| *offset).max().unwrap_or(0);
             assert!(
                 *first >= committed,

@@ -1,4 +1,4 @@
-//! Answers that say nothing but an error, and answers that turned into one because their records were lost.
+//! Error responses: for rejected requests, and to replace responses whose records were not committed.
 
 use super::{Request, Response};
 use crate::wire::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
@@ -14,7 +14,7 @@ use crate::wire::{
     OffsetDeleteResponse, SyncGroupResponse,
 };
 
-/// Nobody leaves.
+/// A LeaveGroup response with a top-level error.
 #[must_use]
 pub fn leave(_request: &LeaveGroupRequest, error_code: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse {
@@ -23,7 +23,7 @@ pub fn leave(_request: &LeaveGroupRequest, error_code: ErrorCode) -> LeaveGroupR
     }
 }
 
-/// No offset is committed, each for the same reason.
+/// An OffsetCommit response with the same error for every partition.
 #[must_use]
 pub fn commit(request: &OffsetCommitRequest, error_code: ErrorCode) -> OffsetCommitResponse {
     let topics = request
@@ -50,9 +50,9 @@ pub fn commit(request: &OffsetCommitRequest, error_code: ErrorCode) -> OffsetCom
 }
 
 impl Request {
-    /// The answer that says `error` and nothing else.
+    /// The response that rejects this request with `error_code`.
     #[must_use]
-    pub fn refuse(&self, error_code: ErrorCode) -> Response {
+    pub fn error_response(&self, error_code: ErrorCode) -> Response {
         match self {
             Request::JoinGroup(_) => Response::JoinGroup(JoinGroupResponse {
                 error_code,
@@ -63,7 +63,7 @@ impl Request {
                 ..Default::default()
             }),
             Request::Heartbeat(_) => Response::Heartbeat(HeartbeatResponse {
-                // The member may well be one: its time begins anew when the group is loaded.
+                // The member may still be valid, and its session restarts once the group has loaded.
                 error_code: match error_code {
                     ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => ErrorCode::NONE,
                     error_code => error_code,
@@ -113,7 +113,7 @@ impl Request {
 }
 
 impl Response {
-    /// What was decided is lost: the answer says only that.
+    /// Replaces a response whose records were not committed with an error response.
     #[must_use]
     pub fn fail(self, error_code: ErrorCode) -> Response {
         match self {
@@ -139,18 +139,20 @@ impl Response {
                     ..Default::default()
                 })
             }
-            Response::OffsetCommit(mut own) => {
-                let partitions = own
+            Response::OffsetCommit(mut response) => {
+                let partitions = response
                     .topics
                     .iter_mut()
                     .flat_map(|topic| &mut topic.partitions);
-                for partition in partitions.filter(|own| own.error_code == ErrorCode::NONE) {
+                for partition in
+                    partitions.filter(|partition| partition.error_code == ErrorCode::NONE)
+                {
                     partition.error_code = error_code;
                 }
-                Response::OffsetCommit(own)
+                Response::OffsetCommit(response)
             }
-            Response::OffsetFetch(own) => Response::OffsetFetch(OffsetFetchResponseGroup {
-                group_id: own.group_id,
+            Response::OffsetFetch(response) => Response::OffsetFetch(OffsetFetchResponseGroup {
+                group_id: response.group_id,
                 error_code,
                 ..Default::default()
             }),
@@ -158,20 +160,20 @@ impl Response {
                 error_code,
                 ..Default::default()
             }),
-            Response::DescribeGroup(own) => Response::DescribeGroup(DescribedGroup {
-                group_id: own.group_id,
+            Response::DescribeGroup(response) => Response::DescribeGroup(DescribedGroup {
+                group_id: response.group_id,
                 error_code,
                 ..Default::default()
             }),
-            Response::ConsumerGroupDescribe(own) => {
+            Response::ConsumerGroupDescribe(response) => {
                 Response::ConsumerGroupDescribe(DescribedConsumerGroup {
-                    group_id: own.group_id,
+                    group_id: response.group_id,
                     error_code,
                     ..Default::default()
                 })
             }
-            Response::DeleteGroup(own) => Response::DeleteGroup(DeletableGroupResult {
-                group_id: own.group_id,
+            Response::DeleteGroup(response) => Response::DeleteGroup(DeletableGroupResult {
+                group_id: response.group_id,
                 error_code,
                 ..Default::default()
             }),

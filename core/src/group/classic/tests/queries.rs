@@ -1,20 +1,24 @@
-//! What others ask of a group.
+//! Read-only queries of a group.
 
 use super::*;
 use crate::wire::GroupMetadataValue;
 use crate::wire::group_metadata_value::MemberMetadata;
 
 #[test]
-fn who_may_commit_offsets() {
-    let mut story = Story::new(&[]);
+fn offset_commits_are_validated() {
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a").with_instance("one");
     let group = ClassicGroup::default();
-    assert_eq!(group.check_commit("", None, -1, 9), Ok(()), "by itself");
+    assert_eq!(
+        group.check_commit("", None, -1, 9),
+        Ok(()),
+        "manual assignment"
+    );
     let unknown = Err(ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(group.check_commit("a", None, 1, 9), unknown);
 
-    story.gather(&mut [&mut a]);
-    let stable = story.group();
+    scenario.join_and_sync(&mut [&mut a]);
+    let stable = scenario.group();
     let fenced = Err(ErrorCode::FENCED_INSTANCE_ID);
     let late = Err(ErrorCode::ILLEGAL_GENERATION);
     assert_eq!(stable.check_commit(&a.id, None, 1, 9), Ok(()));
@@ -23,25 +27,29 @@ fn who_may_commit_offsets() {
     assert_eq!(stable.check_commit(&a.id, Some("two"), 1, 9), unknown);
     assert_eq!(stable.check_commit(&a.id, None, 0, 9), late);
     assert_eq!(stable.check_commit(&a.id, None, -1, 9), late);
-    assert_eq!(stable.check_commit("", None, -1, 9), unknown, "others do");
+    assert_eq!(
+        stable.check_commit("", None, -1, 9),
+        unknown,
+        "the group has members"
+    );
 
-    // During the rebalance, what was read so far can still be committed; the next generation must first have its shares.
-    let waiter = story.join(&a);
+    // The old generation can commit during PreparingRebalance. The new one must wait for its assignment.
+    let waiter = scenario.join(&a);
     let mut ahead = a.clone();
-    story.learn(&mut ahead, waiter);
+    scenario.expect_joined(&mut ahead, waiter);
     let rebalance = Err(ErrorCode::REBALANCE_IN_PROGRESS);
-    assert_eq!(story.group().check_commit(&a.id, None, 2, 9), rebalance);
+    assert_eq!(scenario.group().check_commit(&a.id, None, 2, 9), rebalance);
     let mut b = consumer("b");
-    story.join_with_id(&mut b);
-    assert_eq!(story.group().check_commit(&a.id, None, 2, 9), Ok(()));
+    scenario.join_with_id(&mut b);
+    assert_eq!(scenario.group().check_commit(&a.id, None, 2, 9), Ok(()));
 }
 
 #[test]
-fn a_group_is_described_as_it_stands() {
-    let mut story = Story::new(&[]);
+fn the_description_reflects_the_group_state() {
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a").with_instance("one");
-    story.gather(&mut [&mut a]);
-    let stable = story.group().describe(&GROUP.into());
+    scenario.join_and_sync(&mut [&mut a]);
+    let stable = scenario.group().describe(&GROUP.into());
     assert_eq!((&*stable.group_id, &*stable.group_state), (GROUP, "Stable"));
     assert_eq!(stable.protocol_type, "consumer");
     assert_eq!(stable.protocol_data, "range");
@@ -52,8 +60,8 @@ fn a_group_is_described_as_it_stands() {
     assert_eq!(member.member_metadata, a.protocols[0].1);
     assert_eq!(member.member_assignment, a.assignment);
 
-    story.join(&a);
-    let rebalancing = story.group().describe(&GROUP.into());
+    scenario.join(&a);
+    let rebalancing = scenario.group().describe(&GROUP.into());
     assert_eq!(rebalancing.group_state, "CompletingRebalance");
     assert_eq!(rebalancing.protocol_data, "");
     assert_eq!(rebalancing.members[0].member_metadata, Bytes::new());
@@ -61,23 +69,23 @@ fn a_group_is_described_as_it_stands() {
 
 #[test]
 fn only_empty_groups_are_deleted() {
-    let mut story = Story::new(&[]);
+    let mut scenario = Scenario::new(&[]);
     let mut a = consumer("a");
     assert!(ClassicGroup::default().is_simple());
-    story.gather(&mut [&mut a]);
-    let group = story.group();
+    scenario.join_and_sync(&mut [&mut a]);
+    let group = scenario.group();
     assert!(!group.is_empty() && !group.is_simple());
     assert_eq!(group.check_delete(), Err(ErrorCode::NON_EMPTY_GROUP));
     assert_eq!(group.check_offset_delete(), Ok(()), "topic by topic");
 
-    story.pass(SESSION);
-    let group = story.group();
+    scenario.pass(SESSION);
+    let group = scenario.group();
     assert!(group.is_empty() && !group.is_simple());
     assert_eq!(group.check_delete(), Ok(()));
-    assert!(!group.reads("topic"));
+    assert!(!group.is_subscribed_to("topic"));
     assert_eq!(
         group.current_state_timestamp(),
-        Some(story.bench.now.wall.0)
+        Some(scenario.bench.now.wall.0)
     );
 }
 
@@ -101,6 +109,6 @@ fn records_of_old_releases_are_understood() {
     assert_eq!(group.state(), "Stable");
     assert_eq!(group.current_state_timestamp(), None);
     assert_eq!(group.rebalance_timeout(), Duration::from_secs(7));
-    assert!(group.reads("topic"));
+    assert!(group.is_subscribed_to("topic"));
     check(&group);
 }

@@ -1,4 +1,4 @@
-//! What a consumer does with each response, and what it tells the checker.
+//! The consumer's response handlers, and its reports to the checker.
 
 use bytes::Bytes;
 use trialog_core::wire::fetch_response::PartitionData;
@@ -7,23 +7,23 @@ use trialog_core::wire::{
     OffsetForLeaderEpochRequest,
 };
 
-use super::{Consumer, FetchSession, Place, Tag, Wanted};
-use crate::check::{Bounds, Checker, Invariant, Lookup, Poll, TopicState, Tp};
+use super::{Consumer, FetchOffset, FetchSession, OffsetQuery, Tag};
+use crate::check::{Bounds, Checker, Invariant, Lookup, Poll, TopicPartition, TopicState};
 use crate::client::records;
 use crate::client::session::Session;
-use crate::client::{Cx, MILLISECOND, SECOND, idle_pause, named};
+use crate::client::{Cx, MILLISECOND, SECOND, idle_pause, topic_named};
 
 impl Consumer {
-    pub(super) fn answered(&mut self, cx: &mut Cx<'_>, tag: Tag, version: i16, frame: Bytes) {
+    pub(super) fn on_response(&mut self, cx: &mut Cx<'_>, tag: Tag, version: i16, frame: Bytes) {
         match tag {
             Tag::Metadata => {
-                self.ask_metadata_at = Some(cx.now + 60 * SECOND);
-                let answer = Session::<Tag>::decode::<MetadataRequest>(cx, version, frame);
+                self.next_metadata_at = Some(cx.now + 60 * SECOND);
+                let response = Session::<Tag>::decode::<MetadataRequest>(cx, version, frame);
                 let mut missing = false;
                 self.drop_deleted(cx.checker);
-                for topic in answer.map(|answer| answer.topics).unwrap_or_default() {
+                for topic in response.map(|response| response.topics).unwrap_or_default() {
                     let name = topic.name.as_deref().unwrap_or_default();
-                    let number = named(name, self.positions.keys().map(|tp| tp.topic));
+                    let number = topic_named(name, self.positions.keys().map(|tp| tp.topic));
                     match number.filter(|_| topic.error_code == ErrorCode::NONE) {
                         Some(number) => {
                             self.leaders.learn(number, &topic);
@@ -32,17 +32,17 @@ impl Consumer {
                         None => missing = true,
                     }
                 }
-                // A topic that came while the question was on its way was not asked for.
+                // A topic that was added while the request was in flight is not in the response.
                 let mut read = self.positions.keys();
                 missing |= read
                     .any(|tp| !self.topics.contains_key(&tp.topic) || !self.leaders.knows(cx, *tp));
                 if missing {
-                    self.ask_metadata_at = Some(cx.now + 200 * MILLISECOND);
+                    self.next_metadata_at = Some(cx.now + 200 * MILLISECOND);
                 }
             }
-            Tag::Offsets(asked) => self.offsets_told(cx, &asked, version, frame),
-            Tag::EpochEnd(tp, asked) => self.epoch_end_told(cx, tp, asked, version, frame),
-            Tag::Fetch(asked) => self.fetched(cx, &asked, version, frame),
+            Tag::Offsets(requested) => self.on_offsets(cx, &requested, version, frame),
+            Tag::EpochEnd(tp, read_epoch) => self.on_epoch_end(cx, tp, read_epoch, version, frame),
+            Tag::Fetch(requested) => self.on_fetch(cx, &requested, version, frame),
         }
     }
 
@@ -60,106 +60,110 @@ impl Consumer {
         });
     }
 
-    fn epoch_end_told(
+    fn on_epoch_end(
         &mut self,
         cx: &mut Cx<'_>,
-        tp: Tp,
-        asked: (i32, i64),
+        tp: TopicPartition,
+        read_epoch: (i32, i64),
         version: i16,
         frame: Bytes,
     ) {
-        let answer = Session::<Tag>::decode::<OffsetForLeaderEpochRequest>(cx, version, frame);
-        let told = answer.and_then(|answer| {
-            let topic = answer.topics.into_iter().next()?;
+        let response = Session::<Tag>::decode::<OffsetForLeaderEpochRequest>(cx, version, frame);
+        let result = response.and_then(|response| {
+            let topic = response.topics.into_iter().next()?;
             topic.partitions.into_iter().next()
         });
-        let Some(told) = told else {
+        let Some(result) = result else {
             cx.checker.violate(
                 Invariant::Protocol,
                 format!("the OffsetForLeaderEpoch response omits {tp}"),
             );
             return;
         };
-        if told.error_code != ErrorCode::NONE {
-            return self.refused(cx, tp, told.error_code);
+        if result.error_code != ErrorCode::NONE {
+            return self.on_error(cx, tp, result.error_code);
         }
-        let ends = (told.leader_epoch, told.end_offset);
-        // For a deposed leader its own epoch has not ended.
+        let ends = (result.leader_epoch, result.end_offset);
+        // A deposed leader does not know that its epoch has ended.
         if cx.checker.leads(tp, self.session.node()) {
-            cx.checker.epoch_ended(&self.name(), tp, asked, ends);
+            cx.checker.epoch_ended(&self.name(), tp, read_epoch, ends);
         }
     }
 
-    fn offsets_told(
+    fn on_offsets(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: &[(Tp, Wanted, Bounds)],
+        requested: &[(TopicPartition, OffsetQuery, Bounds)],
         version: i16,
         frame: Bytes,
     ) {
-        let Some(answer) = Session::<Tag>::decode::<ListOffsetsRequest>(cx, version, frame) else {
+        let Some(response) = Session::<Tag>::decode::<ListOffsetsRequest>(cx, version, frame)
+        else {
             return;
         };
-        for topic in answer.topics {
-            let Some(number) = named(&topic.name, asked.iter().map(|(tp, ..)| tp.topic)) else {
+        for topic in response.topics {
+            let Some(number) = topic_named(&topic.name, requested.iter().map(|(tp, ..)| tp.topic))
+            else {
                 continue;
             };
-            for told in topic.partitions {
-                let tp = Tp {
+            for result in topic.partitions {
+                let tp = TopicPartition {
                     topic: number,
-                    index: told.partition_index,
+                    index: result.partition_index,
                 };
-                let Some((_, wanted, bounds)) = asked.iter().find(|(asked, _, _)| *asked == tp)
+                let Some((_, query, bounds)) =
+                    requested.iter().find(|(requested, _, _)| *requested == tp)
                 else {
                     continue;
                 };
-                if told.error_code != ErrorCode::NONE {
-                    self.refused(cx, tp, told.error_code);
+                if result.error_code != ErrorCode::NONE {
+                    self.on_error(cx, tp, result.error_code);
                     continue;
                 }
-                match wanted {
-                    Wanted::Reset | Wanted::Earliest | Wanted::EarliestLocal => {
-                        cx.checker.begins(&self.name(), tp, told.offset, *bounds);
+                match query {
+                    OffsetQuery::Reset | OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
+                        cx.checker
+                            .check_log_start(&self.name(), tp, result.offset, *bounds);
                         if let Some(position) = self
                             .positions
                             .get_mut(&tp)
-                            .filter(|_| *wanted == Wanted::Reset)
+                            .filter(|_| *query == OffsetQuery::Reset)
                         {
-                            position.place = Place::At(told.offset);
-                            position.start = told.offset;
+                            position.offset = FetchOffset::At(result.offset);
+                            position.start = result.offset;
                         }
                     }
-                    Wanted::Latest => {
-                        let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
-                        let floor = bounds.promised;
-                        if told.offset < floor && lives {
+                    OffsetQuery::Latest => {
+                        let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+                        let committed = bounds.committed;
+                        if result.offset < committed && exists {
                             cx.checker.violate_of(
                                 tp,
                                 Invariant::Lost,
                                 format!(
-                                    "the latest offset of {tp} is {}, but {floor} was committed",
-                                    told.offset
+                                    "the latest offset of {tp} is {}, but {committed} was committed",
+                                    result.offset
                                 ),
                             );
                         }
                         cx.checker.acknowledged();
                     }
-                    Wanted::Tiered(which) => {
-                        if told.offset != -1 {
+                    OffsetQuery::Tiered(which) => {
+                        if result.offset != -1 {
                             cx.checker.violate(
                                 Invariant::Protocol,
                                 format!(
                                     "{which} of {tp} is {}, and nothing is tiered",
-                                    told.offset
+                                    result.offset
                                 ),
                             );
                         }
                         cx.checker.acknowledged();
                     }
-                    Wanted::Lookup(target) => cx.checker.looked_up(Lookup {
+                    OffsetQuery::Lookup(target) => cx.checker.looked_up(Lookup {
                         tp,
                         target: *target,
-                        answer: (told.offset >= 0).then_some((told.offset, told.timestamp)),
+                        response: (result.offset >= 0).then_some((result.offset, result.timestamp)),
                         bounds: *bounds,
                         delete_limit: cx.checker.kept_from(tp),
                     }),
@@ -168,7 +172,7 @@ impl Consumer {
         }
     }
 
-    fn refused(&mut self, cx: &mut Cx<'_>, tp: Tp, error: ErrorCode) {
+    fn on_error(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, error: ErrorCode) {
         if !error.is_retriable() && error != ErrorCode::UNKNOWN_TOPIC_ID {
             cx.checker.violate(
                 Invariant::Protocol,
@@ -178,39 +182,39 @@ impl Consumer {
         self.leaders.drop_preferred(tp);
         self.drop_deleted(cx.checker);
         self.not_before = cx.now + 100 * MILLISECOND;
-        self.ask_metadata_at = Some(cx.now + 100 * MILLISECOND);
+        self.next_metadata_at = Some(cx.now + 100 * MILLISECOND);
     }
 
-    fn fetched(
+    fn on_fetch(
         &mut self,
         cx: &mut Cx<'_>,
-        asked: &[(Tp, i64, Bounds)],
+        requested: &[(TopicPartition, i64, Bounds)],
         version: i16,
         frame: Bytes,
     ) {
-        let Some(answer) = Session::<Tag>::decode::<FetchRequest>(cx, version, frame) else {
+        let Some(response) = Session::<Tag>::decode::<FetchRequest>(cx, version, frame) else {
             return;
         };
-        if answer.error_code != ErrorCode::NONE {
-            // The session is gone, or a topic in it: begin a new one.
+        if response.error_code != ErrorCode::NONE {
+            // The session or one of its topics no longer exists: start a new session.
             self.fetch = FetchSession::default();
-            self.ask_metadata_at = Some(cx.now);
+            self.next_metadata_at = Some(cx.now);
             return;
         }
         if self.settings.sessions && version >= 7 {
             let began = self.fetch.id == 0;
-            self.fetch.id = answer.session_id;
-            self.fetch.epoch = match (answer.session_id, began) {
+            self.fetch.id = response.session_id;
+            self.fetch.epoch = match (response.session_id, began) {
                 (0, _) => 0,
                 (_, true) => 1,
                 (_, false) => self.fetch.epoch.checked_add(1).unwrap_or(1),
             };
         }
-        let mut brought = false;
-        self.check_silence(cx, asked, &answer);
-        for topic in answer.responses {
+        let mut has_records = false;
+        self.check_empty_response(cx, requested, &response);
+        for topic in response.responses {
             let number = match version < 13 {
-                true => named(&topic.topic, asked.iter().map(|(tp, ..)| tp.topic)),
+                true => topic_named(&topic.topic, requested.iter().map(|(tp, ..)| tp.topic)),
                 false => self
                     .topics
                     .iter()
@@ -220,20 +224,22 @@ impl Consumer {
             let Some(number) = number else {
                 continue;
             };
-            for told in topic.partitions {
-                let tp = Tp {
+            for result in topic.partitions {
+                let tp = TopicPartition {
                     topic: number,
-                    index: told.partition_index,
+                    index: result.partition_index,
                 };
-                if let Some((_, from, bounds)) = asked.iter().find(|(asked, _, _)| *asked == tp) {
-                    brought |= self.partition_told(cx, version, tp, *from, *bounds, &told);
+                if let Some((_, from, bounds)) =
+                    requested.iter().find(|(requested, _, _)| *requested == tp)
+                {
+                    has_records |= self.on_partition_data(cx, version, tp, *from, *bounds, &result);
                 }
             }
         }
         if self.stopped || self.settings.verifies {
-            self.leaders.reads_to_end(cx, brought);
+            self.leaders.on_final_fetch(cx, has_records);
         }
-        if brought {
+        if has_records {
             self.empty_polls = 0;
         } else {
             self.empty_polls += 1;
@@ -242,25 +248,33 @@ impl Consumer {
         }
     }
 
-    /// An answer without any record, and without an error that says why, where records were promised before it was asked for.
-    fn check_silence(&self, cx: &mut Cx<'_>, asked: &[(Tp, i64, Bounds)], answer: &FetchResponse) {
-        let mut told = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let is_silent = |told: &PartitionData| {
-            let records = told.records.as_ref().map_or(0, |records| records.len());
-            told.error_code == ErrorCode::NONE && records == 0
+    /// Reports a response with neither records nor errors, if committed records were available when the request was sent.
+    fn check_empty_response(
+        &self,
+        cx: &mut Cx<'_>,
+        requested: &[(TopicPartition, i64, Bounds)],
+        response: &FetchResponse,
+    ) {
+        let mut results = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let is_empty = |result: &PartitionData| {
+            let records = result.records.as_ref().map_or(0, |records| records.len());
+            result.error_code == ErrorCode::NONE && records == 0
         };
-        if !told.all(is_silent) || answer.throttle_time_ms > 0 {
+        if !results.all(is_empty) || response.throttle_time_ms > 0 {
             return;
         }
-        let overdue = asked.iter().find(|(tp, from, bounds)| {
-            let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
-            // A new leader learns from its followers how far everything is committed.
-            let is_known = !cx.checker.is_copied(*tp);
-            *from < bounds.promised
+        let overdue = requested.iter().find(|(tp, from, bounds)| {
+            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+            // A new leader of a replicated partition first has to learn the high watermark from its followers.
+            let is_known = !cx.checker.is_replicated(*tp);
+            *from < bounds.committed
                 && !cx.checker.is_rolled_back(*tp)
-                && lives
+                && exists
                 && is_known
-                && !cx.checker.is_rotten(*tp)
+                && !cx.checker.is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
             cx.checker.violate(
@@ -268,62 +282,62 @@ impl Consumer {
                 format!(
                     "{} fetched {tp} from {from} and got nothing from any partition, but everything below {} was committed",
                     self.name(),
-                    bounds.promised
+                    bounds.committed
                 ),
             );
         }
     }
 
-    /// Takes one partition's answer; true if it brought records.
-    fn partition_told(
+    /// Handles one partition of a Fetch response; true if the position has advanced.
+    fn on_partition_data(
         &mut self,
         cx: &mut Cx<'_>,
         version: i16,
-        tp: Tp,
+        tp: TopicPartition,
         from: i64,
         bounds: Bounds,
-        told: &PartitionData,
+        result: &PartitionData,
     ) -> bool {
         let name = self.name();
         let Some(position) = self.positions.get_mut(&tp) else {
             return false;
         };
-        if told.preferred_read_replica >= 0 {
-            self.leaders.prefer(cx, tp, told.preferred_read_replica);
+        if result.preferred_read_replica >= 0 {
+            self.leaders.prefer(cx, tp, result.preferred_read_replica);
             return false;
         }
-        if told.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+        if result.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             // Only the leader's log decides that a position must be reset, as for Java's consumer.
             if self.leaders.drop_preferred(tp) {
                 return false;
             }
             let kept = cx.checker.kept_from(tp);
-            let lives = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
-            let floor = bounds.promised;
+            let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
+            let committed = bounds.committed;
             // The node may have become a follower with a shorter log since the request was sent. Kafka's followers serve Fetch 11 and
             // later (`FetchParams.fetchOnlyLeader`), do not fence a request without an epoch (`Partition.checkCurrentLeaderEpoch`), and
             // return this error above their log end offset (`LocalLog.read`). See KAFKA-14255.
             let may_be_from_follower = version >= 11
                 && self.leaders.epoch_of(cx, tp) < 0
                 && !cx.checker.leads(tp, self.session.node());
-            if (kept..=floor).contains(&from)
-                && !cx.checker.retains(tp)
-                && lives
+            if (kept..=committed).contains(&from)
+                && !cx.checker.has_retention(tp)
+                && exists
                 && !may_be_from_follower
             {
                 cx.checker.violate_of(tp, Invariant::Lost,
-                    format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {floor}"),
+                    format!("{name} got OFFSET_OUT_OF_RANGE for {tp} at {from}, between the retained offset {kept} and the committed offset {committed}"),
                 );
             }
-            position.place = Place::Unknown;
+            position.offset = FetchOffset::Unknown;
             return false;
         }
-        if told.error_code != ErrorCode::NONE {
-            self.refused(cx, tp, told.error_code);
+        if result.error_code != ErrorCode::NONE {
+            self.on_error(cx, tp, result.error_code);
             return false;
         }
-        position.heard = true;
-        let block = told
+        position.has_response = true;
+        let block = result
             .records
             .as_ref()
             .map(|records| records.to_bytes())
@@ -338,22 +352,23 @@ impl Consumer {
                 return false;
             }
         };
-        if let Some(before) = position.high_watermark.replace(told.high_watermark) {
+        if let Some(before) = position.high_watermark.replace(result.high_watermark) {
             cx.checker
-                .high_watermarks(&name, tp, before, told.high_watermark);
+                .high_watermarks(&name, tp, before, result.high_watermark);
         }
-        if told.log_start_offset >= 0 {
-            cx.checker.begins(&name, tp, told.log_start_offset, bounds);
+        if result.log_start_offset >= 0 {
+            cx.checker
+                .check_log_start(&name, tp, result.log_start_offset, bounds);
         }
         let next = records::next_offset(&block, from);
-        position.place = Place::At(next);
-        let has_room = self
+        position.offset = FetchOffset::At(next);
+        let has_large_limits = self
             .settings
             .partition_max_bytes
             .min(self.settings.max_bytes)
             >= 1 << 20;
-        if has_room
-            && (from + 1..told.last_stable_offset).contains(&next)
+        if has_large_limits
+            && (from + 1..result.last_stable_offset).contains(&next)
             && records::are_all_empty(&block)
         {
             let message =
@@ -364,14 +379,14 @@ impl Consumer {
             tp,
             from,
             bounds,
-            high_watermark: told.high_watermark,
+            high_watermark: result.high_watermark,
             records,
         };
         cx.checker.polled_up_to(&name, &poll, next);
-        // What was promised while the answer travelled is read too, and what acks=1 answered before its sync is over.
+        // Also read the records committed while the response was in transit, and the `acks=1` records that are not synced yet.
         let caught_up = self.settings.verifies
             && next == from
-            && next >= told.high_watermark.max(cx.checker.standing_end(tp));
+            && next >= result.high_watermark.max(cx.checker.known_end(tp));
         if caught_up {
             position.done = true;
             cx.checker.read_to_end(tp, position.start, next);

@@ -1,14 +1,14 @@
-//! A stranger: connects, sends what is no request of Kafka's, and waits for the node to close the connection.
+//! A misbehaving client: it connects, sends bytes that are not a Kafka request, and waits for the node to close the connection.
 //!
-//! Owns no promise: what it does may cost the node nothing but that connection, and everybody else's promises are judged.
+//! It checks nothing itself. Its input may cost the node only that connection, which the invariants of the other clients verify.
 
 use bytes::Bytes;
 
-use super::{Act, Cx, Line, MILLISECOND, SECOND};
+use super::{Cx, Line, MILLISECOND, NetAction, SECOND};
 use crate::net::ToClient;
 
-/// It leaves when nothing came for so long.
-const PATIENCE: u64 = 10 * SECOND;
+/// Nanoseconds after which it closes the connection itself.
+const IDLE_TIMEOUT: u64 = 10 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
@@ -17,19 +17,19 @@ enum Phase {
     Sent { until: u64 },
 }
 
-/// A stranger.
+/// A client that sends malformed requests.
 #[derive(Clone, Debug)]
-pub struct Stranger {
+pub struct MisbehavingClient {
     phase: Phase,
     interval: u64,
     stopped: bool,
 }
 
-impl Stranger {
-    /// It comes every `interval` nanoseconds or so.
+impl MisbehavingClient {
+    /// A client that connects about every `interval` nanoseconds.
     #[must_use]
-    pub fn new(interval: u64) -> Stranger {
-        Stranger {
+    pub fn new(interval: u64) -> MisbehavingClient {
+        MisbehavingClient {
             phase: Phase::Away { until: interval },
             interval,
             stopped: false,
@@ -49,30 +49,30 @@ impl Stranger {
 
     pub(super) fn restart(&mut self, cx: &mut Cx<'_>) {
         if !matches!(self.phase, Phase::Away { .. }) {
-            cx.acts.push(Act::Close(Line::First));
+            cx.actions.push(NetAction::Close(Line::First));
         }
         self.leave(cx);
     }
 
-    pub(super) fn happens(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
-        let until = cx.now + PATIENCE;
+    pub(super) fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
+        let until = cx.now + IDLE_TIMEOUT;
         match (event, self.phase) {
             (Some(ToClient::Connected), _) => {
-                let rubbish = rubbish(cx);
-                cx.acts.push(Act::Send(Line::First, rubbish));
+                let frame = malformed_frame(cx);
+                cx.actions.push(NetAction::Send(Line::First, frame));
                 self.phase = Phase::Sent { until };
             }
             (Some(ToClient::Failed | ToClient::Closed), _) => self.leave(cx),
-            // Some of it is answered by an error.
+            // Some of its frames get an error response.
             (Some(ToClient::Bytes(_)), _) => {}
             (None, Phase::Away { until: due }) if due <= cx.now && !self.stopped => {
-                cx.acts.push(Act::Connect(Line::First, None));
+                cx.actions.push(NetAction::Connect(Line::First, None));
                 self.phase = Phase::Connecting { until };
             }
             (None, Phase::Connecting { until: due } | Phase::Sent { until: due })
                 if due <= cx.now =>
             {
-                cx.acts.push(Act::Close(Line::First));
+                cx.actions.push(NetAction::Close(Line::First));
                 self.leave(cx);
             }
             (None, _) => {}
@@ -86,8 +86,8 @@ impl Stranger {
     }
 }
 
-/// Bytes that begin with the length of a frame and are no request.
-fn rubbish(cx: &mut Cx<'_>) -> Bytes {
+/// Bytes that start with a frame length but are not a valid request.
+fn malformed_frame(cx: &mut Cx<'_>) -> Bytes {
     let framed = |body: &[u8]| {
         let len = u32::try_from(body.len()).unwrap_or(0);
         Bytes::from([&len.to_be_bytes()[..], body].concat())
@@ -99,7 +99,7 @@ fn rubbish(cx: &mut Cx<'_>) -> Bytes {
         3 => framed(b"\0"),
         // An API that Kafka does not have.
         4 => framed(b"\x7f\xff\0\0\0\0\0\x01\xff\xff"),
-        // Metadata and Produce that promise 2^31 - 1 topics.
+        // Metadata and Produce requests that claim 2^31 - 1 topics.
         5 => framed(b"\0\x03\0\x01\0\0\0\x01\xff\xff\x7f\xff\xff\xff"),
         6 => framed(b"\0\0\0\x03\0\0\0\x01\xff\xff\xff\xff\0\x01\0\0\0\0\x7f\xff\xff\xff"),
         // A frame that never ends.

@@ -1,4 +1,4 @@
-//! What a producer does with each response, and what it tells the checker.
+//! The producer's response handlers, and its reports to the checker.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use trialog_core::ids::Uuid;
 use trialog_core::wire::produce_response::PartitionProduceResponse;
 use trialog_core::wire::{ErrorCode, InitProducerIdRequest, MetadataRequest, ProduceRequest};
 
-use super::{Lane, Producer, Tag};
-use crate::check::{Invariant, TopicNo, TopicState, Tp};
+use super::{PartitionState, Producer, Tag};
+use crate::check::{Invariant, TopicNo, TopicPartition, TopicState};
 use crate::client::session::Session;
-use crate::client::{Cx, MILLISECOND, SECOND, named};
+use crate::client::{Cx, MILLISECOND, SECOND, topic_named};
 
 impl Producer {
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         cx: &mut Cx<'_>,
         tag: Tag,
@@ -21,26 +21,27 @@ impl Producer {
     ) {
         match tag {
             Tag::Produce(batches) => {
-                let Some(answer) = Session::<Tag>::decode::<ProduceRequest>(cx, version, frame)
+                let Some(response) = Session::<Tag>::decode::<ProduceRequest>(cx, version, frame)
                 else {
                     return;
                 };
-                let mut told: BTreeMap<Tp, PartitionProduceResponse> = BTreeMap::new();
-                for topic in answer.responses {
+                let mut results: BTreeMap<TopicPartition, PartitionProduceResponse> =
+                    BTreeMap::new();
+                for topic in response.responses {
                     let number = match version < 13 {
-                        true => named(&topic.name, batches.iter().map(|(tp, _)| tp.topic)),
+                        true => topic_named(&topic.name, batches.iter().map(|(tp, _)| tp.topic)),
                         false => self.numbered(topic.topic_id),
                     };
                     for partition in topic.partition_responses {
                         if let Some(topic) = number {
                             let index = partition.index;
-                            told.insert(Tp { topic, index }, partition);
+                            results.insert(TopicPartition { topic, index }, partition);
                         }
                     }
                 }
                 for (tp, serial) in batches {
-                    match told.remove(&tp) {
-                        Some(partition) => self.settle(cx, tp, serial, &partition),
+                    match results.remove(&tp) {
+                        Some(partition) => self.complete_batch(cx, tp, serial, &partition),
                         None => cx.checker.violate(
                             Invariant::Protocol,
                             format!("the Produce response omits {tp}"),
@@ -49,33 +50,34 @@ impl Producer {
                 }
             }
             Tag::Late(tp) => {
-                let answer = Session::<Tag>::decode::<ProduceRequest>(cx, version, frame);
-                if let Some(answer) = answer {
-                    self.late_told(cx, tp, &answer);
+                let response = Session::<Tag>::decode::<ProduceRequest>(cx, version, frame);
+                if let Some(response) = response {
+                    self.on_late_response(cx, tp, &response);
                 }
             }
             Tag::Probe => {}
             Tag::Init => {
-                self.asking = false;
-                let answer = Session::<Tag>::decode::<InitProducerIdRequest>(cx, version, frame);
-                match answer {
-                    Some(answer) if answer.error_code == ErrorCode::NONE => {
-                        cx.checker.producer_id(answer.producer_id);
-                        self.id = Some((answer.producer_id, answer.producer_epoch));
+                self.is_looking_up = false;
+                let response = Session::<Tag>::decode::<InitProducerIdRequest>(cx, version, frame);
+                match response {
+                    Some(response) if response.error_code == ErrorCode::NONE => {
+                        cx.checker.producer_id(response.producer_id);
+                        self.id = Some((response.producer_id, response.producer_epoch));
                     }
-                    Some(_) | None => self.ask_init_at = cx.now + 100 * MILLISECOND,
+                    Some(_) | None => self.next_init_at = cx.now + 100 * MILLISECOND,
                 }
             }
             Tag::Metadata => {
-                self.asking = false;
-                self.ask_metadata_at = Some(cx.now + 60 * SECOND);
-                if let Some(answer) = Session::<Tag>::decode::<MetadataRequest>(cx, version, frame)
+                self.is_looking_up = false;
+                self.next_metadata_at = Some(cx.now + 60 * SECOND);
+                if let Some(response) =
+                    Session::<Tag>::decode::<MetadataRequest>(cx, version, frame)
                 {
                     let mut missing = false;
                     self.drop_deleted(cx);
-                    for topic in answer.topics {
+                    for topic in response.topics {
                         let name = topic.name.as_deref().unwrap_or_default();
-                        let number = named(name, self.lanes.keys().map(|tp| tp.topic));
+                        let number = topic_named(name, self.partitions.keys().map(|tp| tp.topic));
                         match number.filter(|_| topic.error_code == ErrorCode::NONE) {
                             Some(number) => {
                                 self.leaders.learn(number, &topic);
@@ -85,22 +87,22 @@ impl Producer {
                             None => missing = true,
                         }
                     }
-                    // A topic that came while the question was on its way was not asked for.
-                    missing |= self.lanes.keys().any(|tp| {
+                    // A topic that was added while the request was in flight is not in the response.
+                    missing |= self.partitions.keys().any(|tp| {
                         !self.topics.contains_key(&tp.topic) || !self.leaders.knows(cx, *tp)
                     });
                     if missing {
-                        self.ask_metadata_at = Some(cx.now + 200 * MILLISECOND);
+                        self.next_metadata_at = Some(cx.now + 200 * MILLISECOND);
                     }
                 }
             }
         }
     }
 
-    /// Topics that somebody deleted are not written any more.
+    /// Stops writing to deleted topics.
     fn drop_deleted(&mut self, cx: &mut Cx<'_>) {
-        let gone: Vec<Tp> = self
-            .lanes
+        let gone: Vec<TopicPartition> = self
+            .partitions
             .keys()
             .filter(|tp| {
                 matches!(
@@ -111,13 +113,13 @@ impl Producer {
             .copied()
             .collect();
         for tp in gone {
-            if let Some(lane) = self.lanes.remove(&tp) {
-                for batch in lane.queue {
+            if let Some(partition) = self.partitions.remove(&tp) {
+                for batch in partition.queue {
                     cx.checker.gave_up(&batch.ids());
                 }
             }
             self.orphans.push(tp);
-            // What is still on its way may come to the next topic of that name: it is fenced there.
+            // A batch in transit may reach a recreated topic of the same name. The new epoch fences it there.
             self.bump_epoch();
         }
     }
@@ -128,8 +130,8 @@ impl Producer {
         }
     }
 
-    /// Writes to the topics that have the names of deleted ones now.
-    pub(super) fn adopt(&mut self, cx: &mut Cx<'_>) {
+    /// Starts writing to the topics that have replaced deleted ones of the same name.
+    pub(super) fn adopt_recreated_topics(&mut self, cx: &mut Cx<'_>) {
         if self.stopped || self.orphans.is_empty() {
             return;
         }
@@ -138,8 +140,9 @@ impl Producer {
             match cx.checker.successor(tp.topic) {
                 Some(topic) => {
                     let index = tp.index;
-                    self.lanes.insert(Tp { topic, index }, Lane::default());
-                    self.ask_metadata_at = Some(cx.now);
+                    self.partitions
+                        .insert(TopicPartition { topic, index }, PartitionState::default());
+                    self.next_metadata_at = Some(cx.now);
                 }
                 None => self.orphans.push(tp),
             }
@@ -150,8 +153,8 @@ impl Producer {
         self.ids.get(&id).copied()
     }
 
-    /// A batch is too large if it has more bytes than the topic takes, and only then.
-    fn check_size(&mut self, cx: &mut Cx<'_>, tp: Tp, serial: u64, error: ErrorCode) {
+    /// Checks that MESSAGE_TOO_LARGE is returned exactly for batches above the topic's limit.
+    fn check_size(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, serial: u64, error: ErrorCode) {
         let rules = cx.checker.rules(tp.topic);
         let (Some(limit), None) = (rules.max_message_bytes, rules.compression) else {
             return;
@@ -162,9 +165,9 @@ impl Producer {
         let Some(size) = self.batch(tp, serial).map(|batch| batch.size) else {
             return;
         };
-        let refused = error == ErrorCode::MESSAGE_TOO_LARGE;
-        let taken = error == ErrorCode::NONE;
-        if (refused && size <= limit) || (taken && size > limit) {
+        let is_rejected = error == ErrorCode::MESSAGE_TOO_LARGE;
+        let is_accepted = error == ErrorCode::NONE;
+        if (is_rejected && size <= limit) || (is_accepted && size > limit) {
             cx.checker.violate(
                 Invariant::Protocol,
                 format!(
@@ -174,12 +177,18 @@ impl Producer {
         }
     }
 
-    fn settle(&mut self, cx: &mut Cx<'_>, tp: Tp, serial: u64, told: &PartitionProduceResponse) {
-        let error = told.error_code;
+    fn complete_batch(
+        &mut self,
+        cx: &mut Cx<'_>,
+        tp: TopicPartition,
+        serial: u64,
+        result: &PartitionProduceResponse,
+    ) {
+        let error = result.error_code;
         let first = self
-            .lanes
+            .partitions
             .get(&tp)
-            .and_then(|lane| lane.queue.front())
+            .and_then(|partition| partition.queue.front())
             .is_some_and(|batch| batch.serial == serial);
         self.check_size(cx, tp, serial, error);
         if error != ErrorCode::NONE {
@@ -191,13 +200,13 @@ impl Producer {
                 .as_ref()
                 .and_then(|batch| Some((batch.records.clone(), batch.writer?)));
             if let Some(batch) = taken {
-                if told.log_append_time_ms >= 0 && batch.attempts == 1 {
+                if result.log_append_time_ms >= 0 && batch.attempts == 1 {
                     for id in batch.ids() {
-                        cx.checker.stamped(id, told.log_append_time_ms);
+                        cx.checker.stamped(id, result.log_append_time_ms);
                     }
                 }
-                let base = (told.base_offset >= 0).then_some(told.base_offset);
-                cx.checker.write_succeeded(tp, batch.born);
+                let base = (result.base_offset >= 0).then_some(result.base_offset);
+                cx.checker.write_succeeded(tp, batch.created_at);
                 if let Some(base) = base {
                     cx.checker
                         .track_ack(&batch.ids(), tp, base, self.settings.acks);
@@ -207,24 +216,27 @@ impl Producer {
                     self.probe_end(cx, tp, base + batch.records.len() as i64);
                 }
             }
-            if let Some(lane) = self.lanes.get_mut(&tp) {
-                lane.unproven = false;
-                lane.known |= first;
-                lane.last = sent.or(lane.last.take());
+            if let Some(partition) = self.partitions.get_mut(&tp) {
+                partition.needs_final_ack = false;
+                partition.known |= first;
+                partition.last = sent.or(partition.last.take());
             }
             self.deliver_late(cx, tp);
         } else if error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
             || error == ErrorCode::UNKNOWN_PRODUCER_ID
             || error == ErrorCode::INVALID_PRODUCER_EPOCH
         {
-            // In a topic that has the name of a deleted one, a late batch of a former epoch may have been the first that it had.
+            // In a recreated topic, a late batch of an earlier epoch may have been the producer's first.
             let exists = cx.checker.topic(tp.topic) == Some(TopicState::Exists);
-            let known = self.lanes.get(&tp).is_some_and(|lane| lane.known);
+            let known = self
+                .partitions
+                .get(&tp)
+                .is_some_and(|partition| partition.known);
             let retry = self.batch(tp, serial).filter(|batch| batch.attempts > 1);
             let record = retry.and_then(|batch| batch.records.first());
             let may_be_forgotten =
                 record.is_some_and(|record| cx.checker.was_attempt_deleted(tp, record.id));
-            if first && known && exists && !may_be_forgotten && self.leaders.are_newest(cx, tp) {
+            if first && known && exists && !may_be_forgotten && self.leaders.tracks_epoch(cx, tp) {
                 let writer = self.batch(tp, serial).and_then(|batch| batch.writer);
                 cx.checker.violate_of(
                     tp,
@@ -236,21 +248,21 @@ impl Producer {
                 );
             }
             if first {
-                // A broker that does not know a producer takes any sequence: a later batch was sooner than the first.
+                // A broker accepts any sequence from an unknown producer, so a later batch may have overtaken the first.
                 self.give_up(cx, tp, false);
             } else {
-                self.again(cx.now, tp, serial);
+                self.schedule_retry(cx.now, tp, serial);
             }
         } else if error.is_retriable() {
             if error != ErrorCode::REQUEST_TIMED_OUT {
-                // Never later than it was due: partitions that take turns in failing would put it off for ever.
+                // Never postpone a refresh: partitions that fail alternately would delay it forever.
                 let soon = cx.now + self.settings.retry_backoff;
-                self.ask_metadata_at = Some(self.ask_metadata_at.unwrap_or(soon).min(soon));
+                self.next_metadata_at = Some(self.next_metadata_at.unwrap_or(soon).min(soon));
             }
-            self.again(cx.now, tp, serial);
+            self.schedule_retry(cx.now, tp, serial);
         } else {
             if let Some(batch) = self.take(tp, serial) {
-                cx.checker.refused(&batch.ids());
+                cx.checker.rejected(&batch.ids());
                 self.give_up(cx, tp, true);
             }
         }
